@@ -148,6 +148,23 @@ async fn a_pipeline_of_large_replies_waits_for_its_reader() {
 }
 
 #[tokio::test]
+#[cfg(target_os = "linux")]
+async fn many_readers_of_a_large_string_stay_within_the_memory() {
+    const BYTES: usize = 12 << 20;
+    let cluster = start("serial-readers", 1, &["--memory", "256MiB"]).await;
+    assert_eq!(connect(&cluster, 0).await.call(&format!("SETRANGE large {} x", BYTES - 1)).await, format!(":{BYTES}"));
+
+    let read = async |_| {
+        let mut client = TcpStream::connect(cluster.peers[0].address_of(Frontend::Serial)).await.unwrap();
+        client.write_all(b"GET large\r\nQUIT\r\n").await.unwrap();
+        let received = tokio::io::copy(&mut client, &mut tokio::io::sink()).await.unwrap();
+        assert_eq!(received as usize, BYTES + format!("${BYTES}\r\n\r\n+OK\r\n").len());
+    };
+    futures_util::future::join_all((0..40).map(read)).await;
+    cluster.peers[0].assert_peak_memory_below(256 << 20);
+}
+
+#[tokio::test]
 async fn a_large_collection_outlasts_a_restart_and_a_flush_of_the_first_port() {
     let mut cluster = start("serial-restart", 1, &["--resp-allow", "flush"]).await;
     let mut redis = connect(&cluster, 0).await;

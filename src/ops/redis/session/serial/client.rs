@@ -4,7 +4,7 @@ use super::SerialDatabases;
 use super::request::{Program, Reply, Request, Sender};
 use super::watches::Watch;
 use crate::auth::Action;
-use crate::limits::SERIAL_REPLY_BYTES_MAX;
+use crate::limits::{SERIAL_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::DatabaseId;
 use crate::message::channel::ChannelCall;
 use crate::message::journal_key::{PROTOCOL_SERIAL, needs_upgrade};
@@ -124,6 +124,12 @@ impl SerialClient {
         if !messages.is_empty() {
             // This fails only if the peer has stopped. The request has committed all the same, and delivery is at most once.
             _ = Box::pin(backend.call_channels(ChannelCall::Publish(messages))).await;
+        }
+
+        // A reply shares its values with the database until it is encoded, which copies them for each client.
+        let bytes = response.bytes();
+        if bytes > VALUE_BYTES_MAX {
+            Box::pin(backend.reserve_replies(bytes)).await;
         }
         if let Response::Error(_) = response { Err(response) } else { Ok(response) }
     }
