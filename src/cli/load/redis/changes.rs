@@ -39,6 +39,8 @@ pub(super) struct Changes {
 struct Writes {
     deletions: u64,
     others: u64,
+    /// Those in the databases that are not copied.
+    deletions_elsewhere: u64,
 }
 
 #[derive(Default)]
@@ -158,13 +160,27 @@ impl Interpreter<'_> {
             _ => {}
         }
 
-        for database in databases.into_iter().flatten().filter(|database| self.url.covers(*database)) {
-            let mut writes = self.changes.writes.get();
-            *if DELETIONS.contains(&name.as_str()) { &mut writes.deletions } else { &mut writes.others } += 1;
-            self.changes.writes.set(writes);
+        for database in databases.into_iter().flatten() {
+            let is_copied = self.url.covers(database);
+            self.changes.writes.update(|writes| writes.after(&name, is_copied));
+            if !is_copied {
+                continue;
+            }
             self.changes.backlog.borrow_mut().add_command(database, &args, self.descriptions.get(&name))?;
         }
         Ok(())
+    }
+}
+
+impl Writes {
+    fn after(mut self, command: &str, is_copied: bool) -> Writes {
+        match (DELETIONS.contains(&command), is_copied) {
+            (true, true) => self.deletions += 1,
+            (true, false) => self.deletions_elsewhere += 1,
+            (false, true) => self.others += 1,
+            (false, false) => {}
+        }
+        self
     }
 }
 
@@ -216,7 +232,9 @@ impl Changes {
         let after = self.writes.get();
         let own_after = self.catch_up(&mut server.connection).await?;
 
-        Ok(after.others == before.others && after.deletions - before.deletions <= own_after.saturating_sub(own_before))
+        // The server counts its own deletions in all databases together.
+        let own = own_after.saturating_sub(own_before + after.deletions_elsewhere - before.deletions_elsewhere);
+        Ok(after.others == before.others && after.deletions - before.deletions <= own)
     }
 
     /// Returns at least the keys that have changed between the last call and this one, sorted by database.
