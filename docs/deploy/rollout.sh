@@ -24,7 +24,7 @@ can_stop() {
     # Before release 0.5.0, the budget has to suffice.
     [[ $answer != *"unrecognized subcommand"* ]] || return 0
     echo "$answer" >&2
-    [[ $answer != *"(Forbidden)"* ]] || exit 1
+    [[ $answer != *"(Forbidden)"* && $answer != *"can never"* ]] || exit 1
     return 1
 }
 

@@ -5,10 +5,11 @@ use super::options::{EffectiveOptions, PeerOptions};
 use super::serve::{log_filter, prepare};
 use super::signals::ignored;
 use super::{Exit, GlobalArgs};
-use crate::server::{FrontendTls, ServerTls, Tuning};
+use crate::server::{FrontendTls, ServerTls, Tuning, check_with};
 use clap::ArgMatches;
 use std::path::PathBuf;
 use tokio::sync::watch;
+use tracing::level_filters::LevelFilter;
 
 /// The options that a running peer can change.
 const RELOADABLE: [&str; 3] = ["log-filter", "repair-rate", "slow-ms"];
@@ -40,7 +41,7 @@ impl Sources {
 }
 
 impl Reloader {
-    pub fn reload(&mut self) {
+    pub async fn reload(&mut self) {
         let peer = self.tls.as_ref().map(ServerTls::reload);
         let frontend = self.frontend_tls.as_ref().map(FrontendTls::reload);
         if peer.is_none() && frontend.is_none() && self.sources.file.is_none() {
@@ -56,16 +57,19 @@ impl Reloader {
         }
 
         if self.sources.file.is_some()
-            && let Err(exit) = self.reload_options()
+            && let Err(exit) = self.reload_options().await
         {
             tracing::error!(error = %exit.message.unwrap_or_default(), "SIGHUP: cannot use the configuration; no option has changed");
         }
     }
 
-    fn reload_options(&mut self) -> Result<(), Exit> {
+    async fn reload_options(&mut self) -> Result<(), Exit> {
         let wanted = self.sources.resolve()?;
-        let (config, serve_options, _) = prepare(&wanted)?;
+        let (config, serve_options, gateways) = prepare(&wanted)?;
+        check_with(&config, &serve_options, &gateways).await.map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
         let filter = log_filter(&wanted)?;
+        check_levels(wanted.log_filter.as_deref().unwrap_or_default())?;
+
         let (applied, pending): (Vec<_>, Vec<_>) =
             self.current.differences(&wanted)?.into_iter().partition(|name| RELOADABLE.contains(&name.as_str()));
 
@@ -84,5 +88,16 @@ impl Reloader {
         let PeerOptions { log_filter, repair_rate, slow_ms, .. } = wanted;
         self.current = PeerOptions { log_filter, repair_rate, slow_ms, ..self.current.clone() };
         Ok(())
+    }
+}
+
+/// A misspelled level would be taken for the name of a module, and silence the whole log.
+fn check_levels(filter: &str) -> Result<(), Exit> {
+    let is_known = |part: &&str| part.contains('=') || part.starts_with("henge") || part.parse::<LevelFilter>().is_ok();
+    match filter.split(',').find(|part| !is_known(part)) {
+        Some(word) => {
+            Err(Exit::new(Exit::USAGE, format!("invalid log-filter {word:?}: use error, warn, info, debug or MODULE=LEVEL")))
+        }
+        None => Ok(()),
     }
 }

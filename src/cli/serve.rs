@@ -23,9 +23,10 @@ use clap::ArgMatches;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, watch};
 use tracing_subscriber::filter::Targets;
 
 /// The flags of `henge serve`.
@@ -58,7 +59,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     // The handler is installed first, since reading the options can block.
     let loaded = Arc::new(OnceLock::new());
     let reloadable = loaded.clone();
-    on_reload_signals(move |signal| on_signal(signal, reloadable.get()))?;
+    on_reload_signals(move |signal| on_signal(signal, reloadable.clone()))?;
     let startup = StartupGuard::arm()?;
     let reexec = Reexec::prepare();
 
@@ -248,11 +249,17 @@ fn frontend_tls(options: &PeerOptions) -> Result<Option<FrontendTls>, Exit> {
     }
 }
 
-/// `reloader` is `None` until the options have been read.
-fn on_signal(signal: &str, reloader: Option<&Mutex<Reloader>>) {
-    match reloader.filter(|_| signal == "SIGHUP") {
-        Some(reloader) => reloader.lock().unwrap_or_else(PoisonError::into_inner).reload(),
-        None => tracing::info!("{}", ignored(signal)),
+/// `reloader` is empty until the options have been read.
+fn on_signal(signal: &str, reloader: Arc<OnceLock<Mutex<Reloader>>>) {
+    if signal != "SIGHUP" || reloader.get().is_none() {
+        return tracing::info!("{}", ignored(signal));
+    }
+
+    // The files are read on another thread, since their file system may hang.
+    let runtime = Handle::current();
+    let reload = move || runtime.block_on(async { reloader.wait().lock().await.reload().await });
+    if let Err(error) = std::thread::Builder::new().name("henge-reload".into()).spawn(reload) {
+        tracing::error!(%error, "SIGHUP: cannot start a thread; nothing was reloaded");
     }
 }
 

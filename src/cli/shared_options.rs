@@ -14,7 +14,7 @@ pub(super) fn of_peer(options: &PeerOptions) -> SharedOptions {
     let has_resp = options.resp.is_some();
     let values = [
         ("evict", Some(prefixes(&options.evict))),
-        ("evict-db", Some(names(&options.evict_db))),
+        ("evict-db", Some(databases(&options.evict_db))),
         ("object-lease", options.object_lease.map(format_lease)),
         ("resp-allow", has_resp.then(|| names(&options.resp_allow))),
         ("resp-linearizable", has_resp.then(|| prefixes(&options.resp_linearizable))),
@@ -28,6 +28,15 @@ pub(super) fn of_peer(options: &PeerOptions) -> SharedOptions {
 /// Quoted, since the empty prefix covers all keys.
 fn prefixes(list: &Option<Vec<String>>) -> String {
     sorted(list.iter().flatten().map(|prefix| format!("{prefix:?}")))
+}
+
+/// `1` and `1:` are both the whole database.
+fn databases(list: &Option<Vec<String>>) -> String {
+    let label = |text: &String| match text.split_once(':') {
+        Some((number, prefix)) if !prefix.is_empty() => format!("{number}:{prefix:?}"),
+        _ => text.trim_end_matches(':').to_string(),
+    };
+    sorted(list.iter().flatten().filter(|text| !text.is_empty()).map(label))
 }
 
 fn names(list: &Option<Vec<String>>) -> String {

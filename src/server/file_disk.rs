@@ -131,6 +131,11 @@ fn error(call: Call, path: &str, error: io::Error) -> DiskError {
     DiskError { call, path: path.into(), reason, message: error.to_string() }
 }
 
+/// The space that the file system of a directory has left for this user.
+pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
+    rustix::fs::statvfs(dir).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
 impl Disk for FileDisk {
     type File = OpenFile;
 
@@ -242,7 +247,7 @@ impl Disk for FileDisk {
     }
 
     fn free(&self) -> u64 {
-        rustix::fs::statvfs(&self.root).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        free_bytes(&self.root).unwrap_or(u64::MAX)
     }
 
     fn pipe<T: Send, R: Send>(&self, produce: impl FnOnce(&mut dyn FnMut(T)) -> R + Send, consume: impl FnMut(T) + Send) -> R {

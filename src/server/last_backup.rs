@@ -1,6 +1,8 @@
 //! The time of the cluster's last complete backup, as `henge backup` has reported it. Only the metrics use it.
 
 use std::fs;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 const FILE: &str = "LAST_BACKUP";
@@ -24,7 +26,8 @@ impl LastBackup {
         self.unix_seconds = Some(unix_seconds);
         let file = self.file.clone();
         tokio::task::spawn_blocking(move || {
-            if let Err(error) = fs::write(&file, format!("{unix_seconds}\n")) {
+            let opened = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
+            if let Err(error) = opened.and_then(|mut file| writeln!(file, "{unix_seconds}")) {
                 tracing::warn!(%error, "cannot store the time of the last backup; a restart will forget it");
             }
         });

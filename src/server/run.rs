@@ -125,6 +125,7 @@ async fn serve_local(
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
     driver.borrow_mut().shared_options = options.shared_options.clone();
+    driver.borrow_mut().data_dir = config.dir.clone();
     driver.borrow_mut().last_backup = LastBackup::load(&config.dir);
     driver.borrow_mut().zone_delay = options.zone_delay;
     if let Some(delay) = options.zone_delay {

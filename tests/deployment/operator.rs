@@ -32,7 +32,9 @@ async fn sighup_applies_the_options_that_can_change_and_names_the_others() {
     let mut cluster = cluster.flags(&["--config", file.to_str().unwrap(), "--repair-rate", "8MiB"]).form().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
 
-    reload(&mut cluster, "slow-ms = 0\nlog-filter = 'debug'\nresp-allow = 'nothing'", "no option has changed").await;
+    for mistake in ["resp-allow = 'nothing'", "s3 = 'nonsense'", "log-filter = 'warning'", "not TOML"] {
+        reload(&mut cluster, &format!("slow-ms = 0\n{mistake}"), "cannot use the configuration").await;
+    }
     redis.call("SET unlogged 1").await;
 
     let changed = "slow-ms = 0\nlog-filter = 'debug'\nrepair-rate = '1GiB'\nunload-after = 5";
@@ -91,6 +93,12 @@ async fn a_peer_can_be_stopped_only_if_every_partition_keeps_a_majority() {
     run(&cluster.peers[0], "cluster can-stop peer-3", 0).await;
     run(&cluster.peers[2], "cluster wait --timeout 1s", 3).await;
 
+    // The peer that is left cannot tell this from being cut off.
+    cluster.peers[1].kill().await;
+    cluster.linked().await;
+    run(&cluster.peers[0], "cluster can-stop peer-3", 3).await;
+    cluster.peers[1].start().await;
+
     let [first, _, third] = &mut cluster.peers[..] else { unreachable!() };
     tokio::join!(run(first, "cluster can-stop peer-2 --wait", 0), third.start());
 }
@@ -101,6 +109,7 @@ async fn metrics_have_the_free_disk_space_and_the_time_of_the_last_complete_back
     let mut cluster = Cluster::new("operator-metrics", 2).serving(&[Frontend::Http]).form_with(&["--partitions", "8"]).await;
     let file = cluster.folder.path().join("backup").display().to_string();
     run(&cluster.peers[0], "put key value", 0).await;
+    assert_contains(&run(&cluster.peers[0], "cluster can-stop peer-1 --wait", 4).await.stderr, &["fewer than three replicas"]);
     assert!(gauge(&cluster.peers[0], "henge_disk_free_bytes ").await > 0);
 
     run(&cluster.peers[0], &format!("backup {file} --prefix key"), 0).await;

@@ -11,7 +11,8 @@ use crate::ring::MemberId;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -56,23 +57,32 @@ async fn poll(
     timeout_ms: Option<u64>,
     global: &GlobalArgs,
 ) -> Result<Vec<String>, Exit> {
-    let started = Instant::now();
+    let deadline = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
     let mut is_announced = false;
+    let mut problems = Vec::new();
     loop {
         // A new connection also learns of new members and addresses.
-        let problems = match async { collect(&global.connect().await?, false).await }.await {
-            Ok((reports, ring)) => find_problems(&reports, &ring)?,
-            Err(exit) if exit.code == Exit::UNAVAILABLE => vec![exit.message.unwrap_or_default()],
-            Err(exit) => return Err(exit),
+        let survey = async { collect(&global.connect().await?, false).await };
+        let result = match deadline.filter(|_| !problems.is_empty()) {
+            // The first survey is always completed, so that there is an answer.
+            Some(deadline) => timeout_at(deadline, survey).await,
+            None => Ok(survey.await),
         };
-        if problems.is_empty() || timeout_ms.is_some_and(|ms| started.elapsed() >= Duration::from_millis(ms)) {
+
+        problems = match result {
+            Ok(Ok((reports, ring))) => find_problems(&reports, &ring)?,
+            Ok(Err(exit)) if exit.code == Exit::UNAVAILABLE => vec![exit.message.unwrap_or_default()],
+            Ok(Err(exit)) => return Err(exit),
+            Err(_) => return Ok(problems),
+        };
+        if problems.is_empty() || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Ok(problems);
         }
 
         if !std::mem::replace(&mut is_announced, true) && std::io::stderr().is_terminal() {
             output::eprint_line(format!("waiting: {}", problems[0]));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -89,9 +99,15 @@ fn answer(problems: Vec<String>, yes: &str, no: &str, is_json: bool) -> Result<(
 fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<Vec<String>, Exit> {
     let Some(topology) = &ring.topology else { return Ok(vec!["no member of a cluster responds".into()]) };
     let stopped = resolve(&ring.members, name)?;
+    if topology.partitions_without_majority(|member| member != stopped) > 0 {
+        let reason = "with fewer than three replicas, a key needs all of its owners";
+        return Err(Exit::new(Exit::REFUSED, format!("{name} can never be stopped without an outage: {reason}")));
+    }
+
+    // A minority may be the side that is cut off, while the member serves on the other.
     let statuses = Vec::from_iter(reports.iter().filter_map(|report| report.response.as_ref().ok()));
-    if statuses.iter().all(|status| !reachable_members(status).contains(&stopped)) {
-        // It is already down.
+    let is_down = 2 * statuses.len() > reports.len() && statuses.iter().all(|status| !reachable_members(status).contains(&stopped));
+    if is_down {
         return Ok(Vec::new());
     }
 

@@ -17,6 +17,7 @@ use super::access::{Access, Principal, TokenReplica};
 use super::clock::Clock;
 use super::connection::{BufferBudget, Connection};
 use super::disk::DiskThreads;
+use super::file_disk::free_bytes;
 use super::frontends::Frontends;
 use super::last_backup::LastBackup;
 use super::link_input::LinkInput;
@@ -38,6 +39,7 @@ use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +79,7 @@ pub(super) struct Driver {
     pub(super) zone_delay: Option<Duration>,
     pub(super) shared_options: SharedOptions,
     pub(super) last_backup: LastBackup,
+    pub(super) data_dir: PathBuf,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
     /// False if no link has a large read.
@@ -188,6 +191,7 @@ impl Driver {
             zone_delay: None,
             shared_options: SharedOptions::new(),
             last_backup: LastBackup::default(),
+            data_dir: PathBuf::new(),
             links: BTreeMap::new(),
             next_link: 0,
             has_forwarded_reads: false,
@@ -320,6 +324,8 @@ impl Driver {
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
             steps: &self.step_metrics,
+            // The store measures it only as it writes, and so would miss the files of other programs.
+            disk_free_bytes: free_bytes(&self.data_dir),
             last_backup_seconds: self.last_backup.unix_seconds,
             serial: self.frontends.serial_usage().map(AsRef::as_ref),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),

@@ -28,6 +28,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The driver's connection counts, queue depths and step times.
 pub(in crate::server) struct Queues<'a> {
+    /// `None` if it cannot be measured.
+    pub disk_free_bytes: Option<u64>,
     /// In Unix seconds.
     pub last_backup_seconds: Option<u64>,
     /// Open connections per frontend.
@@ -144,6 +146,9 @@ pub(in crate::server) fn render(
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
+    if let Some(bytes) = queues.disk_free_bytes {
+        scrape.bytes("disk_free", "Free space on the file system of the data directory", bytes);
+    }
     let help = "Unix time at which the last backup of all keys was completed, or 0";
     scrape.gauge("last_backup_timestamp_seconds", help, queues.last_backup_seconds.unwrap_or(0));
     hints(&mut scrape, &status, peer);
@@ -348,9 +353,6 @@ fn on_disk(scrape: &mut Scrape, store: &Store) {
     scrape.gauge("partitions_unloaded", help, store.unloaded() as u64);
 
     scrape.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
-    if let Some(bytes) = store.resources().disk_free {
-        scrape.bytes("disk_free", "Bytes that can be written before the disk counts as full", bytes);
-    }
     scrape.bytes("garbage", "Disk space used by obsolete records", store.garbage());
     scrape.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
 

@@ -69,9 +69,11 @@ def back_up(pod: Container) -> None:
     *_, cron_job = yaml.safe_load_all((DEPLOY / "kubernetes-backup.yaml").read_text())
     (job,) = cron_job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
     variables = [f"--unset={name}" for name in pod.environment if name.startswith("HENGE_")]
-    variables += [f"{name}={value}" for name, value in environment("backup", job).items()]
-    succeeded(pod.execute("mkdir", "/data/backups"))
-    assert "is whole" in succeeded(pod.execute("env", "--chdir=/data/backups", *variables, *job["command"]))
+    variables += [f"{name}={pod.relocate(value)}" for name, value in environment("backup", job).items()]
+
+    directory = pod.path("/data/backups")
+    directory.mkdir()
+    assert "is whole" in succeeded(pod.execute("env", f"--chdir={directory}", *variables, *job["command"]))
 
 
 def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: Engine) -> None:
@@ -169,7 +171,7 @@ def test_the_rollout_waits_for_the_budget_but_not_for_a_permission(tmp_path: Pat
 
 @pytest.mark.parametrize(
     ("answer", "code", "is_evicted"),
-    [("cannot be stopped safely", 9, False), ("(Forbidden)", 1, False), ("error: unrecognized subcommand", 9, True)],
+    [("cannot be stopped safely", 9, False), ("(Forbidden)", 1, False), ("can never", 1, False), ("error: unrecognized subcommand", 9, True)],
 )
 def test_the_rollout_asks_the_cluster_unless_the_pod_is_too_old(tmp_path: Path, answer: str, code: int, is_evicted: bool) -> None:
     result = roll_out(tmp_path, 2, 3, "henge-0,True,", "cat >> evictions", f"echo '{answer}' >&2; false")
