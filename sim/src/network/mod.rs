@@ -17,7 +17,7 @@ pub struct Link {
     pub is_up: bool,
     /// Whether each direction drops messages: from the lower index, then from the higher.
     pub cut: [bool; 2],
-    /// How often [`Network::set_cut`] has restored a direction.
+    /// How often [`Network::set_cut`] has restored a direction, or a late duplicate has crossed a cut.
     pub heals: u64,
     /// The protocol of the latest connection.
     pub protocol: u16,

@@ -219,6 +219,11 @@ impl World {
         if !is_current || self.nodes[to].peer.is_none() || self.nodes[to].stopping {
             return;
         }
+        if session.is_none() && self.network.is_cut(from, to) {
+            // The receiver hears the sender, as it would if the cut had ended for a moment.
+            self.network.link_mut(from, to).heals += 1;
+        }
+
         let mut payload = match frames::payload(frame.clone(), self.network.link(from, to).protocol) {
             Ok(payload) => payload,
             Err(error) => return self.report_codec_error(&error, &format!("the message {frame:?}")),
