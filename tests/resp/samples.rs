@@ -45,6 +45,17 @@ const WRITES: &[&str] = &[
     "MULTI; HSET # old 2@; PERSIST #; EXEC", "MULTI; INCR {#}n; TYPE #; SET # g@; EXEC",
 ];
 
+/// More writes. They run on a copy of their keys like the blocks above, so each meets only itself and [`PARTNERS`].
+#[rustfmt::skip]
+const WRITES_ON_COPY: &[&str] = &[
+    "SETRANGE # 1 @", "SETBIT # 2@ 1", "BITFIELD # INCRBY u4 4 @", "BITOP OR # # {#}n", "PFADD # @", "PFMERGE # {#}n",
+    "COPY # {#}n", "RESTORE # 0 \0\x03r13\n\0yG;_[-d$", "RESTORE-ASKING # 0 \x02\x01\x04r360\n\0lH|=\x0b&Rh REPLACE",
+    "SPOP # 9", "SMOVE # {#}n old", "SUNIONSTORE # # {#}n", "SINTERSTORE # # {#}n", "SDIFFSTORE # # {#}n",
+    "ZUNIONSTORE # 2 # #", "ZINTERSTORE # 1 # WEIGHTS 1@", "ZDIFFSTORE # 2 # {#}n", "ZRANGESTORE # # 0 0",
+];
+const PARTNERS: [&str; 7] =
+    ["SET # 1@", "DEL #", "INCR #", "EXPIRE # 4@00000", "SADD # new own@", "SREM # old new", "ZADD # @ old @ new"];
+
 /// Writes to all keys.
 const FLUSHES: &[&str] = &["FLUSHDB", "FLUSHALL"];
 
@@ -65,10 +76,11 @@ pub struct Case {
     pub writes: [&'static str; 2],
 }
 
-/// Every pair of [`WRITES`] from every start. They are shuffled, so that each pair meets many combinations of peers.
+/// Every pair from every start. They are shuffled, so that each pair meets many combinations of peers.
 pub fn cases() -> Vec<Case> {
     let pairs = WRITES.iter().enumerate().flat_map(|(index, first)| WRITES[index..].iter().map(|second| [*first, *second]));
-    let mut cases: Vec<Case> = pairs.flat_map(from_every_start).collect();
+    let on_copy = WRITES_ON_COPY.iter().flat_map(|write| PARTNERS.iter().chain([write]).map(|partner| [*write, *partner]));
+    let mut cases: Vec<Case> = pairs.chain(on_copy).flat_map(from_every_start).collect();
     cases.shuffle(&mut ChaCha8Rng::seed_from_u64(1));
     cases
 }
@@ -175,10 +187,13 @@ impl Runner {
         }
 
         let states = states(&mut self.connections[0][batch / 5 % servers], &keys).await;
-        // ZMPOP replies with its key, which differs between runs.
-        let anonymous =
-            |replies: Vec<String>| Vec::from_iter(replies.iter().zip(&keys).map(|(reply, key)| reply.replace(key, "#")));
-        let [left, right] = replies.map(anonymous);
+        let [left, right] = [0, 1].map(|side| {
+            Vec::from_iter(replies[side].iter().zip(cases).zip(&keys).map(|((reply, case), key)| match case.writes[side] {
+                write if write.starts_with("SPOP") && reply.starts_with('[') => canonical("+set", reply),
+                // ZMPOP replies with its key, which differs between runs.
+                _ => reply.replace(key, "#"),
+            }))
+        });
         left.into_iter().zip(right).zip(states).map(|(replies, state)| Outcome { replies: replies.into(), state }).collect()
     }
 }

@@ -68,7 +68,7 @@ async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
         ("redis.pcall('get', 'other')", "undeclared key 'other'"),
         ("redis.pcall('keys', '*')", "only the keys that it declares"),
         ("redis.call('lpush', KEYS[1], 1)", "need the serial port"),
-        ("for i = 1, 300 do redis.call('set', KEYS[1], i) end", "more than 256 writes"),
+        ("for i = 1, 300 do redis.call('del', KEYS[1]) redis.call('set', KEYS[1], i) end", "more than 256 writes"),
     ] {
         let reply = redis.call_args(&["EVAL", &format!("redis.call('set', KEYS[1], 1) {body}"), "1", "k"]).await;
         assert!(reply.contains(reason), "{body}: {reply}");

@@ -332,7 +332,9 @@ async fn only_an_overwriting_restore_empties_a_damaged_journal() {
     db.transact([KeyOperation::new(first_entry).then(Mutation::Delete(String::new()))]).await.unwrap();
 
     run(&cluster, "restore $/jobs --patience 0", 3).await;
-    run(&cluster, "load tests/fixtures/rdb/redis-8.8.rdb --serial --patience 0", 3).await;
+    // A load appends like any client, without reading the journal.
+    run(&cluster, "load tests/fixtures/rdb/redis-8.8.rdb --serial --patience 0", 0).await;
+    run(&cluster, "load tests/fixtures/rdb/redis-8.8.rdb --serial --patience 0 --verify", 3).await;
     assert_eq!(redis.call("GET later").await, "v");
 
     run(&cluster, "restore $/jobs --overwrite", 0).await;
