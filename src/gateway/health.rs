@@ -84,6 +84,11 @@ impl Health {
             }
         }
 
+        // Callers have the peers in the order of their random ids.
+        for peers in by_option.values_mut().flat_map(BTreeMap::values_mut) {
+            peers.sort_unstable_by_key(|name| (name.len(), *name));
+        }
+
         let texts = by_option.iter().filter(|(_, values)| values.len() > 1).map(|(option, values)| {
             let groups = Vec::from_iter(values.iter().map(|(value, peers)| format!("{value} at {}", peers.join(", "))));
             format!("--{option} must be equal at all peers, but is {}", groups.join("; "))
