@@ -56,11 +56,55 @@ interface PeerStatus {
   reads: number;
   writes: number;
   failed: number;
+  /** This and the next four are null for a peer of an older release. */
+  transactions: number | null;
+  transactions_failed: number | null;
+  /** Requests in each bucket of `Overview.latency`. */
+  latency: number[] | null;
+  syncs: number | null;
+  sync_seconds: number | null;
   memory_held_bytes: number;
   memory_cache_bytes: number;
   memory_bytes_max: number;
   log_bytes: number;
   hints: { target: number; count: number; bytes: number }[];
+}
+
+/** The response of `/activity`. */
+interface Activity extends Load {
+  seconds: number;
+  /** With an error, the rates are null. */
+  peers: (Load & { name: string; error: string | null })[];
+  keys: (Load & KeyInDatabase)[];
+  tokens: (Load & { token: string })[];
+  clients: (Load & { client: string })[];
+  largest: (KeyInDatabase & { bytes: number })[];
+  largest_complete: boolean;
+  slow: SlowRequest[];
+}
+
+interface Load {
+  requests_per_second: number;
+  bytes_per_second: number;
+}
+
+/** `key` is the name within the database. */
+interface KeyInDatabase {
+  key: BytesJson;
+  db: number;
+  serial: boolean;
+}
+
+interface SlowRequest extends Omit<KeyInDatabase, "key"> {
+  time_ms: number;
+  peer: string;
+  frontend: string;
+  client: string;
+  token: string;
+  command: string;
+  key: BytesJson | null;
+  took_ms: number;
+  batch: number;
 }
 
 /** The response of `/why`. */

@@ -53,3 +53,15 @@ export const TIMEOUT_MS = 8000;
 
 /** @param {string} url */
 export const getJson = async (url) => (await request(url, { timeoutMs: TIMEOUT_MS })).json();
+
+const POLL_INTERVAL_MS = 1000;
+
+/** Runs `step` once a second. A hidden tab sends nothing, which lets the peers stop working for it. @param {() => unknown} step */
+export async function poll(step) {
+  const started = performance.now();
+  try {
+    if (!document.hidden) await step();
+  } finally {
+    setTimeout(() => poll(step), started + POLL_INTERVAL_MS - performance.now());
+  }
+}

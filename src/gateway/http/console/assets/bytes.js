@@ -41,6 +41,18 @@ export function fromHex(text) {
   return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 
+/** A field, member or value of Redis that is not UTF-8 is stored as U+10FFFF and hexadecimal digits. */
+const ESCAPED = /^\u{10FFFF}((?:[0-9a-f]{2})+)$/u;
+
+/** The bytes that a Redis client wrote. @param {string} stored */
+export function elementBytes(stored) {
+  const digits = ESCAPED.exec(stored)?.[1];
+  return digits ? fromHex(digits) : utf8(stored);
+}
+
+/** Spells out such bytes as in a key. Null for ordinary text. @param {string} stored */
+export const binaryText = (stored) => (ESCAPED.test(stored) ? keyText(elementBytes(stored)) : null);
+
 /** Characters that are invisible, or that reorder their neighbours. */
 export const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 

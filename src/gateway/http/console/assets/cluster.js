@@ -1,4 +1,4 @@
-// The cluster view: ring, charts, events and peers.
+// The cluster view: peers, ring, charts and events.
 
 import { movesBetween, showChange } from "./change.js";
 import { Chart } from "./chart.js";
@@ -13,6 +13,8 @@ import { showZones } from "./zones.js";
 
 /** How long moved partitions stay marked. A small cluster can finish a change between two surveys. */
 const MOVED_MS = 10_000;
+/** The labels of more peers would be too small in a ring that fits below the table. */
+const SMALL_RING_PEERS_MAX = 6;
 
 const [FIRST, SECOND] = ["var(--accent)", "var(--teal)"];
 const throughput = new Chart(
@@ -20,6 +22,7 @@ const throughput = new Chart(
   [
     { name: "reads", label: "reads/s", color: FIRST },
     { name: "writes", label: "writes/s", color: SECOND },
+    { name: "transactions", label: "conditional/s", color: "var(--warn)" },
     { name: "failed", label: "failed/s", color: "var(--bad)" },
   ],
   short,
@@ -43,7 +46,7 @@ const memory = new Chart(
 );
 const disk = new Chart("Disk", [{ name: "log", label: "log", color: FIRST }], size, 1024);
 const hints = new Chart("Hints", [{ name: "hints", label: "waiting for delivery", color: "var(--warn)" }], whole);
-byId("charts").prepend(...[throughput, latencies, memory, disk, hints].map((chart) => chart.element));
+byId("charts").prepend(...[throughput, latencies, hints, memory, disk].map((chart) => chart.element));
 
 const history = new History();
 const ring = new Ring(byId("ring"));
@@ -57,17 +60,22 @@ let recent = { moves: [], until: 0 };
 /** @param {Overview} overview */
 export function showCluster(overview) {
   const { peers, me, disk_free_bytes: free } = overview;
-  const scope = plural(peers.filter((peer) => peer.status).length, "peer");
+  const responding = peers.filter((peer) => peer.status);
+  const scope = plural(responding.length, "peer");
+  // Peers of an older release report neither their latency nor their conditional writes.
+  const current = responding.filter((peer) => peer.status?.latency).length;
+  const isMixed = current < responding.length;
   history.record(overview);
-  throughput.update(history.samples, scope);
-  latencies.update(history.samples, `at ${peers[me].name} only`);
+  throughput.update(history.samples, isMixed ? `${scope}; conditional at ${current}` : scope);
+  latencies.update(history.samples, isMixed ? `${current} of ${scope}` : scope);
   memory.update(history.samples, `${scope}, limit ${size(sum(peers, (peer) => peer.status?.memory_bytes_max ?? 0))}`);
-  disk.update(history.samples, free === null ? scope : `${scope}; ${size(free)} free at ${peers[me].name}`);
-  hints.update(history.samples, "writes kept for absent peers");
+  disk.update(history.samples, free === null ? scope : `${size(free)} free at ${peers[me].name}`);
+  hints.update(history.samples, "kept for absent peers");
 
   const moved = previous ? movesBetween(previous, overview) : [];
   // Moves refer to peers by position, so they do not outlive a change of the list.
   if (moved.length > 0 || previous?.peers.length !== peers.length) recent = { moves: moved, until: Date.now() + MOVED_MS };
+  byId("cluster").classList.toggle("large", peers.length > SMALL_RING_PEERS_MAX);
   ring.update(overview, Date.now() < recent.until ? recent.moves : []);
   table.update(overview, history);
   showChange(overview);

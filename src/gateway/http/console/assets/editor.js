@@ -5,7 +5,8 @@ import { keyIn, keyTitle } from "./database.js";
 import { confirm, field, input, openForm } from "./dialog.js";
 import { html, messageOf } from "./dom.js";
 import { commonExpiry, flatteningWarnings } from "./entry.js";
-import { difference, isObject, keepScores, parseJson } from "./json.js";
+import { difference, isObject, parseJson } from "./json.js";
+import { isSortedSet, keepScores } from "./sorted-set.js";
 import { exists, fitsUrl, put, putChanges, read, ttlUntil } from "./store.js";
 import { readableText } from "./value.js";
 
@@ -85,7 +86,7 @@ export function editValue(entry, why) {
 
   const action = async () => {
     const content = value.read();
-    if (before && isObject(content.json)) keepScores(before, content.json);
+    if (isSortedSet(before) && isObject(content.json)) keepScores(content.json);
 
     // A new expiry for the whole document means writing all of it.
     const isPartial = before && fitsUrl(entry.key) && (isMixed || !expiry.isChanged());
@@ -110,5 +111,7 @@ export function editValue(entry, why) {
       { class: "notice warn" },
       "Parts of this value may expire at different times. What you change gets the expiry below, or else expires with the key.",
     );
-  return openForm({ title: `Edit ${keyTitle(entry.key)}`, body: [note, ...value.elements], submit: "Save", action });
+  const scores =
+    isSortedSet(before) && html("p", { class: "dim" }, "This is a sorted set. E-0 marks a score; you can type plain numbers.");
+  return openForm({ title: `Edit ${keyTitle(entry.key)}`, body: [note, scores, ...value.elements], submit: "Save", action });
 }

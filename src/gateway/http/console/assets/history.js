@@ -5,64 +5,101 @@ import { sum } from "./format.js";
 export const HISTORY_MS = 5 * 60_000;
 /** A longer pause between surveys, as in a hidden tab, is drawn as a gap. */
 export const GAP_MS = 30_000;
-/** Latency quantiles cover this long, since one second often holds too few requests. */
-const LATENCY_WINDOW_MS = 5000;
+/** Latencies and sync times cover this long, since one second often holds too few requests. */
+const WINDOW_MS = 5000;
 
-/** @typedef {{reads: number, writes: number, failed: number}} Rates Requests per second. */
-/** @typedef {{time: number, histogram: Overview["latency"], values: Record<string, number | null>}} Sample */
+/** @typedef {{reads: number, writes: number, transactions: number, failed: number}} Rates Requests per second. */
+/** @typedef {{time: number, values: Record<string, number | null>}} Sample */
+
+/**
+ * What one peer did lately. Times are in seconds, and null if it did nothing or is too old to say.
+ * @typedef {object} Recent
+ * @property {Rates} rates
+ * @property {number[] | null} counts Requests in each latency bucket.
+ * @property {number | null} p99
+ * @property {number | null} meanSync
+ */
 
 export class History {
   /** @type {Sample[]} */
   samples = [];
-  /** By member id. @type {Map<string, {status: PeerStatus, rates: Rates | null}>} */
+  /** The responding peers, by member id. @type {Map<string, {statuses: PeerStatus[], recent: Recent | null}>} */
   #peers = new Map();
 
   /** @param {Overview} overview */
-  record({ time_ms: time, peers, latency: histogram }) {
+  record({ time_ms: time, peers, latency }) {
     if (time === this.samples.at(-1)?.time) return;
-    this.#peers = new Map(
-      peers.flatMap(({ member, status }) => (status ? [[member, { status, rates: this.#rates(member, status) }]] : [])),
-    );
-    const known = [...this.#peers.values()];
-    const statuses = known.map(({ status }) => status);
-    const rates = known.flatMap((peer) => peer.rates ?? []);
-    const total = (/** @type {keyof Rates} */ name) => (rates.length ? sum(rates, (rate) => rate[name]) : null);
+    const bounds = latency.map(([bound]) => bound);
 
-    // The upper bound drops the history if the peer's clock is set back.
-    this.samples = this.samples.filter((sample) => sample.time > time - HISTORY_MS && sample.time < time);
-    const earlier = this.samples.find((sample) => sample.time >= time - LATENCY_WINDOW_MS) ?? this.samples.at(-1);
-    const counts = histogram.map(([, count], bucket) => count - (earlier?.histogram[bucket]?.[1] ?? count));
+    const known = this.#peers;
+    this.#peers = new Map();
+    for (const { member, status } of peers) {
+      if (!status) continue;
+      const statuses = slide(known.get(member)?.statuses ?? [], status);
+      this.#peers.set(member, { statuses, recent: statuses.length > 1 ? summarize(statuses, bounds) : null });
+    }
+
+    // Differences are taken per peer and then added, so a peer that restarts, comes or goes does not show as a jump.
+    const recents = [...this.#peers.values()].flatMap((peer) => peer.recent ?? []);
+    const total = (/** @type {keyof Rates} */ name) => (recents.length ? sum(recents, ({ rates }) => rates[name]) : null);
+    const counts = bounds.map((_, bucket) => sum(recents, (recent) => recent.counts?.[bucket] ?? 0));
+    const statuses = peers.flatMap((peer) => peer.status ?? []);
     const values = {
       reads: total("reads"),
       writes: total("writes"),
+      transactions: total("transactions"),
       failed: total("failed"),
-      median: quantile(histogram, counts, 0.5),
-      p99: quantile(histogram, counts, 0.99),
+      median: quantile(bounds, counts, 0.5),
+      p99: quantile(bounds, counts, 0.99),
       held: sum(statuses, (status) => status.memory_held_bytes),
       cache: sum(statuses, (status) => status.memory_cache_bytes),
       log: sum(statuses, (status) => status.log_bytes),
       hints: sum(statuses, heldHints),
     };
-    this.samples.push({ time, histogram, values });
+
+    // The upper bound drops the history if the peer's clock is set back.
+    this.samples = this.samples.filter((sample) => sample.time > time - HISTORY_MS && sample.time < time);
+    this.samples.push({ time, values });
   }
 
-  /** @param {string} member */
-  ratesOf(member) {
-    return this.#peers.get(member)?.rates ?? null;
+  /** Null until the peer has answered twice in a row. @param {string} member */
+  recentOf(member) {
+    return this.#peers.get(member)?.recent ?? null;
   }
+}
 
-  /**
-   * Each peer's own uptime is the time base, so a late response does not distort its rate.
-   * @param {string} member @param {PeerStatus} now @returns {Rates | null}
-   */
-  #rates(member, now) {
-    const before = this.#peers.get(member);
-    // Counters restart with the peer.
-    if (before?.status.start !== now.start) return null;
-    const seconds = (now.uptime_ms - before.status.uptime_ms) / 1000;
-    const rate = (/** @type {keyof Rates} */ name) => (now[name] - before.status[name]) / seconds;
-    return seconds > 0 ? { reads: rate("reads"), writes: rate("writes"), failed: rate("failed") } : before.rates;
-  }
+/**
+ * Appends a peer's status to its earlier ones, and drops those that have left the window.
+ * Its own uptime is the time base, so a late response does not distort its figures.
+ * @param {PeerStatus[]} statuses @param {PeerStatus} now
+ */
+function slide(statuses, now) {
+  const last = statuses.at(-1);
+  // Counters restart with the peer.
+  if (last?.start !== now.start) return [now];
+  // A survey repeats the status of a peer that is late.
+  if (now.uptime_ms <= last.uptime_ms) return statuses;
+  return [...statuses.filter((status) => status === last || status.uptime_ms >= now.uptime_ms - WINDOW_MS), now];
+}
+
+/** @param {PeerStatus[]} statuses At least two, oldest first. @param {(number | null)[]} bounds @returns {Recent} */
+function summarize(statuses, bounds) {
+  const oldest = statuses[0];
+  const [before, now] = statuses.slice(-2);
+
+  const seconds = (now.uptime_ms - before.uptime_ms) / 1000;
+  const rate = (/** @type {keyof Rates | "transactions_failed"} */ name) => ((now[name] ?? 0) - (before[name] ?? 0)) / seconds;
+  const rates = {
+    reads: rate("reads"),
+    writes: rate("writes"),
+    transactions: rate("transactions"),
+    failed: rate("failed") + rate("transactions_failed"),
+  };
+
+  const counts = now.latency?.map((count, bucket) => count - (oldest.latency?.[bucket] ?? count)) ?? null;
+  const syncs = (now.syncs ?? 0) - (oldest.syncs ?? 0);
+  const syncSeconds = (now.sync_seconds ?? 0) - (oldest.sync_seconds ?? 0);
+  return { rates, counts, p99: counts && quantile(bounds, counts, 0.99), meanSync: syncs > 0 ? syncSeconds / syncs : null };
 }
 
 /** @param {PeerStatus} status */
@@ -76,14 +113,14 @@ export function hintsByTarget({ peers }) {
 }
 
 /**
- * Interpolates within a bucket, as Prometheus does. Null if there were no requests, or if the peer has restarted.
- * @param {Overview["latency"]} histogram @param {number[]} counts @param {number} fraction
+ * Interpolates within a bucket, as Prometheus does. Null if there were no requests.
+ * @param {(number | null)[]} bounds @param {number[]} counts @param {number} fraction
  */
-function quantile(histogram, counts, fraction) {
+function quantile(bounds, counts, fraction) {
   let rank = fraction * sum(counts, (count) => count);
-  if (rank <= 0 || counts.some((count) => count < 0)) return null;
+  if (rank <= 0) return null;
   let lower = 0;
-  for (const [bucket, [upper]] of histogram.entries()) {
+  for (const [bucket, upper] of bounds.entries()) {
     if (upper === null) break;
     if (rank <= counts[bucket]) return lower + ((upper - lower) * rank) / counts[bucket];
     rank -= counts[bucket];

@@ -11,25 +11,6 @@ export function parseJson(text) {
 /** @param {Json | undefined} json @returns {json is JsonObject} */
 export const isObject = (json) => typeof json === "object" && json !== null && !Array.isArray(json) && !JSON.isRawJSON(json);
 
-/**
- * If `before` is a sorted set, spells the numbers of `after` as scores, so that it is one too.
- * @param {JsonObject} before @param {JsonObject} after
- */
-export function keepScores(before, after) {
-  const isScore = (/** @type {Json} */ json) => /^-?\d.*(E-0|E\+0999)$/.test(JSON.stringify(json));
-  const scores = Object.values(before);
-  if (scores.length === 0 || !scores.every(isScore)) return;
-
-  for (const [name, json] of Object.entries(after)) {
-    if (isScore(json)) continue;
-    const number = Number(JSON.stringify(json));
-    if (Number.isNaN(number)) throw new Error(`This is a sorted set, so the value of “${name}” must be a number.`);
-
-    const digits = number.toLocaleString("en-US", { useGrouping: false, maximumSignificantDigits: 21 });
-    after[name] = JSON.rawJSON(Number.isFinite(number) ? `${digits}E-0` : `${Math.sign(number)}E+0999`);
-  }
-}
-
 /** The dotted path of the peer's responses. @param {string[]} names */
 export const pathText = (names) => names.map((name) => name.replace(/[.\\]/g, "\\$&") || "\\e").join(".");
 

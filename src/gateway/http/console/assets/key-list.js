@@ -2,7 +2,7 @@
 
 import { getJson } from "./api.js";
 import { fromJson, keyLink, keyToUrl } from "./bytes.js";
-import { DATABASES, keyIn, keyName } from "./database.js";
+import { DATABASES, databaseOf, keyIn, keyName } from "./database.js";
 import { byId, html, messageOf, toast } from "./dom.js";
 import { createKey } from "./editor.js";
 import { plural } from "./format.js";
@@ -56,9 +56,14 @@ function markCurrent() {
   for (const link of list.querySelectorAll("a")) link.ariaCurrent = link.hash === location.hash ? "true" : null;
 }
 
-/** Called on every navigation within the key browser. The list is kept while the user goes from key to key. */
-export function openKeyList() {
-  if (latest === 0 || location.hash === "#keys") search();
+/**
+ * Called on every navigation within the key browser. The list is kept while the user goes from key to key in one database.
+ * @param {Bytes | null} key
+ */
+export function openKeyList(key) {
+  const isElsewhere = key !== null && databaseOf(key) !== database.selectedIndex && databaseOf(key) < DATABASES;
+  if (isElsewhere) database.selectedIndex = databaseOf(key);
+  if (latest === 0 || key === null || isElsewhere) search();
   markCurrent();
 }
 

@@ -9,6 +9,7 @@ import { duration } from "./format.js";
 import { search } from "./key-list.js";
 import { hideReplicas, showReplicas } from "./replicas.js";
 import { renderConflicts } from "./siblings.js";
+import { isSortedSet } from "./sorted-set.js";
 import { exists, explain, read, remove } from "./store.js";
 import { download } from "./transfer.js";
 import { describe, renderValue } from "./value.js";
@@ -81,17 +82,19 @@ function show(entry, why, title, reload) {
   const facts = html(
     "p",
     { class: "facts" },
-    ...(value ? describe(value) : []).map((fact) => html("span", { class: "pill" }, fact)),
+    // With conflicts, the value lacks some fields, so only its kind is given.
+    ...(value ? describe(value).slice(0, whole ? undefined : 1) : []).map((fact) => html("span", { class: "pill" }, fact)),
     conflicts.length > 0 && html("span", { class: "pill warn" }, "siblings"),
     expiresAt !== null && html("span", { class: "pill move" }, `expires in ${duration(expiresAt - Date.now())}`),
   );
+  const isSorted = value?.kind === "json" && isSortedSet(value.json);
   const remark = (/** @type {string} */ text) => html("p", { class: "dim" }, text);
   fill(
     panel,
     html("header", {}, title, actions),
     exists(entry) ? facts : remark("This key does not exist."),
     ...renderConflicts(entry, why, () => done("Resolved")),
-    value && conflicts.length > 0 && html("h3", {}, "Fields without conflicts"),
+    value && conflicts.length > 0 && html("h3", {}, `${isSorted ? "Members" : "Fields"} without conflicts`),
     value && renderValue(value),
     value?.kind === "counter" && remark("Change a counter with henge incr, or INCR over the Redis protocol."),
     value?.kind === "set" && remark("Change a set with SADD and SREM over the Redis protocol."),

@@ -1,6 +1,7 @@
-// Starts the console: routing by URL fragment, and the poll of /overview that feeds both views.
+// Starts the console: routing by URL fragment, and the poll of /overview that feeds the health line and the rings.
 
-import { getJson } from "./api.js";
+import { openActivity, startActivity } from "./activity.js";
+import { getJson, poll } from "./api.js";
 import { keyFromUrl } from "./bytes.js";
 import { showCluster } from "./cluster.js";
 import { byId } from "./dom.js";
@@ -11,26 +12,26 @@ import { updateKeyRing } from "./replicas.js";
 import { startTheme } from "./theme.js";
 import { startTokenButton } from "./token.js";
 
-const POLL_INTERVAL_MS = 1000;
-
 function route() {
   const match = /^#keys(?:\/(.+))?$/.exec(location.hash);
-  for (const [view, isCurrent] of Object.entries({ cluster: !match, keys: match })) {
-    byId(view).hidden = !isCurrent;
-    byId(`${view}-tab`).ariaCurrent = isCurrent ? "page" : null;
+  const current = match ? "keys" : location.hash === "#activity" ? "activity" : "cluster";
+  for (const view of ["cluster", "keys", "activity"]) {
+    byId(view).hidden = view !== current;
+    byId(`${view}-tab`).ariaCurrent = view === current ? "page" : null;
   }
+
   if (match) {
-    openKeyList();
-    openKey(match[1] ? keyFromUrl(match[1]) : null);
+    const key = match[1] ? keyFromUrl(match[1]) : null;
+    openKeyList(key);
+    openKey(key);
   }
+  if (current === "activity") openActivity();
+  if (location.hash === "#serial") byId("serial-card").scrollIntoView();
 }
 
-async function poll() {
-  const started = performance.now();
-  // A hidden tab sends nothing, which lets the peer stop surveying.
+async function survey() {
   /** @type {Overview | undefined} */
-  const overview = document.hidden ? undefined : await getJson("/overview").catch(showPollFailure);
-  setTimeout(poll, started + POLL_INTERVAL_MS - performance.now());
+  const overview = await getJson("/overview").catch(showPollFailure);
   if (!overview) return;
   showHealth(overview);
   showCluster(overview);
@@ -41,4 +42,5 @@ startTheme();
 startTokenButton();
 addEventListener("hashchange", route);
 route();
-poll();
+poll(survey);
+startActivity();

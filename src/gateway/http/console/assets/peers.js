@@ -2,9 +2,11 @@
 
 import { html, patch } from "./dom.js";
 import { stateTone } from "./events.js";
-import { duration, short, size, whole } from "./format.js";
+import { duration, latency, short, size, whole } from "./format.js";
 import { heldHints, hintsByTarget } from "./history.js";
 import { placePeers } from "./ring-layout.js";
+
+/** @typedef {import("./history.js").Recent} Recent */
 
 const HEADINGS = [
   "Peer",
@@ -14,6 +16,8 @@ const HEADINGS = [
   "Partitions",
   "Keys",
   "Requests/s",
+  "p99",
+  "Log sync",
   "Memory",
   "Disk",
   "Hints for it",
@@ -21,6 +25,10 @@ const HEADINGS = [
   "Uptime",
   "Version",
 ];
+
+/** A peer's log sync is marked if it takes this many times as long as is typical of the others, and long enough to matter. */
+const SLOW_SYNC_FACTOR = 3;
+const SLOW_SYNC_SECONDS_MIN = 0.005;
 
 export class PeerTable {
   #body = html("tbody");
@@ -47,13 +55,15 @@ export class PeerTable {
     const hints = hintsByTarget(overview);
     const owned = shares(overview.owners, nodes.length);
     const planned = overview.change ? shares(overview.change.owners, nodes.length) : owned;
+    const recents = nodes.map((node) => history.recentOf(node.peer.member));
     // Rows and unchanged cells are kept, so that an update does not take the focus from a button.
     while (this.#body.rows.length > nodes.length) this.#body.deleteRow(-1);
     nodes.forEach((node, position) => {
       const [before, after] = [owned[position], planned[position]];
       const partitions = before === after ? whole(before) : `${before} → ${after}`;
       const row = this.#body.rows[position] ?? this.#body.insertRow();
-      patch(row, [this.#nameCell(node), ...cells(node.peer, partitions, hints[position], history.ratesOf(node.peer.member))]);
+      const sync = syncTime(recents, position);
+      patch(row, [this.#nameCell(node), ...cells(node.peer, partitions, hints[position], recents[position], sync)]);
     });
   }
 
@@ -80,8 +90,25 @@ function shares(owners, peers) {
   return counts;
 }
 
-/** @param {Peer} peer @param {string} partitions @param {number} hints @param {import("./history.js").Rates | null} rates */
-function cells(peer, partitions, hints, rates) {
+/**
+ * One peer's mean sync time, marked if its disk is slower than those of the others.
+ * @param {(Recent | null)[]} recents @param {number} position
+ */
+function syncTime(recents, position) {
+  const own = recents[position]?.meanSync ?? null;
+  if (own === null) return null;
+
+  const others = recents.flatMap((recent, other) => (other === position ? [] : (recent?.meanSync ?? []))).sort((a, b) => a - b);
+  const median = others.at(Math.floor((others.length - 1) / 2));
+  if (median === undefined || own < Math.max(SLOW_SYNC_SECONDS_MIN, SLOW_SYNC_FACTOR * median)) return latency(own);
+  return html("span", { class: "pill warn", title: `The other peers take about ${latency(median)}` }, latency(own));
+}
+
+/**
+ * @param {Peer} peer @param {string} partitions @param {number} hints @param {Recent | null} recent
+ * @param {import("./dom.js").Child} sync
+ */
+function cells(peer, partitions, hints, recent, sync) {
   const { status } = peer;
   const copied = peer.pulls_done < peer.pulls_total ? ` ${Math.floor((100 * peer.pulls_done) / peer.pulls_total)}%` : "";
   const state = html(
@@ -96,7 +123,9 @@ function cells(peer, partitions, hints, rates) {
     peer.address,
     partitions,
     status && whole(status.keys),
-    rates && short(rates.reads + rates.writes),
+    recent && short(recent.rates.reads + recent.rates.writes + recent.rates.transactions),
+    recent && recent.p99 !== null && latency(recent.p99),
+    sync,
     status && `${size(status.memory_held_bytes + status.memory_cache_bytes)} of ${size(status.memory_bytes_max)}`,
     status && size(status.log_bytes),
     hints > 0 && html("span", { class: "pill warn" }, whole(hints)),

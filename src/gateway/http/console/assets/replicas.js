@@ -1,5 +1,8 @@
-// Where a key is stored: its replicas on the ring, and a table of which one holds which version.
+// Where a key is stored: its replicas on the ring, and a table of which one holds which write.
+//
+// /why lists a version for each field, member and share of a counter. Users know versions as siblings, so only those get the name.
 
+import { binaryText } from "./bytes.js";
 import { byId, fill, html } from "./dom.js";
 import { isLive } from "./entry.js";
 import { clock, plural } from "./format.js";
@@ -38,7 +41,22 @@ function badgeOf({ name, owner, held }, { versions }) {
   if (!held.readable) return { text: "unreadable", tone: "bad" };
   if (!owner) return { text: held.owed_to.length > 0 ? "hint" : "copy", tone: "warn" };
   const isStale = versions.some((version) => version.fate !== "expired" && isLive(version) !== version.held_by.includes(name));
-  return isStale ? { text: "stale", tone: "warn" } : { text: plural(held.versions, "version"), tone: "good" };
+  if (isStale) return { text: "stale", tone: "warn" };
+  if (held.versions === 0) return { text: "empty", tone: "good" };
+  const concurrent = mostSiblings(versions);
+  return { text: concurrent > 1 ? plural(concurrent, "version") : "in sync", tone: "good" };
+}
+
+/** The largest number of concurrent versions of one value. @param {Version[]} versions */
+function mostSiblings(versions) {
+  const paths = versions.filter(({ fate }) => fate.startsWith("sibling")).map(({ path }) => path);
+  return Math.max(0, ...paths.map((path) => paths.filter((other) => other === path).length));
+}
+
+/** @param {Version} version */
+function partText({ path, kind }) {
+  if (kind === "an amount") return `${path} (increments)`.trimStart();
+  return binaryText(path) ?? (path || "(whole value)");
 }
 
 /** @param {Why | string} why Or the reason why it is missing. */
@@ -68,21 +86,25 @@ export function showReplicas(why) {
     byId("replicas"),
     html("ul", {}, ...summaries),
     why.versions.length > 0 &&
-      html("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Versions" }, versionTable(why, replicas)),
-    omitted > 0 && html("p", { class: "dim" }, `${plural(omitted, "more version")} not shown`),
+      html("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Writes" }, versionTable(why, replicas)),
+    omitted > 0 && html("p", { class: "dim" }, `${plural(omitted, "more write")} not shown`),
   );
 }
 
 /** @param {Why} why @param {Replica[]} replicas */
 function versionTable({ versions }, replicas) {
-  const headings = ["Path", "Version", ...replicas.map((replica) => replica.name)];
+  const headings = [
+    versions.some(({ path }) => path) ? "Field or member" : "Part",
+    "Write",
+    ...replicas.map((replica) => replica.name),
+  ];
   const rows = versions.slice(0, ROWS_MAX).map((version) => {
     const tone = version.fate.startsWith("sibling") ? "warn" : "";
     const holds = (/** @type {Replica} */ { name, held }) => (version.held_by.includes(name) ? "✓" : held ? "–" : "?");
     return html(
       "tr",
       {},
-      html("td", {}, html("span", { class: "data" }, version.path || "(whole value)")),
+      html("td", {}, html("span", { class: "data" }, partText(version))),
       html(
         "td",
         { title: `${version.kind}, written at ${clock(version.wall_ms)}` },

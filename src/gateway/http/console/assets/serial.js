@@ -1,16 +1,24 @@
-// The table of serial databases, from the copies of the serving peer.
+// The table of serial databases, from the copies of the serving peer, and the note in the key list that points to it.
 
 import { byId, html, patch } from "./dom.js";
-import { size, sum, whole } from "./format.js";
+import { plural, size, sum, whole } from "./format.js";
 
 /** @param {Overview} overview */
 export function showSerial({ serial, peers, me }) {
   byId("serial-card").hidden = !serial?.databases.length;
+  byId("serial-note").hidden = byId("serial-card").hidden;
   if (!serial) return;
+
+  const keys = plural(
+    sum(serial.databases, (database) => database.keys),
+    "key",
+  );
+  const link = html("a", { href: "#serial" }, "serial databases");
+  patch(byId("serial-note"), [new Text(`Not listed: ${keys} in `), link, new Text(". Use a Redis client at the serial port.")]);
 
   const used = sum(serial.databases, (database) => database.memory_bytes);
   patch(byId("serial-summary"), [new Text(`${size(used)} of ${size(serial.memory_bytes_max)} at ${peers[me].name}`)]);
-  patch(byId("serial"), serial.databases.map(row));
+  patch(byId("serial-databases"), serial.databases.map(row));
 }
 
 /** @param {SerialDatabase} database */

@@ -30,10 +30,12 @@ export function requireToken() {
   return (asking ??= ask(reason, true).finally(() => (asking = null)));
 }
 
+export async function changeToken() {
+  // Reloading also drops whatever the previous token was allowed to see.
+  if (await ask("Enter another token, or none to sign out.", false)) location.reload();
+}
+
 export function startTokenButton() {
   byId("token").hidden = !token();
-  byId("token").addEventListener("click", async () => {
-    // Reloading also drops whatever the previous token was allowed to see.
-    if (await ask("Enter another token, or none to sign out.", false)) location.reload();
-  });
+  byId("token").addEventListener("click", changeToken);
 }

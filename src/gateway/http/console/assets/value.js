@@ -1,9 +1,10 @@
 // Displays values, always as text: documents as trees, other data as UTF-8 or hexadecimal.
 
-import { INVISIBLE, keyText, textOf, toHex } from "./bytes.js";
+import { INVISIBLE, binaryText, keyText, textOf, toHex } from "./bytes.js";
 import { button, html } from "./dom.js";
 import { plural, size } from "./format.js";
 import { isObject } from "./json.js";
+import { isScore, isSortedSet, ranked, scoreText } from "./sorted-set.js";
 
 /** Children of a tree node are rendered when it is opened, this many at a time. */
 const PAGE = 200;
@@ -23,7 +24,7 @@ export function readableText(bytes) {
 export function describe(value) {
   switch (value.kind) {
     case "json":
-      return [isObject(value.json) ? "document" : "JSON"];
+      return describeJson(value.json);
     case "counter":
       return ["counter"];
     case "set":
@@ -33,6 +34,15 @@ export function describe(value) {
     case "object":
       return [value.type || "bytes", size(value.length)];
   }
+}
+
+/** No type is stored. As for TYPE, an object is a hash if it has only strings. @param {Json} json */
+function describeJson(json) {
+  if (!isObject(json)) return [isScore(json) ? "score" : "JSON"];
+  const values = Object.values(json);
+  if (isSortedSet(json)) return ["sorted set", plural(values.length, "member")];
+  const isHash = values.length > 0 && values.every((value) => typeof value === "string");
+  return [isHash ? "hash or document" : "document", plural(values.length, "field")];
 }
 
 /** @param {Value} value */
@@ -49,8 +59,18 @@ export function renderValue(value) {
     case "object":
       return html("p", { class: "value dim" }, "A large value. Download it to see its contents.");
     default:
+      if (isObject(value.json) && isSortedSet(value.json)) return renderSortedSet(value.json);
       return html("div", { class: "value" }, renderJson(null, value.json, 0));
   }
+}
+
+/** @param {JsonObject} set */
+function renderSortedSet(set) {
+  const rows = paged(ranked(set), ({ member, json }) =>
+    html("div", {}, html("span", { class: "number" }, scoreText(json)), html("span", { class: "data" }, keyText(member) || '""')),
+  );
+  const heading = html("div", { class: "dim" }, html("span", {}, "Score"), html("span", {}, "Member"));
+  return html("div", { class: "value scores", tabindex: 0 }, heading, rows);
 }
 
 /** @param {Bytes} bytes */
@@ -78,13 +98,19 @@ const literal = (json) =>
       .join(""),
   );
 
+/** @param {Json} json */
+function leafText(json) {
+  if (isScore(json)) return scoreText(json);
+  return (typeof json === "string" && binaryText(json)) || literal(json);
+}
+
 /** @param {string | null} name @param {Json} json @param {number} depth @returns {HTMLElement} */
 function renderJson(name, json, depth) {
-  const label = name !== null && html("span", { class: "member data" }, literal(name).slice(1, -1) || '""');
+  const label = name !== null && html("span", { class: "member data" }, binaryText(name) ?? (literal(name).slice(1, -1) || '""'));
   const children = isObject(json) || Array.isArray(json) ? Object.entries(json) : [];
   if (children.length === 0) {
     const kind = typeof json === "string" ? "string" : JSON.isRawJSON(json) ? "number" : "constant";
-    return html("div", { class: "leaf" }, label, html("span", { class: `${kind} data` }, literal(json)));
+    return html("div", { class: "leaf" }, label, html("span", { class: `${kind} data` }, leafText(json)));
   }
   const count = Array.isArray(json) ? `[${plural(children.length, "item")}]` : `{${plural(children.length, "field")}}`;
   const node = html("details", {}, html("summary", {}, label, html("span", { class: "dim" }, count)));
