@@ -18,8 +18,11 @@ pub(crate) use crate::message::bucket_key::is_bucket_key;
 pub(crate) use crate::message::bucket_key::{BUCKETS_ROOT, BucketKey, Role, UPLOADS_ROOT, is_bucket_name};
 pub use grant::{Action, Grant, Rights};
 pub use request::{AccessReply, AccessRequest, SecurityReport, TlsReport, Validity};
+pub(crate) use table::{CreateError, Extras};
 pub use table::{TokenRecord, TokenSync, TokenTable};
 pub use token::{S3Secret, Token, TokenError, TokenHash};
 
 /// The protocol version that introduced TLS, tokens and HMAC proofs.
 pub const PROTOCOL_ACCESS: u16 = 4;
+/// The protocol version that introduced the expiry of tokens. An older peer would accept an expired one.
+pub(crate) const PROTOCOL_TOKEN_EXPIRY: u16 = 7;

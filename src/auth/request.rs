@@ -1,6 +1,6 @@
 //! Requests that manage tokens or inspect a peer's security settings, and their replies. They need protocol 4.
 
-use super::{Action, S3Secret, TokenRecord};
+use super::{Action, S3Secret, TokenHash, TokenRecord};
 use serde::{Deserialize, Serialize};
 
 /// A request from an operator's tool.
@@ -19,6 +19,11 @@ pub enum AccessRequest {
     CreateWithSecret(TokenRecord, S3Secret),
     /// Returns [`AccessReply::Names`] of the tokens that have an S3 secret. It needs protocol 5.
     ListWithSecrets,
+    /// Like `Create` or `CreateWithSecret`, for a token that expires at this time, in Unix milliseconds. The cluster must require
+    /// protocol 7.
+    CreateExpiring(TokenRecord, Option<S3Secret>, u64),
+    /// Returns [`AccessReply::Expiries`]. It needs protocol 7.
+    ListExpiries,
 }
 
 /// The reply to an [`AccessRequest`].
@@ -42,6 +47,8 @@ pub enum AccessReply {
     Refused(String),
     /// The names of some tokens.
     Names(Vec<String>),
+    /// The tokens that expire, each with that time in Unix milliseconds.
+    Expiries(Vec<(TokenHash, u64)>),
 }
 
 /// One peer's security settings.
@@ -88,6 +95,7 @@ impl AccessRequest {
             AccessRequest::Report => Action::Status,
             AccessRequest::List | AccessRequest::Create(_) | AccessRequest::Revoke(_) => Action::Admin,
             AccessRequest::CreateWithSecret(..) | AccessRequest::ListWithSecrets => Action::Admin,
+            AccessRequest::CreateExpiring(..) | AccessRequest::ListExpiries => Action::Admin,
         }
     }
 }

@@ -5,9 +5,12 @@
 //!
 //! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. Older releases
 //! thus store, replicate and revoke it, and no client can present it to them, since that would take a preimage.
+//!
+//! A token's expiry never changes, and the table has no clock. An expired token stays until it is revoked, so a peer whose clock
+//! jumps ahead destroys nothing.
 
 use super::grant::GrantError;
-use super::{Grant, S3Secret, TokenHash};
+use super::{Grant, PROTOCOL_TOKEN_EXPIRY, S3Secret, TokenHash};
 use crate::broken::mutant;
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
 use crate::msgpack;
@@ -17,7 +20,9 @@ use twox_hash::XxHash3_64;
 
 /// The start of the stored table, followed by the format version.
 const MAGIC: &[u8; 4] = b"HNGT";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
+/// The format of a table in which no token expires. Earlier releases read it.
+const FORMAT_WITHOUT_EXPIRY: u8 = 1;
 
 /// A token as peers know it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -32,13 +37,40 @@ pub struct TokenRecord {
     pub created_ms: u64,
 }
 
+/// The attributes of a token that are newer than the released [`TokenRecord`].
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Extras {
+    pub s3_secret: Option<S3Secret>,
+    /// In Unix milliseconds.
+    pub expires_ms: Option<u64>,
+}
+
+/// A token or its S3 secret in the table.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(from = "EncodedEntry", into = "EncodedEntry")]
+struct Entry {
+    record: TokenRecord,
+    expires_ms: Option<u64>,
+}
+
+/// Without an expiry, it has the encoding of a [`TokenRecord`].
+#[derive(Serialize, Deserialize)]
+struct EncodedEntry {
+    name: String,
+    hash: TokenHash,
+    grant: Grant,
+    created_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+}
+
 /// One peer's copy of the tokens.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct TokenTable {
     /// The highest counter of each actor. Only whole tables are merged, so there are no gaps.
     clock: BTreeMap<u64, u64>,
     /// The live tokens by dot: actor and counter.
-    tokens: BTreeMap<(u64, u64), TokenRecord>,
+    tokens: BTreeMap<(u64, u64), Entry>,
 }
 
 /// A message on a link.
@@ -62,6 +94,12 @@ pub(crate) enum CreateError {
     Exists { name: String },
     #[error("a cluster has at most {TOKENS_MAX} tokens; revoke one")]
     TableFull,
+    #[error(
+        "a token that expires needs a cluster of protocol {PROTOCOL_TOKEN_EXPIRY}: upgrade every peer, and run `henge cluster upgrade`"
+    )]
+    NeedsUpgrade,
+    #[error("by this peer's clock, the token would already have expired; give it longer, or correct the clocks")]
+    AlreadyExpired,
 }
 
 impl TokenRecord {
@@ -82,18 +120,37 @@ impl TokenRecord {
     }
 }
 
+impl Extras {
+    pub fn has_expired(self, wall_ms: u64) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= wall_ms)
+    }
+}
+
+impl From<EncodedEntry> for Entry {
+    fn from(EncodedEntry { name, hash, grant, created_ms, expires_ms }: EncodedEntry) -> Entry {
+        Entry { record: TokenRecord { name, hash, grant, created_ms }, expires_ms }
+    }
+}
+
+impl From<Entry> for EncodedEntry {
+    fn from(Entry { record: TokenRecord { name, hash, grant, created_ms }, expires_ms }: Entry) -> EncodedEntry {
+        EncodedEntry { name, hash, grant, created_ms, expires_ms }
+    }
+}
+
 impl TokenTable {
     /// The live tokens.
     pub fn records(&self) -> impl Iterator<Item = &TokenRecord> {
-        self.with_secrets().map(|(record, _)| record)
+        self.with_extras().map(|(record, _)| record)
     }
 
-    /// The live tokens, each with its S3 secret if it has one.
-    pub(crate) fn with_secrets(&self) -> impl Iterator<Item = (&TokenRecord, Option<S3Secret>)> {
-        self.tokens.iter().filter_map(|(&(actor, counter), record)| {
-            let namesake = |counter: Option<u64>| self.tokens.get(&(actor, counter?)).filter(|other| other.name == record.name);
-            let secret = namesake(counter.checked_add(1)).map(|entry| S3Secret(entry.hash));
-            namesake(counter.checked_sub(1)).is_none().then_some((record, secret))
+    /// The live tokens, including those that have expired.
+    pub(crate) fn with_extras(&self) -> impl Iterator<Item = (&TokenRecord, Extras)> {
+        self.tokens.iter().filter_map(|(&(actor, counter), Entry { record, expires_ms })| {
+            let namesake =
+                |counter: Option<u64>| self.tokens.get(&(actor, counter?)).filter(|other| other.record.name == record.name);
+            let s3_secret = namesake(counter.checked_add(1)).map(|entry| S3Secret(entry.record.hash));
+            namesake(counter.checked_sub(1)).is_none().then_some((record, Extras { s3_secret, expires_ms: *expires_ms }))
         })
     }
 
@@ -103,30 +160,26 @@ impl TokenTable {
     /// # Errors
     /// A message for the operator, if the record is invalid, its name or hash is taken, or the table is full.
     pub fn create(&mut self, actor: u64, record: TokenRecord) -> Result<(), String> {
-        self.create_with_secret(actor, record, None).map_err(|error| error.to_string())
+        self.create_with_extras(actor, record, Extras::default()).map_err(|error| error.to_string())
     }
 
     /// Like [`TokenTable::create`]. A secret counts as a token of its own towards the limit.
-    pub(crate) fn create_with_secret(
-        &mut self,
-        actor: u64,
-        record: TokenRecord,
-        secret: Option<S3Secret>,
-    ) -> Result<(), CreateError> {
+    pub(crate) fn create_with_extras(&mut self, actor: u64, record: TokenRecord, extras: Extras) -> Result<(), CreateError> {
         record.check()?;
-        match self.with_secrets().find(|(known, _)| known.name == record.name || known.hash == record.hash) {
-            Some(known) if known == (&record, secret) => return Ok(()),
+        match self.with_extras().find(|(known, _)| known.name == record.name || known.hash == record.hash) {
+            Some(known) if known == (&record, extras) => return Ok(()),
             Some((known, _)) => return Err(CreateError::Exists { name: known.name.clone() }),
-            None if self.tokens.len() + usize::from(secret.is_some()) >= TOKENS_MAX => {
+            None if self.tokens.len() + usize::from(extras.s3_secret.is_some()) >= TOKENS_MAX => {
                 return Err(CreateError::TableFull);
             }
             None => {}
         }
-        let secret = secret.map(|S3Secret(hash)| TokenRecord { hash, ..record.clone() });
-        for entry in std::iter::once(record).chain(secret) {
+
+        let secret = extras.s3_secret.map(|S3Secret(hash)| TokenRecord { hash, ..record.clone() });
+        for record in std::iter::once(record).chain(secret) {
             let counter = self.clock.entry(actor).or_default();
             *counter = counter.saturating_add(1);
-            self.tokens.insert((actor, *counter), entry);
+            self.tokens.insert((actor, *counter), Entry { record, expires_ms: extras.expires_ms });
         }
         Ok(())
     }
@@ -134,18 +187,18 @@ impl TokenTable {
     /// Removes the tokens of this name, and returns false if there is none. Both sides of a network partition may have created one.
     pub fn revoke(&mut self, name: &str) -> bool {
         let before = self.tokens.len();
-        self.tokens.retain(|_, record| record.name != name);
+        self.tokens.retain(|_, entry| entry.record.name != name);
         self.tokens.len() < before
     }
 
     /// Merges another copy. Commutative, associative and idempotent.
     pub fn merge(&mut self, other: &TokenTable) {
         self.tokens.retain(|dot, _| other.tokens.contains_key(dot) || !other.has_seen(*dot));
-        for (dot, record) in &other.tokens {
+        for (dot, entry) in &other.tokens {
             let mut is_new = !self.has_seen(*dot);
             mutant!(RevokedTokenReturns, is_new = true);
             if is_new {
-                self.tokens.insert(*dot, record.clone());
+                self.tokens.insert(*dot, entry.clone());
             }
         }
         for (actor, counter) in &other.clock {
@@ -184,7 +237,8 @@ impl TokenTable {
 
     /// The contents of the `TOKENS` file: magic, format version, digest and MessagePack.
     pub fn encode(&self) -> Vec<u8> {
-        [&MAGIC[..], &[FORMAT], &self.digest().to_be_bytes(), &self.body()].concat()
+        let format = if self.tokens.values().any(|entry| entry.expires_ms.is_some()) { FORMAT } else { FORMAT_WITHOUT_EXPIRY };
+        [&MAGIC[..], &[format], &self.digest().to_be_bytes(), &self.body()].concat()
     }
 
     /// Decodes the `TOKENS` file; `None` if it is corrupt.
@@ -198,7 +252,7 @@ impl TokenTable {
             (XxHash3_64::oneshot(body) == u64::from_be_bytes(*digest)).then_some((*format, body))
         };
         match parts() {
-            Some((FORMAT, body)) => Ok(msgpack::decode(body).ok().filter(TokenTable::is_valid)),
+            Some((FORMAT_WITHOUT_EXPIRY | FORMAT, body)) => Ok(msgpack::decode(body).ok().filter(TokenTable::is_valid)),
             Some((newer, _)) if newer > FORMAT => Err(newer),
             _ => Ok(None),
         }
@@ -206,7 +260,7 @@ impl TokenTable {
 
     /// False for a table that `create` and `merge` cannot produce. Check each one that comes from outside.
     pub fn is_valid(&self) -> bool {
-        self.tokens.iter().all(|(dot, record)| self.has_seen(*dot) && record.validate().is_ok())
+        self.tokens.iter().all(|(dot, entry)| self.has_seen(*dot) && entry.record.validate().is_ok())
     }
 
     fn has_seen(&self, (actor, counter): (u64, u64)) -> bool {

@@ -77,7 +77,10 @@ fn merging_is_commutative_associative_and_idempotent_and_never_restores_a_token(
         for step in 0..20 {
             let (at, name) = (rng.random_range(0..3), rng.random_range(0..4).to_string());
             match rng.random_range(0..3) {
-                0 => drop(tables[at].create(at as u64, record(&name, &step.to_string()))),
+                0 => {
+                    let extras = Extras { s3_secret: None, expires_ms: (step % 2 == 0).then_some(step) };
+                    _ = tables[at].create_with_extras(at as u64, record(&name, &step.to_string()), extras);
+                }
                 1 => {
                     revoked.extend(tables[at].records().filter(|record| record.name == name).map(|record| record.hash));
                     tables[at].revoke(&name);
@@ -89,6 +92,12 @@ fn merging_is_commutative_associative_and_idempotent_and_never_restores_a_token(
         let all = merged(&merged(a, b), c);
         assert_eq!((merged(a, b), &all, &all), (merged(b, a), &merged(a, &merged(b, c)), &merged(&all, a)));
         assert!(all.is_valid() && all.records().all(|record| !revoked.contains(&record.hash)));
+        for (record, extras) in all.with_extras() {
+            assert_eq!(
+                extras.expires_ms,
+                (0..20).step_by(2).find(|step| record.hash == TokenHash::of(step.to_string().as_bytes()))
+            );
+        }
     }
 }
 
@@ -112,9 +121,10 @@ fn two_full_tables_fit_one_message() {
             ..record(&name, &format!("{actor}{name}"))
         }
     };
+    let extras = Extras { s3_secret: None, expires_ms: Some(u64::MAX) };
     let [a, b] = [u64::MAX, u64::MAX - 1].map(|actor| {
         let mut table = TokenTable::default();
-        (0..TOKENS_MAX).for_each(|number| table.create(actor, largest(actor, number)).unwrap());
+        (0..TOKENS_MAX).for_each(|number| table.create_with_extras(actor, largest(actor, number), extras).unwrap());
         assert!(table.create(actor, largest(actor, TOKENS_MAX)).is_err());
         table
     });
@@ -150,17 +160,32 @@ fn an_s3_secret_travels_with_its_token_and_is_no_token_itself() {
     let (mut table, secret) = (TokenTable::default(), S3Secret::generate([1, 2]));
     table.create(1, record("before", "1")).unwrap();
     for _ in 0..2 {
-        table.create_with_secret(1, record("app", "2"), Some(secret)).unwrap();
+        table.create_with_extras(1, record("app", "2"), Extras { s3_secret: Some(secret), expires_ms: None }).unwrap();
     }
     assert!(table.create(1, record("app", "2")).is_err());
     // The other side of a network partition has created the same name.
     let mut other = TokenTable::default();
     other.create(2, record("app", "3")).unwrap();
     let mut table = TokenTable::decode(&merged(&table, &other).encode()).unwrap().unwrap();
-    let listed: Vec<_> = table.with_secrets().map(|(record, secret)| (record.clone(), secret)).collect();
+    let listed: Vec<_> = table.with_extras().map(|(record, extras)| (record.clone(), extras.s3_secret)).collect();
     assert_eq!(listed, [(record("before", "1"), None), (record("app", "2"), Some(secret)), (record("app", "3"), None)]);
 
     table.revoke("app");
     table.create(1, record("app", "4")).unwrap();
-    assert_eq!(table.with_secrets().map(|(_, secret)| secret).collect::<Vec<_>>(), [None, None]);
+    assert_eq!(table.with_extras().map(|(_, extras)| extras.s3_secret).collect::<Vec<_>>(), [None, None]);
+}
+
+#[test]
+fn the_file_has_format_2_only_while_a_token_expires() {
+    let mut table = TokenTable::default();
+    table.create(1, record("lasting", "1")).unwrap();
+    let extras = Extras { s3_secret: Some(S3Secret::generate([1, 2])), expires_ms: Some(10) };
+    table.create_with_extras(1, record("brief", "2"), extras).unwrap();
+    assert!(table.create_with_extras(1, record("brief", "2"), Extras { expires_ms: Some(11), ..extras }).is_err());
+
+    assert_eq!([9, 10].map(|now_ms| extras.has_expired(now_ms)), [false, true]);
+    assert_eq!(table.encode()[4], 2);
+    assert_eq!(TokenTable::decode(&table.encode()), Ok(Some(table.clone())));
+    table.revoke("brief");
+    assert_eq!(table.encode()[4], 1);
 }

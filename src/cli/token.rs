@@ -2,14 +2,16 @@
 
 use super::layout::{self, plural};
 use super::private_file::NewFile;
+use super::request_flags::parse_ttl;
 use super::{Exit, GlobalArgs, output};
-use crate::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, Token, TokenRecord};
+use crate::auth::{AccessReply, AccessRequest, Grant, PROTOCOL_TOKEN_EXPIRY, Rights, S3Secret, Token, TokenHash, TokenRecord};
 use crate::client::{Admin, ClientError};
 use crate::gateway::json::KeyJson;
 use crate::message::{DatabaseId, PROTOCOL_ATTRIBUTES, database_suffix, key_name};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use serde_json::json;
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -41,6 +43,9 @@ enum Command {
         /// Print or write credentials for S3 clients instead, as shell variables; --json shows the token as well
         #[arg(long)]
         s3: bool,
+        /// Let it expire after this long, such as 12h or 90d [default: never]
+        #[arg(long = "ttl", value_name = "DURATION", value_parser = parse_ttl)]
+        ttl_ms: Option<u64>,
     },
     /// List the tokens
     List,
@@ -56,6 +61,8 @@ pub(super) struct NewToken {
     token: Token,
     record: TokenRecord,
     s3_secret: Option<S3Secret>,
+    /// In Unix milliseconds.
+    expires_ms: Option<u64>,
 }
 
 /// The members that have stored a change, and those that have yet to.
@@ -68,9 +75,12 @@ pub(super) struct Spread {
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let admin = Admin::connect_to_any(&global.peer, &global.connector()?).await?;
     match args.command {
-        Command::Create { name, rights, prefixes, databases, output, s3 } => {
+        Command::Create { name, rights, prefixes, databases, output, s3, ttl_ms } => {
             let grant = Grant { rights, prefixes: granted_prefixes(&prefixes, &databases) };
-            let (created, spread) = NewToken::generate(name, grant, s3)?.create(&admin, output.as_deref()).await?;
+            let mut token = NewToken::generate(name, grant, s3)?;
+            token.expires_ms = ttl_ms.map(|ttl_ms| token.record.created_ms + ttl_ms);
+
+            let (created, spread) = token.create(&admin, output.as_deref()).await?;
             warn_of_open_listeners(&admin).await;
             show_created(&created, output.is_none(), &spread, global.json)
         }
@@ -84,7 +94,7 @@ impl NewToken {
         let token = Token::generate(rand::random());
         let record = TokenRecord { name, hash: token.hash(), grant, created_ms: wall_ms() };
         record.validate().map_err(|reason| Exit::new(Exit::USAGE, reason))?;
-        Ok(NewToken { token, record, s3_secret: for_s3.then(|| S3Secret::generate(rand::random())) })
+        Ok(NewToken { token, record, s3_secret: for_s3.then(|| S3Secret::generate(rand::random())), expires_ms: None })
     }
 
     /// The token, or the variables of an S3 client. No value needs quotes.
@@ -97,12 +107,16 @@ impl NewToken {
 
     /// Sends the token's hash and S3 secret, and writes its credentials to `file` if there is one.
     pub(super) async fn create(self, admin: &Admin, file: Option<&Path>) -> Result<(NewToken, Spread), Exit> {
-        let request = match self.s3_secret {
-            Some(_) if admin.protocol() < PROTOCOL_ATTRIBUTES => {
-                return Err(Exit::new(Exit::REFUSED, "this peer runs a release without S3; upgrade it, or use another --peer"));
-            }
-            Some(secret) => AccessRequest::CreateWithSecret(self.record.clone(), secret),
-            None => AccessRequest::Create(self.record.clone()),
+        let record = self.record.clone();
+        let too_old = |feature: &str| {
+            Exit::new(Exit::REFUSED, format!("this peer runs a release without {feature}; upgrade it, or use another --peer"))
+        };
+        let request = match (self.s3_secret, self.expires_ms) {
+            (_, Some(_)) if admin.protocol() < PROTOCOL_TOKEN_EXPIRY => return Err(too_old("tokens that expire")),
+            (secret, Some(expires_ms)) => AccessRequest::CreateExpiring(record, secret, expires_ms),
+            (Some(_), None) if admin.protocol() < PROTOCOL_ATTRIBUTES => return Err(too_old("S3")),
+            (Some(secret), None) => AccessRequest::CreateWithSecret(record, secret),
+            (None, None) => AccessRequest::Create(record),
         };
 
         // Written first: a token that cannot be saved must not be created.
@@ -133,11 +147,22 @@ pub(super) async fn s3_access_keys(admin: &Admin) -> Result<Vec<String>, Exit> {
     }
 }
 
+/// When each token expires that has an expiry, in Unix milliseconds.
+async fn expiries(admin: &Admin) -> Result<HashMap<TokenHash, u64>, Exit> {
+    if admin.protocol() < PROTOCOL_TOKEN_EXPIRY {
+        return Ok(HashMap::new());
+    }
+    match admin.access(AccessRequest::ListExpiries).await? {
+        AccessReply::Expiries(expiries) => Ok(expiries.into_iter().collect()),
+        other => Err(unexpected(other)),
+    }
+}
+
 /// Only the credentials go to standard output, so that a script can capture them.
 fn show_created(created: &NewToken, shows_credentials: bool, spread: &Spread, json: bool) -> Result<(), Exit> {
-    let NewToken { token, record, s3_secret } = created;
+    let NewToken { token, record, s3_secret, expires_ms } = created;
     if json {
-        let mut line = record_json(record, s3_secret.is_some());
+        let mut line = record_json(record, s3_secret.is_some(), *expires_ms);
         let text = String::from_utf8_lossy(token.expose());
         line["token"] = json!(shows_credentials.then_some(text));
         line["stored"] = json!(spread.stored);
@@ -151,7 +176,8 @@ fn show_created(created: &NewToken, shows_credentials: bool, spread: &Spread, js
         if shows_credentials {
             output::print_line(created.credentials())?;
         }
-        output::eprint_line(format!("token {} has {}", record.name, record.grant));
+        let expiry = expires_ms.map(|ms| format!(", and expires in {}", output::duration_text(ms - record.created_ms)));
+        output::eprint_line(format!("token {} has {}{}", record.name, record.grant, expiry.unwrap_or_default()));
     }
     spread.report("accept it")
 }
@@ -163,19 +189,26 @@ async fn list(admin: &Admin, json: bool) -> Result<(), Exit> {
     };
     records.sort_by(|a, b| a.name.cmp(&b.name));
     let s3 = s3_access_keys(admin).await?;
+    let expiries = expiries(admin).await?;
 
     if json {
-        return records.iter().try_for_each(|record| output::print_line(record_json(record, s3.contains(&record.name))));
+        let line = |record: &TokenRecord| record_json(record, s3.contains(&record.name), expiries.get(&record.hash).copied());
+        return records.iter().try_for_each(|record| output::print_line(line(record)));
     }
 
     let mut table = layout::table();
-    table.set_header(["name", "rights", "prefixes", "age", "s3"]);
-    for TokenRecord { name, grant, created_ms, .. } in records {
+    table.set_header(["name", "rights", "prefixes", "age", "s3", "expires"]);
+    for TokenRecord { name, hash, grant, created_ms } in records {
         let prefixes: Vec<String> = grant.prefixes.iter().map(|prefix| prefix_text(prefix)).collect();
         let prefixes = if prefixes.is_empty() { "all keys".to_string() } else { prefixes.join(" ") };
         let age = output::duration_text(wall_ms().saturating_sub(created_ms));
         let s3 = if s3.contains(&name) { "yes" } else { "" };
-        table.add_row([name, grant.rights.to_string(), prefixes, age, s3.to_string()]);
+        let expiry = match expiries.get(&hash).map(|expires_ms| expires_ms.saturating_sub(wall_ms())) {
+            Some(0) => "expired".to_string(),
+            Some(ms) => format!("in {}", output::duration_text(ms)),
+            None => "never".to_string(),
+        };
+        table.add_row([name, grant.rights.to_string(), prefixes, age, s3.to_string(), expiry]);
     }
     output::print_line(table)
 }
@@ -234,12 +267,16 @@ async fn warn_of_open_listeners(admin: &Admin) {
     }
 }
 
-fn record_json(TokenRecord { name, grant, created_ms, .. }: &TokenRecord, has_s3_secret: bool) -> serde_json::Value {
+fn record_json(
+    TokenRecord { name, grant, created_ms, .. }: &TokenRecord,
+    has_s3_secret: bool,
+    expires_ms: Option<u64>,
+) -> serde_json::Value {
     let prefixes: Vec<_> = grant.prefixes.iter().map(|prefix| KeyJson::new(key_name(prefix))).collect();
     let databases: Vec<usize> = grant.prefixes.iter().map(|prefix| DatabaseId::of(prefix).index()).collect();
     json!({
         "name": name, "rights": grant.rights.to_string(), "prefixes": prefixes, "prefix_dbs": databases, "created_ms": created_ms,
-        "s3": has_s3_secret,
+        "s3": has_s3_secret, "expires_ms": expires_ms,
     })
 }
 

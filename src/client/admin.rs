@@ -120,7 +120,10 @@ impl Admin {
         let mut out = BytesMut::new();
         encode_access_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
 
-        let is_change = !matches!(request, AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets);
+        let is_change = !matches!(
+            request,
+            AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets | AccessRequest::ListExpiries
+        );
         self.run(&Exchange {
             kind: ExtensionKind::AccessRequest,
             feature: "tokens",

@@ -1,6 +1,6 @@
 //! Server startup, event loop and shutdown.
 
-use super::access::{Access, NATIVE_FLAG, RenewalWatch, TokenReplica, store_tokens};
+use super::access::{Access, NATIVE_FLAG, RenewalWatch, TokenReplica, expire_tokens, store_tokens};
 use super::address::{advertised_http, is_local};
 use super::clock::Clock;
 use super::config::{Config, Replacement, ServeError, ServeOptions, Tuning};
@@ -134,6 +134,7 @@ async fn serve_local(
 
     let credentials = Credentials::new(access);
     spawn_local(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
+    spawn_local(expire_tokens(driver.clone()));
     spawn_local(forward_disk_results(driver.clone(), results));
     spawn_local(run_flusher(driver.clone()));
     if let Some(tuning) = options.tuning.clone() {

@@ -298,7 +298,9 @@ fn native() -> Vec<Operation> {
         access(Need::AnyToken, AccessRequest::Report),
         access(Need::Admin, AccessRequest::List),
         access(Need::Admin, AccessRequest::ListWithSecrets),
+        access(Need::Admin, AccessRequest::ListExpiries),
         access(Need::Admin, AccessRequest::Create(record.clone())),
+        access(Need::Admin, AccessRequest::CreateExpiring(record.clone(), None, u64::MAX)),
         access(Need::Admin, AccessRequest::CreateWithSecret(record, S3Secret::generate([1, 2]))),
         access(Need::Admin, AccessRequest::Revoke("spare".into())),
     ]

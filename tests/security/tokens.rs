@@ -111,11 +111,11 @@ async fn a_token_file_of_format_1_opens_and_is_enforced_on_an_open_listener() {
 
     peer.stop().await;
     let mut newer = std::fs::read(peer.dir.join("TOKENS")).unwrap();
-    newer[4] += 1;
+    newer[4] = 3;
     std::fs::write(peer.dir.join("TOKENS"), &newer).unwrap();
     let (code, log) = peer.run_until_exit().await;
     assert!(
-        code == Some(4) && log.contains("format version 2") && std::fs::read(peer.dir.join("TOKENS")).unwrap() == newer,
+        code == Some(4) && log.contains("format version 3") && std::fs::read(peer.dir.join("TOKENS")).unwrap() == newer,
         "{log}"
     );
 }

@@ -8,7 +8,7 @@ mod s3_credentials;
 
 pub(crate) use principal::Principal;
 pub(super) use renewal::RenewalWatch;
-pub(super) use replica::{TokenReplica, store_tokens};
+pub(super) use replica::{TokenReplica, expire_tokens, store_tokens};
 pub(super) use requests::serve_access_request;
 pub(crate) use s3_credentials::S3Credentials;
 
@@ -29,7 +29,7 @@ pub(super) const NATIVE_FLAG: &str = "listen";
 pub(crate) enum AuthenticationError {
     #[error("no token was sent")]
     NoToken,
-    #[error("the token is unknown or has been revoked; see `henge token list`")]
+    #[error("the token has expired, is unknown or has been revoked; see `henge token list`")]
     UnknownToken,
 }
 
@@ -202,19 +202,19 @@ impl Access {
         self.guest.revoke();
     }
 
-    /// Makes exactly the tokens of `table` valid, also on open connections.
-    fn install(&self, table: &TokenTable) {
+    /// Makes exactly the tokens of `table` valid that have not expired, also on open connections.
+    fn install(&self, table: &TokenTable, wall_ms: u64) {
         let mut tokens = lock(&self.tokens);
         let mut previous = std::mem::take(&mut *tokens);
         let mut s3_secrets: HashMap<String, Vec<_>> = HashMap::new();
 
-        for (record, secret) in table.with_secrets() {
+        for (record, extras) in table.with_extras().filter(|(_, extras)| !extras.has_expired(wall_ms)) {
             let authority = Authority::Granted(record.grant.clone());
             let principal = tokens.entry(record.hash).or_insert_with(|| match previous.get(&record.hash) {
                 Some(known) if known.is(&record.name, &authority) => previous.remove(&record.hash).expect("it was just found"),
                 _ => Principal::new(&record.name, authority, self.failures.clone()),
             });
-            if let Some(secret) = secret {
+            if let Some(secret) = extras.s3_secret {
                 s3_secrets.entry(record.name.clone()).or_default().push((secret, principal.clone()));
             }
         }

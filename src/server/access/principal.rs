@@ -149,7 +149,7 @@ impl Principal {
         let Identity { name, authority, failures, .. } = &*self.0;
         failures.authorization.fetch_add(1, Ordering::Relaxed);
         RequestError::permission_denied(match authority {
-            Authority::Granted(_) if self.is_revoked() => format!("token {name} has been revoked"),
+            Authority::Granted(_) if self.is_revoked() => format!("token {name} has been revoked, or has expired"),
             Authority::Granted(grant) => format!("token {name} has {grant} and may not {action}"),
             Authority::Anonymous => format!("a request without credentials may not {action}"),
             _ if action == Action::Peer => format!("a token may not {action}"),

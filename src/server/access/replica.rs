@@ -6,15 +6,20 @@ use crate::server::ServeError;
 use crate::server::driver::SharedDriver;
 use crate::server::file_disk::FileDisk;
 use crate::storage::{Disk, DiskError, Mode};
+use crate::system::wall_ms;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 const FILE: &str = "TOKENS";
 const TEMPORARY_FILE: &str = "TOKENS.new";
 /// Delay after a failed write, usually caused by a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Timers do not follow the wall clock, which may be set at any time.
+const CLOCK_POLL_MS: u64 = 1_000;
 
 pub(in crate::server) struct TokenReplica {
     access: Arc<Access>,
@@ -46,7 +51,7 @@ impl TokenReplica {
             Err(error) => return Err(unusable(error.to_string())),
         };
 
-        access.install(&table);
+        access.install(&table, wall_ms());
         let digest = table.digest();
         Ok(TokenReplica { access, table, digest, stored: digest, actor: rand::random(), progress: watch::Sender::default() })
     }
@@ -68,10 +73,31 @@ impl TokenReplica {
         let result = change(&mut self.table, self.actor);
         let digest = self.table.digest();
         if std::mem::replace(&mut self.digest, digest) != digest {
-            self.access.install(&self.table);
+            self.access.install(&self.table, wall_ms());
         }
         self.progress.send_replace(());
         result
+    }
+
+    /// Installs the tokens that are valid now, and updates the names of those that are not. Returns the milliseconds until the next
+    /// call is due; `None` if no token has an expiry.
+    fn follow_clock(&self, expired: &mut BTreeSet<String>) -> Option<u64> {
+        let now_ms = wall_ms();
+        let expiries = || self.table.with_extras().filter_map(|(record, extras)| Some((&record.name, extras.expires_ms?)));
+        if expiries().next().is_none() {
+            expired.clear();
+            return None;
+        }
+
+        self.access.install(&self.table, now_ms);
+        let before = std::mem::take(expired);
+        expired.extend(expiries().filter(|(_, expires_ms)| *expires_ms <= now_ms).map(|(name, _)| name.clone()));
+        for name in expired.difference(&before) {
+            tracing::warn!(token = %name, "token expired");
+        }
+
+        let remaining = expiries().map(|(_, expires_ms)| expires_ms.saturating_sub(now_ms)).filter(|ms| *ms > 0);
+        Some(remaining.fold(CLOCK_POLL_MS, u64::min))
     }
 
     pub(super) fn watch(&self) -> watch::Receiver<()> {
@@ -110,6 +136,19 @@ pub(in crate::server) async fn store_tokens(driver: SharedDriver, disk: Weak<Fil
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
+        }
+    }
+}
+
+/// Ends each token at its expiry. One that has expired by a wrong clock is valid again once that is corrected.
+pub(in crate::server) async fn expire_tokens(driver: SharedDriver) {
+    let mut progress = driver.borrow().tokens.watch();
+    let mut expired = BTreeSet::new();
+    loop {
+        let wait_ms = driver.borrow().tokens.follow_clock(&mut expired);
+        match wait_ms {
+            Some(ms) => _ = timeout(Duration::from_millis(ms), progress.changed()).await,
+            None => _ = progress.changed().await,
         }
     }
 }

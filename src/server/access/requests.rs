@@ -1,11 +1,12 @@
 //! Serves `henge token` and the security part of `henge status`.
 
 use super::Principal;
-use crate::auth::{AccessReply, AccessRequest};
+use crate::auth::{AccessReply, AccessRequest, CreateError, Extras, PROTOCOL_TOKEN_EXPIRY, TokenRecord};
 use crate::limits::TOKEN_CHANGE_DEADLINE_MS;
-use crate::server::driver::SharedDriver;
+use crate::server::driver::{Driver, SharedDriver};
 use crate::server::names::DisplayNames;
 use crate::server::run::wait_until;
+use crate::system::wall_ms;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -41,31 +42,55 @@ fn apply(driver: &SharedDriver, principal: &Principal, address: &str, request: A
         admission => admission.err().map(|failure| failure.message),
     };
 
-    match (request, refusal) {
+    let tokens = driver.tokens.table();
+    let created = match (request, refusal) {
         (AccessRequest::Report, _) => return Some(AccessReply::Report(driver.access.report())),
         (_, Some(reason)) => return Some(AccessReply::Refused(reason)),
-        (AccessRequest::List, _) => return Some(AccessReply::Tokens(driver.tokens.table().records().cloned().collect())),
+        (AccessRequest::List, _) => return Some(AccessReply::Tokens(tokens.records().cloned().collect())),
         (AccessRequest::ListWithSecrets, _) => {
-            let tokens = driver.tokens.table().with_secrets().filter(|(_, secret)| secret.is_some());
-            return Some(AccessReply::Names(tokens.map(|(record, _)| record.name.clone()).collect()));
+            let with_secret = tokens.with_extras().filter(|(_, extras)| extras.s3_secret.is_some());
+            return Some(AccessReply::Names(with_secret.map(|(record, _)| record.name.clone()).collect()));
         }
-        (ref request @ (AccessRequest::Create(ref record) | AccessRequest::CreateWithSecret(ref record, _)), _) => {
-            let secret = if let AccessRequest::CreateWithSecret(_, secret) = request { Some(*secret) } else { None };
-            if let Err(error) = driver.tokens.update(|table, actor| table.create_with_secret(actor, record.clone(), secret)) {
-                return Some(AccessReply::Refused(error.to_string()));
-            }
-            tracing::info!(token = %record.name, grant = %record.grant, s3 = secret.is_some(), %by, %address, "token created");
+        (AccessRequest::ListExpiries, _) => {
+            let expiries = tokens.with_extras().filter_map(|(record, extras)| Some((record.hash, extras.expires_ms?)));
+            return Some(AccessReply::Expiries(expiries.collect()));
+        }
+        (AccessRequest::Create(record), _) => Some((record, Extras::default())),
+        (AccessRequest::CreateWithSecret(record, secret), _) => {
+            Some((record, Extras { s3_secret: Some(secret), expires_ms: None }))
+        }
+        (AccessRequest::CreateExpiring(record, s3_secret, expires_ms), _) => {
+            Some((record, Extras { s3_secret, expires_ms: Some(expires_ms) }))
         }
         (AccessRequest::Revoke(name), _) => {
             if !driver.tokens.update(|table, _| table.revoke(&name)) {
                 return Some(AccessReply::NotFound);
             }
             tracing::info!(token = %name, %by, %address, "token revoked");
+            None
         }
+    };
+
+    if let Some((record, extras)) = created {
+        if let Err(error) = create(&mut driver, record.clone(), extras) {
+            return Some(AccessReply::Refused(error.to_string()));
+        }
+        let s3 = extras.s3_secret.is_some();
+        tracing::info!(token = %record.name, grant = %record.grant, s3, expires_ms = extras.expires_ms, %by, %address, "token created");
     }
 
     driver.broadcast_tokens();
     None
+}
+
+fn create(driver: &mut Driver, record: TokenRecord, extras: Extras) -> Result<(), CreateError> {
+    if extras.expires_ms.is_some() && driver.cluster_protocol() < PROTOCOL_TOKEN_EXPIRY {
+        return Err(CreateError::NeedsUpgrade);
+    }
+    if extras.has_expired(wall_ms()) {
+        return Err(CreateError::AlreadyExpired);
+    }
+    driver.tokens.update(|table, actor| table.create_with_extras(actor, record, extras))
 }
 
 /// Waits until every linked member has stored the current table or a later one, up to a deadline.

@@ -1,7 +1,9 @@
-//! Golden bytes of protocol 4, and of the requests that 5 adds.
+//! Golden bytes of protocol 4, and of the requests that 5 and 7 add.
 
 use super::*;
-use crate::auth::{Grant, Rights, S3Secret, SecurityReport, TlsReport, Token, TokenHash, TokenRecord, TokenTable, Validity};
+use crate::auth::{
+    Extras, Grant, Rights, S3Secret, SecurityReport, TlsReport, Token, TokenHash, TokenRecord, TokenTable, Validity,
+};
 use crate::wire::extension::tests::assert_golden;
 use crate::wire::{Authenticate, decode_authenticate, decode_authenticated, encode_authenticate, encode_authenticated};
 
@@ -29,6 +31,8 @@ fn access_requests_and_replies_match_the_golden_file() {
         AccessRequest::Revoke("n".into()),
         AccessRequest::CreateWithSecret(record(Rights::Read), S3Secret::generate([1, 2])),
         AccessRequest::ListWithSecrets,
+        AccessRequest::CreateExpiring(record(Rights::Read), None, 10),
+        AccessRequest::ListExpiries,
     ];
     assert_golden(
         ExtensionKind::AccessRequest,
@@ -53,6 +57,7 @@ fn access_requests_and_replies_match_the_golden_file() {
         AccessReply::NotFound,
         AccessReply::Refused("no".into()),
         AccessReply::Names(vec!["n".into()]),
+        AccessReply::Expiries(vec![(TokenHash::of(b"abc"), 10)]),
     ];
     assert_golden(ExtensionKind::AccessReply, &replies, |reply, out| encode_access_reply(7, reply, out), decode_access_reply);
 }
@@ -73,9 +78,11 @@ fn the_frontend_certificate_is_a_trailing_field_that_older_clients_ignore() {
 fn replication_messages_match_the_golden_file() {
     let mut table = TokenTable::default();
     table.create(5, record(Rights::Read)).unwrap();
+    let mut expiring = TokenTable::default();
+    expiring.create_with_extras(5, record(Rights::Read), Extras { s3_secret: None, expires_ms: Some(10) }).unwrap();
     assert_golden(
         ExtensionKind::TokenSync,
-        &[TokenSync::Stored(table.digest()), TokenSync::Table(table)],
+        &[TokenSync::Stored(table.digest()), TokenSync::Table(table), TokenSync::Table(expiring)],
         encode_token_sync,
         decode_token_sync,
     );
