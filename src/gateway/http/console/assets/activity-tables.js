@@ -10,7 +10,7 @@ import { clock, latency, short, size, whole } from "./format.js";
 /** A response has the top ten of both orders. Past the tenth row of one order, others that it omits could rank higher. */
 const TOP = 10;
 /** The peer cuts keys to this length. */
-const KEY_BYTES_MAX = 256;
+const KEY_BYTES_MAX = 255;
 const SERIAL_NOTE = "Read this key with a Redis client, at the serial port";
 
 /** @param {Activity} activity @param {keyof Load} order @param {boolean} hasBegun False while the rates mean nothing yet. */
@@ -24,7 +24,7 @@ export function showBusiest(activity, order, hasBegun) {
       cell(size(item.bytes_per_second), "figure"),
       shareCell(item[order], activity[order]),
     ]);
-    showRows(id, rows, hasBegun ? "No requests." : "Sampling…");
+    showRows(id, rows, hasBegun ? "None." : "Sampling…");
   }
 
   show("busiest-keys", activity.keys, keyLabel);
@@ -53,7 +53,7 @@ export function showSlow({ slow }) {
     cell(request.peer),
     cell(request.frontend),
   ]);
-  showRows("slow-requests", rows, "No slow requests.");
+  showRows("slow-requests", rows, "None. A request is listed if it takes longer than --slow-ms.");
 }
 
 /** @param {string} id Of a table's body. @param {HTMLElement[][]} rows @param {string} emptyText */

@@ -20,10 +20,10 @@ const [FIRST, SECOND] = ["var(--accent)", "var(--teal)"];
 const throughput = new Chart(
   "Throughput",
   [
-    { name: "reads", label: "reads/s", color: FIRST },
-    { name: "writes", label: "writes/s", color: SECOND },
-    { name: "transactions", label: "conditional/s", color: "var(--warn)" },
-    { name: "failed", label: "failed/s", color: "var(--bad)" },
+    { name: "reads", label: "reads", color: FIRST },
+    { name: "writes", label: "writes", color: SECOND },
+    { name: "transactions", label: "conditional", color: "var(--warn)" },
+    { name: "failed", label: "failed", color: "var(--bad)" },
   ],
   short,
 );
@@ -66,7 +66,7 @@ export function showCluster(overview) {
   const current = responding.filter((peer) => peer.status?.latency).length;
   const isMixed = current < responding.length;
   history.record(overview);
-  throughput.update(history.samples, isMixed ? `${scope}; conditional at ${current}` : scope);
+  throughput.update(history.samples, `per second, ${isMixed ? `conditional at ${current} of ${responding.length}` : scope}`);
   latencies.update(history.samples, isMixed ? `${current} of ${scope}` : scope);
   memory.update(history.samples, `${scope}, limit ${size(sum(peers, (peer) => peer.status?.memory_bytes_max ?? 0))}`);
   disk.update(history.samples, free === null ? scope : `${size(free)} free at ${peers[me].name}`);
