@@ -1,5 +1,6 @@
 """Fixtures: a browser whose pages must stay free of errors, and clusters."""
 
+import re
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -18,7 +19,7 @@ peers.TIMEOUT_S = TIMEOUT_SECONDS
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--henge", type=Path, default="target/debug/henge", help="the program under test")
     parser.addoption("--first-port", type=int, default=17400, help="the first of 30 free ports")
-    parser.addoption("--assets-from-disk", action="store_true", help="test edited scripts and styles without recompiling")
+    parser.addoption("--assets-from-disk", action="store_true", help="test edited assets without recompiling")
 
 
 @pytest.fixture(scope="session")
@@ -61,12 +62,12 @@ def serial_port(ports: Iterator[int]) -> int:
 def cluster(
     start_peer: Callable[..., HttpPeer], tmp_path_factory: pytest.TempPathFactory, token: str, resp_port: int, serial_port: int
 ) -> list[HttpPeer]:
-    """Three peers that stay up. The last requires the token."""
+    """Three peers that stay up. The first takes Redis clients and finds most requests slow. The last requires the token."""
     token_file = tmp_path_factory.mktemp("token") / "token"
     token_file.touch(mode=0o600)
     token_file.write_text(token)
     redis_ports = ["--resp", f"127.0.0.1:{resp_port}", "--resp-serial", f"127.0.0.1:{serial_port}"]
-    options = [redis_ports, [], ["--client-token-file", str(token_file)]]
+    options = [[*redis_ports, "--slow-ms", "1"], [], ["--client-token-file", str(token_file)]]
     members = [start_peer(f"peer-{number}", *extra) for number, extra in enumerate(options, 1)]
     form(members)
     return members
@@ -109,6 +110,8 @@ def page(tab: Page, faults: list[str], pytestconfig: pytest.Config) -> Iterator[
     tab.set_viewport_size({"width": 1280, "height": 800})
     if pytestconfig.getoption("--assets-from-disk"):
         tab.route("**/console/*", lambda route: route.fulfill(path=ASSETS / route.request.url.rsplit("/", 1)[1]))
+        # The peer's response has the content security policy.
+        tab.route(re.compile(r":\d+/$"), lambda route: route.fulfill(response=route.fetch(), path=ASSETS / "index.html"))
     yield tab
     tab.unroute_all(behavior="ignoreErrors")
     tab.evaluate("() => { localStorage.clear(); sessionStorage.clear(); }")

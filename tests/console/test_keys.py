@@ -140,6 +140,46 @@ def test_an_edit_keeps_a_sorted_set_and_its_expiry(page: Page, peer: HttpPeer, r
     assert redis.ttl("ranking") <= 6000
 
 
+def test_only_concurrent_values_are_called_versions(page: Page, peer: HttpPeer, redis: Redis) -> None:
+    redis.hset("redis:hash", mapping={"name": "Ada", b"\xff": b"\xfe"})
+    redis.sadd("redis:set", "a", "b", "c")
+    redis.zadd("redis:sorted", {"a": 1, "b": 2})
+    redis.incr("redis:counter")
+    kinds = {
+        "redis:hash": ["hash or document", "2 fields"],
+        "redis:set": ["set", "3 members"],
+        "redis:sorted": ["sorted set", "2 members"],
+        "redis:counter": ["counter"],
+    }
+    for key, facts in kinds.items():
+        open_key(page, peer, key)
+        expect(page.locator(".facts .pill")).to_have_text(facts)
+        expect(page.locator("#replicas")).to_contain_text("in sync")
+        expect(page.locator("#key-detail")).not_to_contain_text("version", ignore_case=True)
+    open_key(page, peer, "redis:hash")
+    expect(page.locator("#entry .leaf")).to_have_text(['name"Ada"', r"\xff\xfe"])
+
+    # Four values are stored, of which two are concurrent.
+    peer.put("/doc/redis:siblings", '{"a": 0, "b": 0, "c": 0}')
+    context = peer.context("/doc/redis:siblings")
+    for text in ["1", "2"]:
+        peer.put("/doc/redis:siblings/a", text, context=context)
+    open_key(page, peer, "redis:siblings")
+    expect(page.locator("#replicas li .pill.good").first).to_have_text("2 versions")
+
+
+def test_a_sorted_set_is_shown_in_the_order_of_its_scores(page: Page, peer: HttpPeer, redis: Redis) -> None:
+    redis.zadd("board", {"a": "inf", "b": 10, "c": 9.5, "2": 1, "10": 1, "1": 1, b"\xff": 1, "y": -3, "z": "-inf"})
+    open_key(page, peer, "board")
+    members = [member.decode(errors="backslashreplace") for member in redis.zrange("board", 0, -1)]
+    expect(page.locator(".scores li .data")).to_have_text(members)
+    expect(page.locator(".scores li .number")).to_have_text(["-inf", "-3", "1", "1", "1", "1", "9.5", "10", "inf"])
+
+    peer.put("/doc/numbers", '{"a": 2, "b": 1E-0}')
+    open_key(page, peer, "numbers")
+    expect(page.locator(".facts .pill")).to_have_text(["document", "2 fields"])
+
+
 def test_bytes_keep_their_encoding_type_and_expiry(page: Page, peer: HttpPeer, redis: Redis) -> None:
     values = {"crlf": b"\xef\xbb\xbfa\r\nb\r\n", "..": b"a\rb\n", "a/../b?c#d%": b"a\xff\x00"}
     for key, data in values.items():
