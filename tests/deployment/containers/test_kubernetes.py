@@ -170,11 +170,19 @@ def test_the_rollout_waits_for_the_budget_but_not_for_a_permission(tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("answer", "code", "is_evicted"),
-    [("cannot be stopped safely", 9, False), ("(Forbidden)", 1, False), ("can never", 1, False), ("error: unrecognized subcommand", 9, True)],
+    ("answer", "exit_code", "code", "is_evicted"),
+    [
+        ("cannot be stopped safely", 3, 9, False),
+        ("(Forbidden)", 1, 1, False),
+        ("can never be stopped", 4, 1, False),
+        ("no member has this name", 2, 1, False),
+        ("error: unrecognized subcommand", 2, 9, True),
+    ],
 )
-def test_the_rollout_asks_the_cluster_unless_the_pod_is_too_old(tmp_path: Path, answer: str, code: int, is_evicted: bool) -> None:
-    result = roll_out(tmp_path, 2, 3, "henge-0,True,", "cat >> evictions", f"echo '{answer}' >&2; false")
+def test_the_rollout_asks_the_cluster_unless_the_pod_is_too_old(
+    tmp_path: Path, answer: str, exit_code: int, code: int, is_evicted: bool
+) -> None:
+    result = roll_out(tmp_path, 2, 3, "henge-0,True,", "cat >> evictions", f"echo '{answer}' >&2; return {exit_code}")
     assert (result.returncode, "henge-0" in (tmp_path / "evictions").read_text()) == (code, is_evicted)
 
 
