@@ -107,8 +107,7 @@ pub(super) fn verdict_json(key: &[u8], verdict: &Verdict, client: &Client) -> se
         Verdict::ConditionFailed { current, .. } => (current, None, None),
     };
 
-    let mut fields =
-        receipt.map_or_else(|| json!({ "key": output::key_text(key) }), |receipt| receipt::to_json(key, receipt, client));
+    let mut fields = receipt.map_or_else(|| output::with_key(json!({}), key), |receipt| receipt::to_json(key, receipt, client));
     fields["applied"] = json!(fencing_token.is_some());
     fields["etag"] = json!(etag.map(|etag| etag.to_string()));
     fields["fencing_token"] = json!(fencing_token);

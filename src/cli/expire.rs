@@ -4,7 +4,7 @@ use super::key_path::{Database, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
-use crate::message::Expiry;
+use crate::message::{Expiry, database_suffix};
 use crate::ops::{Change, Write, WriteOptions, Written};
 use crate::system::wall_ms;
 use bytes::Bytes;
@@ -56,13 +56,13 @@ async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<()
 
     match (Write { key: key.clone(), change: Change::Expire, options }).send(client).await? {
         Written::Missing if json => {
-            output::print_line(serde_json::json!({ "key": output::key_text(&key), "found": false }))?;
+            output::print_line(output::with_key(serde_json::json!({ "found": false }), &key))?;
             Err(Exit::silent(Exit::NOT_FOUND))
         }
         Written::Missing => {
             let hint =
                 if key.contains(&b'.') { " (expire takes a whole key; `patch --ttl` sets the expiry of a path)" } else { "" };
-            Err(Exit::new(Exit::NOT_FOUND, format!("{} not found{hint}", output::key_text(&key))))
+            Err(Exit::new(Exit::NOT_FOUND, format!("{}{} not found{hint}", output::key_text(&key), database_suffix(&key))))
         }
         written => {
             let action = if args.ttl.0.is_none() { "cleared the TTL of" } else { "set the TTL of" };

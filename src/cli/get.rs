@@ -7,7 +7,7 @@ use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs, output, transfer};
 use crate::client::Client;
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::{Conflict, ETag, Found, Manifest, Missing, Value};
+use crate::message::{Conflict, ETag, Found, Manifest, Missing, Value, database_suffix};
 use crate::ops::{Consistency, Lookup, Part, Read};
 use crate::vclock::SignedContext;
 use crate::wire::escaped;
@@ -187,7 +187,6 @@ fn conflict_exit(command: &ReadCommand, found: &Found) -> Exit {
 
 fn found_json(command: &ReadCommand, found: &Found) -> String {
     let mut summary = json!({
-        "key": output::key_text(&command.key),
         "path": command.path,
         "found": true,
         "kind": match &found.value {
@@ -207,7 +206,7 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
     if command.path.is_empty() {
         summary["etag"] = ETag::of(&found.dots, command.flags.lww).to_string().into();
     }
-    with_values(&summary, found)
+    with_values(&output::with_key(summary, &command.key), found)
 }
 
 /// A JSON object with `value` and `conflicts` added.
@@ -217,12 +216,11 @@ pub(super) fn with_values(summary: &serde_json::Value, found: &Found) -> String 
 }
 
 fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<(), Exit> {
-    let key = output::key_text(&command.key);
+    let key = output::key_text(&command.key) + &database_suffix(&command.key);
     let context = SignedContext::to_text(&missing.context);
     if json {
-        output::print_line(json!({
-            "key": key, "path": command.path, "found": false, "answered": missing.answered, "context": context,
-        }))?;
+        let fields = json!({ "path": command.path, "found": false, "answered": missing.answered, "context": context });
+        output::print_line(output::with_key(fields, &command.key))?;
         return Err(Exit::silent(Exit::NOT_FOUND));
     }
 

@@ -81,10 +81,9 @@ async fn show_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, cli
     };
 
     if json {
-        let summary = json!({
-            "key": output::key_text(&target.key), "path": target.path,
-            "acks": receipt.acks.len(), "context": SignedContext::to_text(&receipt.context),
-        });
+        let fields =
+            json!({ "path": target.path, "acks": receipt.acks.len(), "context": SignedContext::to_text(&receipt.context) });
+        let summary = output::with_key(fields, &target.key);
         output::print_line(output::with_members(&summary, [("value", output::raw_json(&value.as_ref().map(ValueJson::new)))]))?;
     }
 

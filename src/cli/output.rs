@@ -108,6 +108,11 @@ pub(super) fn key_text(key: &[u8]) -> String {
 /// Adds `key` to a JSON object, and `db` unless that is 0.
 pub(super) fn with_key(mut object: serde_json::Value, key: &[u8]) -> serde_json::Value {
     object["key"] = key_text(key).into();
+    with_database(object, key)
+}
+
+/// Adds a key's `db` to a JSON object, unless that is 0.
+pub(super) fn with_database(mut object: serde_json::Value, key: &[u8]) -> serde_json::Value {
     if let database @ 1.. = DatabaseId::of(key).index() {
         object["db"] = database.into();
     }

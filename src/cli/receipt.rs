@@ -60,7 +60,7 @@ pub(super) fn show(
 
 pub(super) fn to_json(key: &[u8], receipt: &Receipt, client: &Client) -> serde_json::Value {
     let names = client.known_ring().map(|table| Names::from_ring(&table)).unwrap_or_default();
-    receipt_json(key, receipt, &names)
+    output::with_database(receipt_json(key, receipt, &names), key)
 }
 
 /// A member's name, or its abbreviated id if it is not in the ring.

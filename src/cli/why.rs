@@ -48,7 +48,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 async fn explain(target: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Result<(), Exit> {
     let explained = ops::explain(client, target.key, target.path, deadline_s * 1_000).await?;
     if json {
-        output::print_line(why_json(&explained))?;
+        output::print_line(output::with_database(why_json(&explained), &explained.key))?;
     } else {
         output::print_line(render(&explained))?;
     }
