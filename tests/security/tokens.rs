@@ -1,7 +1,9 @@
 //! The life of tokens across restarts, outages and ring changes.
 
+use super::connection::{Connection, Message, Refusal};
 use super::{Site, fails, json_lines, succeeds};
-use crate::harness::{Folder, Peer, assert_contains, henge, until};
+use crate::harness::http::Request;
+use crate::harness::{Cluster, Folder, Frontend, Peer, assert_contains, henge, until};
 
 async fn wait_for_code(site: &Site, token: &str, index: usize, code: i32) {
     until("the token's state", async || (site.as_token(token, index, "ring").await.code == Some(code)).then_some(())).await;
@@ -118,4 +120,58 @@ async fn a_token_file_of_format_1_opens_and_is_enforced_on_an_open_listener() {
         code == Some(4) && log.contains("format version 3") && std::fs::read(peer.dir.join("TOKENS")).unwrap() == newer,
         "{log}"
     );
+}
+
+/// The fixture must keep opening in every later release.
+#[tokio::test]
+async fn a_token_file_of_format_2_opens_with_its_expiries() {
+    const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tokens-2");
+    let folder = Folder::new("security-fixture-2");
+    let mut peer = Peer::new(folder.path(), "peer");
+    peer.arguments.push("--found".into());
+    peer.start().await;
+    peer.stop().await;
+    std::fs::copy(format!("{FIXTURE}/TOKENS"), peer.dir.join("TOKENS")).unwrap();
+    peer.start().await;
+
+    let ring =
+        async |token: &str| henge(&["ring", "--peer", &peer.address, "--token-file", &format!("{FIXTURE}/{token}.txt")]).await;
+    succeeds(ring("lasting").await);
+    succeeds(ring("century").await);
+    fails(&ring("expired").await, 4, "has expired");
+
+    let listed = json_lines(&succeeds(henge(&["token", "list", "--json", "--peer", &peer.address]).await).stdout);
+    let expiries = Vec::from_iter(listed.iter().map(|token| token["expires_ms"].as_u64()));
+    assert_eq!(expiries, [Some(4_952_429_528_623), Some(1_798_829_530_635), None]);
+}
+
+#[tokio::test]
+async fn a_token_expires_at_every_peer_and_frontend_and_on_open_connections() {
+    let site = Site::formed("security-expiry", 2).await;
+    let identity = site.identity("brief", "--rights write --ttl 10s").await;
+    let mut idle = Connection::open(&site, 1, Frontend::Resp, &identity).unwrap();
+    succeeds(site.as_token("brief", 1, "ring").await);
+
+    for index in 0..2 {
+        wait_for_code(&site, "brief", index, 4).await;
+    }
+    for (frontend, line) in [(Frontend::Http, "GET /status"), (Frontend::S3, "GET /")] {
+        let reply = Connection::open(&site, 1, frontend, &identity).unwrap().exchange(&Message::Http(Request::new(line)));
+        assert!(matches!(reply, Err(Refusal::Unauthenticated(_))), "{reply:?}");
+    }
+    assert_eq!(idle.drain(), 0);
+
+    assert_contains(&succeeds(site.as_token("admin", 0, "token list").await).stdout, &["expired"]);
+    assert_contains(&site.peers[1].stderr(), &["token expired token=brief"]);
+    succeeds(site.as_token("admin", 0, "token revoke brief").await);
+}
+
+#[tokio::test]
+async fn no_token_expires_while_an_older_peer_could_accept_it() {
+    let cluster = Cluster::new("security-expiry-upgrade", 1).form_at_protocol_1().await;
+    let run = async |command: &str| henge(&Vec::from_iter(command.split(' ').chain(["--peer", &cluster.peers[0].address]))).await;
+    fails(&run("token create brief --rights read --ttl 1h").await, 4, "henge cluster upgrade");
+
+    succeeds(run("cluster upgrade --yes").await);
+    assert_contains(&succeeds(run("token create brief --rights read --ttl 1h").await).stderr, &["expires in 1 h"]);
 }
