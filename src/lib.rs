@@ -53,6 +53,8 @@ pub mod vclock;
 #[cfg_attr(doc, doc(hidden))]
 pub mod ring;
 
+mod activity;
+
 #[cfg_attr(doc, doc(hidden))]
 pub mod membership;
 

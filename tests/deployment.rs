@@ -1,5 +1,6 @@
 //! Running peers as operators do: options, volumes, signals, standard streams and the files in docs/deploy.
 
+mod activity;
 mod data_dir;
 mod files;
 mod health;

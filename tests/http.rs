@@ -599,6 +599,7 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
         ("GET", "/status"),
         ("GET", "/cluster"),
         ("GET", "/overview"),
+        ("GET", "/activity"),
         ("GET", "/metrics"),
         ("GET", "/openapi.json"),
         ("GET", "/nowhere"),

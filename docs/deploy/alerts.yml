@@ -79,7 +79,7 @@ groups:
         annotations:
           summary: "Over 1% of the requests to {{ $labels.instance }} exceed --slow-ms"
           description: >-
-            The peer logs slow requests with their keys. Check its CPU and disk, and whether an upload or a ring change is running.
+            Run `henge top`, and follow docs/operate/slow.md. Check whether an upload or a ring change is running.
 
   - name: henge-data
     rules:

@@ -54,6 +54,8 @@ pub enum Action<'a> {
     Admin,
     /// Receiving or installing the cluster's signing key. No grant allows it.
     Peer,
+    /// Watching the requests of other clients, or disconnecting them.
+    Supervise,
 }
 
 /// Why a grant is invalid.
@@ -116,7 +118,7 @@ impl Grant {
             Action::Publish(channel) if is_notification_channel(channel) => self.allows(Action::Unlimited(Rights::Write)),
             Action::Publish(channel) => self.rights >= Rights::Write && covers_channel(channel),
             Action::Unlimited(rights) => self.rights >= rights && self.prefixes.is_empty(),
-            Action::Admin => self.rights == Rights::Admin,
+            Action::Admin | Action::Supervise => self.rights == Rights::Admin,
             Action::Peer => false,
         }
     }
@@ -158,7 +160,8 @@ impl<'a> Action<'a> {
     /// The action of a membership request.
     pub fn of_admin_request(request: &AdminRequest) -> Action<'static> {
         match request {
-            AdminRequest::Inspect | AdminRequest::RoundTrips | AdminRequest::Options => Action::Status,
+            AdminRequest::Inspect | AdminRequest::RoundTrips | AdminRequest::Options | AdminRequest::Counters => Action::Status,
+            AdminRequest::Activity(_) => Action::Supervise,
             AdminRequest::BackupCompleted => Action::Unlimited(Rights::Read),
             AdminRequest::Propose(_) => Action::Admin,
             AdminRequest::Exchange(_) => Action::Peer,
@@ -206,6 +209,7 @@ impl fmt::Display for Action<'_> {
             Action::Publish(channel) => write!(f, "publish to the channel {}", Quoted(channel)),
             Action::Unlimited(rights) => write!(f, "{rights} all keys"),
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),
+            Action::Supervise => f.write_str("watch or disconnect other clients; use an admin token"),
             Action::Peer => f.write_str("act as a peer; use a peer's --tls-cert, --tls-key and --secret-file, without a token"),
         }
     }

@@ -60,6 +60,7 @@ mod status;
 mod tally;
 mod tls;
 mod token;
+mod top;
 mod transfer;
 mod up;
 mod update;
@@ -97,6 +98,8 @@ enum AnyCommand {
     Restore(restore::Args),
     /// Write keys and values as JSON Lines, which `load` reads back
     Export(export::Args),
+    /// Show the busiest keys, tokens and clients, the largest keys and the slow commands
+    Top(top::Args),
     /// Create, list and revoke access tokens
     Token(token::Args),
     /// Make a CA and certificates for peers
@@ -193,6 +196,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
         AnyCommand::Backup(args) => return backup::run(args, global).await,
         AnyCommand::Restore(args) => return restore::run(args, global).await,
         AnyCommand::Export(args) => return export::run(args, global).await,
+        AnyCommand::Top(args) => return output::streaming(top::run(args, global)).await,
         AnyCommand::Token(args) => return token::run(args, global).await,
         AnyCommand::Tls(args) => return tls::run(args, global),
         AnyCommand::Health(args) => return health::run(args, matches, global).await,

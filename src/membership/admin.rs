@@ -1,6 +1,7 @@
 //! Requests that inspect and change the membership, and their replies. They need protocol 2.
 
 use super::{Command, Consent, PROTOCOL_REPLICAS, Progress, RingConfig};
+use crate::activity::{Counters, Report};
 use crate::ring::{Change, Founder, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,6 +23,11 @@ pub enum AdminRequest {
     Options,
     /// Reports that a backup of all keys has just been completed. Returns [`AdminReply::Recorded`]. Needs protocol 7.
     BackupCompleted,
+    /// Returns [`AdminReply::Activity`] for this many milliseconds back. The peer samples requests only for a few seconds after such
+    /// a request, so the first report is empty. Needs protocol 7.
+    Activity(u64),
+    /// Returns [`AdminReply::Counters`]. Needs protocol 7.
+    Counters,
 }
 
 /// The values of a peer's options that must be equal at all peers, by name. One that does not apply to the peer is left out.
@@ -73,6 +79,10 @@ pub enum AdminReply {
     Options(BTreeMap<String, String>),
     /// The peer has recorded the report.
     Recorded,
+    /// The activity of the peer's clients, for `henge top`.
+    Activity(Box<Report>),
+    /// Its latencies and further totals, for `henge top` and the console.
+    Counters(Counters),
 }
 
 impl AdminReply {

@@ -31,7 +31,7 @@ pub const PROTOCOL: u16 = 7;
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
 /// The protocol version that introduced [`AdminRequest::RoundTrips`].
 pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
-/// The protocol version that introduced [`AdminRequest::Options`] and [`AdminRequest::BackupCompleted`].
+/// The protocol version that introduced [`AdminRequest::Options`] and the requests after it.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_OPERATOR_REQUESTS: u16 = 7;
 /// The protocol version that introduced changes of N.

@@ -25,6 +25,8 @@ pub use backend::{Backend, Settings};
 pub use collector::Collector;
 pub use download::Download;
 pub use record::Record;
+#[cfg(feature = "server")]
+pub(crate) use record::find_published;
 pub(crate) use record::{RENEWALS_PER_LEASE, lease_renewal};
 pub use upload::{Publication, Published, Upload};
 pub use usage::ObjectUsage;

@@ -91,3 +91,17 @@ pub(crate) fn lease_renewal(id: ObjectId, lease_ms: u64) -> Transaction {
     let end = Expiry::After(lease_ms);
     Transaction::new([KeyOperation::new(id.record_key()).when(Condition::ExpiresBefore(end)).then(Mutation::Expire(end))])
 }
+
+/// The key and the manifest of an object, if one replica has them.
+#[cfg(feature = "server")]
+pub(crate) async fn find_published(backend: &impl Backend, id: ObjectId) -> Option<(Bytes, crate::message::Manifest)> {
+    use crate::message::{Quorum, Reply};
+
+    let read = |key| backend.call(super::backend::get(key, Quorum::Exactly(1)));
+    let Reply::Found(record) = read(id.record_key()).await else { return None };
+    let Record::Published(key) = Record::of(&record)? else { return None };
+
+    let Reply::Found(found) = read(key.clone()).await else { return None };
+    let manifest = found.manifests().find(|manifest| manifest.id == id)?;
+    Some((key, manifest))
+}

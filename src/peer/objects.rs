@@ -14,6 +14,7 @@ use crate::message::{
     StepWrite, Why, check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
+use crate::storage::{KeyWalk, Store};
 use bytes::Bytes;
 
 /// Keeps a message under 100 kB.
@@ -53,6 +54,18 @@ impl Peer {
     pub fn list_group(&mut self, partition: PartitionId, group: KeyGroup) -> Option<Vec<(Bytes, u64)>> {
         let store = self.replica.store_mut();
         store.ensure_loaded(partition).then(|| store.list_group(partition, group))
+    }
+
+    /// See [`Store::walk_sizes`]. `None` while the partition's index is being loaded, as for [`Peer::list_internal`].
+    pub(crate) fn walk_sizes(
+        &mut self,
+        partition: PartitionId,
+        walk: &mut KeyWalk,
+        budget: &mut usize,
+        mut visit: impl FnMut(&Store, &[u8], u64),
+    ) -> Option<bool> {
+        let store = self.replica.store_mut();
+        store.ensure_loaded(partition).then(|| store.walk_sizes(partition, walk, budget, |key, bytes| visit(store, key, bytes)))
     }
 
     /// Reports the next write of the key as a change of this object.

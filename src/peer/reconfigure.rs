@@ -24,7 +24,7 @@ impl Peer {
         match request {
             AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
             AdminRequest::RoundTrips => self.ring.reply(from, AdminReply::RoundTrips(self.round_trips())),
-            AdminRequest::Options | AdminRequest::BackupCompleted => {
+            AdminRequest::Options | AdminRequest::BackupCompleted | AdminRequest::Activity(_) | AdminRequest::Counters => {
                 self.ring.reply(from, AdminReply::Refused("only `henge serve` answers this request".into()));
             }
             AdminRequest::Exchange(offered) => {

@@ -64,8 +64,7 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
         }
         Ending::Stream(local, request, transfer) => {
             watch.on_first_request();
-            let stream =
-                Box::pin(serve_stream(&local, reader.into_stream_input(), connection.socket(), request, protocol, transfer));
+            let stream = Box::pin(serve_stream(&local, reader.into_stream_input(), &connection, request, protocol, transfer));
             let input = tokio::select! {
                 biased;
                 input = on_behalf_of(watch, stream) => input,
@@ -231,14 +230,19 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
 /// `None` if the next frame may follow at once.
 fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
     let Client { id: client, protocol, watch, may_back_up, .. } = client;
+    let submit = |driver: &mut Driver, call| {
+        driver.count_call(client, &call, frame.bytes().len());
+        driver.on_client_call(client, watch, frame.id(), call);
+    };
+
     if ExtensionKind::Transaction.matches(frame, protocol) {
         match decode_transaction(frame) {
-            Ok(transaction) => driver.on_client_call(client, watch, frame.id(), Call::Transaction(transaction.into())),
+            Ok(transaction) => submit(driver, Call::Transaction(transaction.into())),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
         match decode_admin_request(frame) {
-            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Admin(Box::new(request))),
+            Ok(request) => submit(driver, Call::Admin(Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {
@@ -246,7 +250,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
             Ok(request) if !may_back_up && let Some(r) = backup_quorum(&request) => {
                 return Some(NextAction::CheckBackup(frame.id(), Box::new(request), r));
             }
-            Ok(request) => driver.on_client_call(client, watch, frame.id(), Call::Request(request)),
+            Ok(request) => submit(driver, Call::Request(request)),
             Err(error) => match error.failure() {
                 Some(failure) => driver.fail_request(client, frame.id(), failure.into()),
                 None => return Some(NextAction::Close(error)),

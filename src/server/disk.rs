@@ -7,9 +7,10 @@ use crate::storage::{DiskDone, DiskJob, OpenFiles, begin_read, execute, try_read
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Handle to the disk threads, which exit when it is dropped.
@@ -60,9 +61,34 @@ struct InlineReadBackoff {
 #[derive(Clone)]
 pub(super) struct DiskMetrics {
     /// WAL batch writes, including the sync if the mode requires one.
-    pub log: Histogram,
+    pub log: Latency,
     /// Everything else: mostly cold reads.
-    pub other: Histogram,
+    pub other: Latency,
+}
+
+/// A histogram, and its totals, which it does not reveal itself. Clones share both.
+#[derive(Clone)]
+pub(super) struct Latency {
+    pub histogram: Histogram,
+    count: Arc<AtomicU64>,
+    microseconds: Arc<AtomicU64>,
+}
+
+impl Latency {
+    fn new() -> Latency {
+        Latency { histogram: histogram(), count: Arc::default(), microseconds: Arc::default() }
+    }
+
+    fn observe(&self, duration: Duration) {
+        self.histogram.observe(duration.as_secs_f64());
+        self.count.fetch_add(1, Relaxed);
+        self.microseconds.fetch_add(duration.as_micros() as u64, Relaxed);
+    }
+
+    /// The number of jobs, and their duration in microseconds.
+    pub(super) fn totals(&self) -> (u64, u64) {
+        (self.count.load(Relaxed), self.microseconds.load(Relaxed))
+    }
 }
 
 impl DiskThreads {
@@ -72,7 +98,7 @@ impl DiskThreads {
     /// Fails if a thread cannot be spawned.
     pub fn start(disk: Arc<FileDisk>) -> io::Result<(DiskThreads, UnboundedReceiver<DiskDone>)> {
         let (done, results) = unbounded_channel();
-        let metrics = DiskMetrics { log: histogram(), other: histogram() };
+        let metrics = DiskMetrics { log: Latency::new(), other: Latency::new() };
 
         let log = spawn_pool("henge-log", PoolSize { threads: 1, batch_max: 1 }, &disk, &done, &metrics.log)?;
         let size = PoolSize { threads: DISK_THREADS, batch_max: DISK_QUEUE_DEPTH };
@@ -188,7 +214,7 @@ fn spawn_pool(
     size: PoolSize,
     disk: &Arc<FileDisk>,
     done: &UnboundedSender<DiskDone>,
-    latency: &Histogram,
+    latency: &Latency,
 ) -> io::Result<Pool> {
     let jobs = Pool(Arc::default());
     for _ in 0..size.threads {
@@ -203,7 +229,7 @@ fn spawn_worker(
     jobs: Arc<Queue>,
     batch_max: usize,
     done: &UnboundedSender<DiskDone>,
-    latency: Histogram,
+    latency: Latency,
 ) -> io::Result<()> {
     let disk = disk.clone();
     let done = done.clone();
@@ -221,7 +247,7 @@ fn spawn_worker(
             for job in batch {
                 let started = Instant::now();
                 let result = execute(&*disk, &mut files, job);
-                latency.observe(started.elapsed().as_secs_f64());
+                latency.observe(started.elapsed());
                 if done.send(result).is_err() {
                     return;
                 }

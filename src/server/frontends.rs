@@ -6,6 +6,7 @@ use super::driver::{Driver, SharedDriver};
 use super::lifecycle::Lifecycle;
 use super::local_client::LocalClient;
 use super::mailboxes::Mailboxes;
+use super::monitor::Monitor;
 use super::objects::Objects;
 use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
@@ -80,6 +81,11 @@ impl Frontends {
 
     pub(super) fn mailboxes(&self) -> &Mailboxes {
         self.template.mailboxes()
+    }
+
+    #[inline]
+    pub(super) fn monitor(&self) -> &Arc<Monitor> {
+        self.template.monitor()
     }
 
     pub(super) fn serial_usage(&self) -> Option<&Arc<SerialUsage>> {
@@ -240,6 +246,7 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::Usage(responder) => drop(responder.send(driver.usage())),
         Query::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
         Query::Survey(responder) => driver.surveys.push(responder),
+        Query::Activity(responder) => driver.surveys.push_with_activity(responder),
         Query::KeyCounts(responder) => driver.surveys.push_count(responder),
         Query::SampleKey(database, fraction, responder) => drop(responder.send(driver.peer.store().sample_key(database, fraction))),
         Query::Admission(responder) => drop(responder.send(driver.check_admission())),

@@ -6,6 +6,7 @@
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
 use super::mailboxes::{Mailboxes, Subscriber};
+use super::monitor::Monitor;
 use super::objects::Objects;
 use super::port::{Completion, LaneId, Port, Query, ReadGate, RedisPort, Ticket, Work};
 use super::survey::Survey;
@@ -66,6 +67,7 @@ struct Common {
     access: Arc<Access>,
     workers: Arc<[Worker]>,
     mailboxes: Arc<Mailboxes>,
+    monitor: Arc<Monitor>,
     last_lock_id: AtomicU64,
     bytes_max: usize,
     serial_usage: OnceLock<Arc<SerialUsage>>,
@@ -158,6 +160,7 @@ impl LocalClient {
         let open = Arc::default();
         let mailboxes = Arc::new(Mailboxes::new(bytes_max));
         let common = Arc::new(Common {
+            monitor: Arc::default(),
             access,
             workers,
             mailboxes,
@@ -343,6 +346,11 @@ impl LocalClient {
         &self.common.mailboxes
     }
 
+    #[inline]
+    pub(crate) fn monitor(&self) -> &Arc<Monitor> {
+        &self.common.monitor
+    }
+
     pub(crate) fn new_lock_id(&self) -> LockId {
         LockId(self.common.last_lock_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
@@ -435,6 +443,11 @@ impl LocalClient {
     /// A recent survey of all members. `None` once this peer has stopped.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
         self.port.query(Query::Survey).await
+    }
+
+    /// Like [`LocalClient::survey`], and has the surveys of the next seconds include the members' activity.
+    pub(crate) async fn survey_with_activity(&self) -> Option<Arc<Survey>> {
+        self.port.query(Query::Activity).await
     }
 
     /// The number of keys in each database of the cluster. `None` if a partition has no reachable owner.

@@ -16,6 +16,7 @@ use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
 use super::local_client::{Gateway, LocalClient};
 use super::metrics::RequestMetrics;
+use super::monitor::serve_watches;
 use super::objects::{Objects, collect_garbage};
 use super::port::Port;
 use super::seeds::spawn_seed_dialers;
@@ -121,6 +122,7 @@ async fn serve_local(
     spawn_local(port.clone().relay());
     let frontends = Frontends::new(port, workers, buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
 
+    frontends.monitor().slow_log.set_threshold(config.slow_request);
     let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
@@ -145,6 +147,7 @@ async fn serve_local(
     }
 
     spawn_local(serve_surveys(driver.clone(), credentials.clone()));
+    spawn_local(serve_watches(driver.clone()));
     spawn_seed_dialers(&driver, &credentials, &options.seeds);
     spawn_local(maintain_links(driver.clone(), credentials.clone()));
     let accepting = spawn_local(accept_loop(driver.clone(), listener, credentials, connections.native));
@@ -211,6 +214,7 @@ async fn follow_tuning(driver: SharedDriver, mut tuning: watch::Receiver<Option<
         let Some(Tuning { slow_request, repair_rate }) = *tuning.borrow_and_update() else { continue };
         let mut driver = driver.borrow_mut();
         driver.request_metrics.slow_threshold = slow_request;
+        driver.frontends.monitor().slow_log.set_threshold(slow_request);
         driver.peer.set_repair_rate(repair_rate);
     }
 }

@@ -1,5 +1,7 @@
 //! Native uploads and downloads. Each has a connection to itself, and uses its socket directly for the sake of backpressure.
 
+use super::connection::Connection;
+use super::monitor::{Caller, KeyList, Monitor};
 use super::objects::DOWNLOAD_IDLE_TIMEOUT;
 use super::stream_input::StreamInput;
 use super::{LocalClient, Source, Stored, Worker, limit_unsent};
@@ -10,7 +12,6 @@ use crate::transport::{Reader, Writer};
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -20,12 +21,34 @@ pub(super) enum Transfer {
     Download(Box<DownloadRequest>),
 }
 
+impl Transfer {
+    fn key(&self) -> &[u8] {
+        match self {
+            Transfer::Upload(request) => &request.operation.key,
+            Transfer::Download(request) => &request.key,
+        }
+    }
+}
+
+/// Reports a stream's bytes to the monitor.
+struct Meter<'a> {
+    monitor: &'a Monitor,
+    caller: Caller<'a>,
+    keys: KeyList,
+}
+
+impl Meter<'_> {
+    fn count(&self, bytes: usize) {
+        self.monitor.count_bytes(self.caller, &self.keys, bytes);
+    }
+}
+
 /// Runs a stream on a worker's thread, up to its last frame, and returns the socket's read half. `None` if the client is gone or is
 /// not reading.
 pub(super) async fn serve_stream(
     client: &LocalClient,
     mut input: StreamInput,
-    socket: Arc<Writer>,
+    connection: &Connection,
     id: u64,
     protocol: u16,
     transfer: Transfer,
@@ -33,14 +56,21 @@ pub(super) async fn serve_stream(
     let (index, _assignment) = Worker::assign(client.workers());
     let worker = &client.workers()[index];
     let client = client.on(worker);
+    let socket = connection.socket();
+    let address = connection.address.clone();
 
     // The request has been read already, so a long pause must be noticed from now, and not from when the task starts.
     let disconnected = client.disconnected();
     let task = move || async move {
+        let caller = Caller { frontend: client.name(), address: &address, token: client.principal().token_name() };
+        let keys = KeyList::of([transfer.key()]);
+        client.monitor().count_request(caller, &keys, 0);
+
+        let meter = Meter { monitor: client.monitor(), caller, keys };
         let sent = tokio::select! {
             biased;
             () = disconnected => None,
-            sent = run(&client, &mut input, Sender { socket: &socket, id, protocol }, transfer) => sent.ok(),
+            sent = run(&client, &mut input, Sender { socket: &socket, id, protocol, meter: &meter }, transfer) => sent.ok(),
         };
         sent.map(|()| input.socket)
     };
@@ -50,7 +80,7 @@ pub(super) async fn serve_stream(
 async fn run(client: &LocalClient, input: &mut StreamInput, sender: Sender<'_>, transfer: Transfer) -> io::Result<()> {
     let last = match transfer {
         Transfer::Upload(request) => {
-            let source = Frames { input, unready: Some(sender), checksum: None };
+            let source = Frames { input, unready: Some(sender), meter: sender.meter, checksum: None };
             upload(client, *request, source).await.unwrap_or_else(StreamReply::Failed)
         }
         Transfer::Download(request) => download(client, *request, sender).await?,
@@ -134,6 +164,7 @@ struct Sender<'a> {
     id: u64,
     /// The client's version.
     protocol: u16,
+    meter: &'a Meter<'a>,
 }
 
 impl Sender<'_> {
@@ -157,6 +188,7 @@ impl Sender<'_> {
     }
 
     async fn send(self, mut frame: BytesMut, idle_timeout: Duration) -> io::Result<()> {
+        self.meter.count(frame.len());
         while !frame.is_empty() {
             timeout(idle_timeout, self.socket.writable()).await??;
             match self.socket.try_write(&frame) {
@@ -173,6 +205,7 @@ struct Frames<'a> {
     input: &'a mut StreamInput,
     /// Present until `Ready` has been sent.
     unready: Option<Sender<'a>>,
+    meter: &'a Meter<'a>,
     checksum: Option<u64>,
 }
 
@@ -182,6 +215,7 @@ impl Source for Frames<'_> {
             sender.reply(StreamReply::Ready).await?;
         }
         if let Some(piece) = self.input.data().await? {
+            self.meter.count(piece.len());
             return Ok(Some(piece));
         }
         let Ok(StreamRequest::End(checksum)) = wire::decode_stream_request(&self.input.frame().await?) else {

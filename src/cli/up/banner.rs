@@ -97,6 +97,10 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
     // The first peer may have left.
     let port = rows.first().and_then(|row| port_of(&row.spec.address).parse().ok()).unwrap_or(args.base_port + 1);
     let peer = if port == 7401 { String::new() } else { format!(" --peer 127.0.0.1:{port}") };
+    if let Some(row) = rows.first() {
+        let scheme = if args.security().is_some() { "https" } else { "http" };
+        output::print_line(format!("The console is at {scheme}://{}/", row.spec.http))?;
+    }
     output::print_line("\nTry, in another terminal:")?;
 
     let mut redis = "redis-cli".to_string();

@@ -4,6 +4,7 @@ use super::batch_body::{parse_keys, parse_puts};
 use super::body::read_body;
 use super::conditional::reject_preconditions;
 use super::context::CONTEXT;
+use super::meter::note_keys;
 use super::pool::NO_ROOM;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
@@ -122,6 +123,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let keys = parse_keys(&buffered.bytes)?;
+    note_keys(keys.iter().map(|key| &key[..]));
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
 
     let mut reading = Reading::new(&keys, &read);
@@ -213,6 +215,7 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let puts = parse_puts(&buffered.bytes)?;
     let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
+    note_keys(keys.iter().map(|key| &key[..]));
     authorize_all(&state, keys.iter().map(|key| Action::Write(key)))?;
 
     let to_outcome = |index: usize, result: Result<Written, RequestError>| match result.and_then(Written::into_receipt) {

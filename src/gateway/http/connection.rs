@@ -1,12 +1,13 @@
 //! An HTTP/1 connection: sequential requests, size limits, timeouts and graceful shutdown.
 
+use super::meter::{Meter, Metered};
 use super::write_timeout::{Timer, WriteTimeout};
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
 use crate::server::{DownloadWatch, LocalClient, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
 use axum::extract::Request;
-use axum::http::HeaderValue;
 use axum::http::header::{CONNECTION, EXPECT};
+use axum::http::{HeaderValue, Method, Uri};
 use axum::response::Response;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
@@ -15,6 +16,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,6 +24,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+
+/// Names a request in the slow log.
+pub(crate) type CommandName = fn(&Method, &Uri) -> String;
 
 /// Marks a response that streams an object.
 #[derive(Clone)]
@@ -57,8 +62,10 @@ impl Default for Timeouts {
 /// Serves a connection of a listener that allows `connections_max`. The client may pause in a response while nobody else waits.
 pub(crate) async fn serve_client<F: Future<Output = Response>>(
     socket: Socket,
+    address: SocketAddr,
     client: &LocalClient,
     connections_max: usize,
+    command_name: CommandName,
     handler: impl Fn(Request<Incoming>) -> F,
 ) {
     let timeouts = Timeouts::default();
@@ -80,19 +87,26 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
     };
 
     let watch = &client.watch_connection(&socket.writer);
-    let handler = |request| {
+    let meter = &Meter::new(client, address.to_string());
+    let handler = |request: Request<Incoming>| {
         watch.on_first_request();
+        meter.begin_request();
+        let method = request.method().clone();
+        let uri = request.uri().clone();
+
         let response = handler(request);
         async move {
             let response = response.await;
             watch.on_progress();
+            meter.end_request(|| command_name(&method, &uri));
             response
         }
     };
 
     limit_unsent(socket.tcp());
-    let socket = tokio::io::join(socket.reader, socket.writer);
-    on_behalf_of(watch.clone(), serve_connection(socket, handler, client.stopping(), evicted, timeouts)).await;
+    let socket = Metered { socket: tokio::io::join(socket.reader, socket.writer), meter: meter.clone() };
+    let connection = serve_connection(socket, handler, client.stopping(), evicted, timeouts);
+    on_behalf_of(watch.clone(), meter.clone().scope(connection)).await;
 }
 
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.

@@ -1,4 +1,4 @@
-//! Diagnostic endpoints: `/status`, `/cluster`, `/ring` and `/why/KEY`.
+//! Diagnostic endpoints: `/status`, `/cluster`, `/ring`, `/activity` and `/why/KEY`.
 
 use super::key_path::key_after_prefix;
 use super::problem::{Kind, Problem};
@@ -6,7 +6,10 @@ use super::query::Query;
 use super::read::json_response;
 use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
-use crate::gateway::json::{RingChange, membership_json, ring_json, security_json, status_json, why_json};
+use crate::auth::Action;
+use crate::gateway::json::{
+    RingChange, activity_json, activity_summary, membership_json, ring_json, security_json, status_json, why_json,
+};
 use crate::message::Request as PeerRequest;
 use crate::message::{Reply, RingTable, Status};
 use crate::ops::explain;
@@ -16,6 +19,8 @@ use axum::http::StatusCode;
 
 /// Default `deadline` of `/why` in milliseconds. It is short because the request waits for all peers, and one may be down.
 const WHY_DEADLINE_MS: u32 = 2_000;
+/// The length of the rankings of `/activity`.
+const ACTIVITY_ROWS: usize = 10;
 
 pub(super) async fn status(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     Query::parse(request.uri().query(), &[])?;
@@ -35,6 +40,13 @@ pub(super) async fn cluster(Extension(state): Extension<AppState>, request: Requ
 pub(super) async fn ring(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     Query::parse(request.uri().query(), &[])?;
     Ok(json_response(StatusCode::OK, &ring_json(&fetch_ring(&state).await?)))
+}
+
+pub(super) async fn activity(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    state.authorize(Action::Supervise)?;
+    Query::parse(request.uri().query(), &[])?;
+    let survey = state.survey_with_activity().await?;
+    Ok(json_response(StatusCode::OK, &activity_json(&activity_summary(&survey, ACTIVITY_ROWS))))
 }
 
 pub(super) async fn why(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {

@@ -2,6 +2,7 @@
 
 use super::body::read_body;
 use super::key_path::{KeyPath, parse_document_url};
+use super::meter::note_keys;
 use super::problem::{Kind, Problem};
 use super::read::{ReadTarget, read};
 use super::representation::{require_patch_type, require_plain_body, require_type};
@@ -18,6 +19,7 @@ use axum::http::StatusCode;
 
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let KeyPath { key, path } = parse_document_url(request.uri().path())?;
+    note_keys([&key[..]]);
     let target = ReadTarget { key, path: path.to_text(), document: true };
     read(&state, target, request.method(), request.uri(), request.headers()).await
 }
@@ -25,6 +27,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let target = parse_document_url(parts.uri.path())?;
+    note_keys([&target.key[..]]);
     state.authorize(Action::Write(&target.key))?;
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_type(&parts.headers, &["application/json"])?;
@@ -40,6 +43,7 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
 pub(super) async fn patch(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let target = parse_document_url(parts.uri.path())?;
+    note_keys([&target.key[..]]);
     state.authorize(Action::Write(&target.key))?;
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
@@ -59,6 +63,7 @@ pub(super) async fn patch(Extension(state): Extension<AppState>, request: Reques
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let target = parse_document_url(request.uri().path())?;
+    note_keys([&target.key[..]]);
     let head = WriteRequest::for_delete(request.uri().query(), request.headers())?;
     write(&state, &target, &head, Change::Delete { path: target.path.to_text() }, StatusCode::NO_CONTENT).await
 }

@@ -1,6 +1,7 @@
 //! `/kv/KEY`: whole values, of bytes or JSON.
 
 use super::key_path::{KeyPath, key_after_prefix};
+use super::meter::note_keys;
 use super::read::{ReadTarget, read};
 use super::representation::require_plain_body;
 use super::routes::HandlerResult;
@@ -17,6 +18,7 @@ const PREFIX: &str = "/kv/";
 
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let key = key_after_prefix(PREFIX, request.uri().path())?;
+    note_keys([&key[..]]);
     // A redirect reads nothing, so this is its only check.
     state.authorize(Action::Read(&key))?;
     let target = ReadTarget { key, path: String::new(), document: false };
@@ -26,6 +28,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let key = key_after_prefix(PREFIX, parts.uri.path())?;
+    note_keys([&key[..]]);
     state.authorize(Action::Write(&key))?;
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_plain_body(&parts.headers)?;
@@ -34,6 +37,7 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let key = key_after_prefix(PREFIX, request.uri().path())?;
+    note_keys([&key[..]]);
     let head = WriteRequest::for_delete(request.uri().query(), request.headers())?;
     write(&state, &KeyPath { key, path: Path::ROOT }, &head, Change::DELETE_KEY, StatusCode::NO_CONTENT).await
 }

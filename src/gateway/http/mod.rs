@@ -20,6 +20,7 @@ mod key_path;
 mod keys;
 mod kv;
 mod media;
+pub(super) mod meter;
 mod metrics;
 mod openapi;
 pub(super) mod pool;
@@ -42,8 +43,10 @@ use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
 use crate::server::{Gateway, LocalClient};
 use crate::transport::Socket;
+use axum::http::{Method, Uri};
 use connection::serve_client;
 use routes::{App, Transport};
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 pub(super) const REFUSALS: Refusals = Refusals {
@@ -72,15 +75,20 @@ pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allo
         let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts);
         let start_thread = move |client| {
             let app = Rc::new(app.with_client(client));
-            move |socket, _| serve_socket(app.clone(), socket, connections_max)
+            move |socket, address| serve_socket(app.clone(), socket, address, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
     };
     Gateway { name: "http", listen, insecure, serve: Box::new(serve) }
 }
 
-async fn serve_socket(app: Rc<App>, socket: Socket, connections_max: usize) {
+async fn serve_socket(app: Rc<App>, socket: Socket, address: SocketAddr, connections_max: usize) {
     let is_loopback = socket.tcp().local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let transport = Transport { is_loopback, is_tls: socket.is_tls() };
-    serve_client(socket, app.client(), connections_max, |request| app.handle(request, transport)).await;
+    serve_client(socket, address, app.client(), connections_max, command_name, |request| app.handle(request, transport)).await;
+}
+
+/// The method and the start of the path, such as `GET /kv`. The rest may be a key or a secret.
+fn command_name(method: &Method, uri: &Uri) -> String {
+    format!("{:.16} /{:.16}", method.as_str(), uri.path().split('/').nth(1).unwrap_or_default())
 }

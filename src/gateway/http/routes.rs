@@ -2,6 +2,7 @@
 
 use super::conditional::{apply_if_untagged, evaluate_preconditions};
 use super::host::{AllowedHost, check_host, request_host};
+use super::meter::note_principal;
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
 use super::state::AppState;
@@ -55,6 +56,7 @@ impl App {
             .route("/ring", get(diagnostics::ring))
             .route("/why/", get(diagnostics::why))
             .route("/why/{*key}", get(diagnostics::why))
+            .route("/activity", get(diagnostics::activity))
             .route("/metrics", get(metrics::metrics))
             .route("/healthz", get(health::alive))
             .route("/readyz", get(health::ready))
@@ -83,6 +85,7 @@ impl App {
     pub(super) fn handle(&self, mut request: Request<Incoming>, transport: Transport) -> impl Future<Output = Response> + use<> {
         let state = self.admit(&request, transport.is_loopback).map(|client| self.state.for_request(client, transport.is_tls));
         let admitted = state.map(|state| {
+            note_principal(state.principal());
             request.extensions_mut().insert(state);
         });
 

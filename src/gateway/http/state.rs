@@ -1,5 +1,6 @@
 //! The state that each HTTP handler gets.
 
+use super::meter::ignore_request;
 use super::pool::Pool;
 use super::problem::{Kind, Problem};
 use crate::auth::{Action, SecurityReport};
@@ -75,12 +76,19 @@ impl AppState {
 
     /// The peer's view of the membership.
     pub(super) async fn ring_report(&self) -> Result<RingReport, Problem> {
-        self.client.ring_report().await.ok_or_else(|| Problem::new(Kind::NotReady, "the peer is stopping").retry_after(1))
+        self.client.ring_report().await.ok_or_else(stopping)
     }
 
     /// A recent survey of all members.
     pub(super) async fn survey(&self) -> Result<Arc<Survey>, Problem> {
-        self.client.survey().await.ok_or_else(|| Problem::new(Kind::NotReady, "the peer is stopping").retry_after(1))
+        ignore_request();
+        self.client.survey().await.ok_or_else(stopping)
+    }
+
+    /// Like `survey`, with the members' activity.
+    pub(super) async fn survey_with_activity(&self) -> Result<Arc<Survey>, Problem> {
+        ignore_request();
+        self.client.survey_with_activity().await.ok_or_else(stopping)
     }
 
     /// Reserves `HTTP_BODY_BYTES_STEP` bytes until the permit is dropped. Fails with `Overloaded` if the budget is exhausted.
@@ -89,6 +97,10 @@ impl AppState {
             Problem::new(Kind::Overloaded, "too many large bodies are in flight at this peer; nothing was done").retry_after(1)
         })
     }
+}
+
+fn stopping() -> Problem {
+    Problem::new(Kind::NotReady, "the peer is stopping").retry_after(1)
 }
 
 /// The internal error for a response of the wrong type, which indicates a bug.

@@ -1,5 +1,6 @@
 //! JSON representations shared by `--json` and the HTTP frontend.
 
+mod activity;
 mod membership;
 mod object;
 mod overview;
@@ -12,9 +13,10 @@ mod why;
 
 #[allow(deprecated)]
 pub use super::compat::{ConflictShown, KeyShown, ValueShown};
+pub(crate) use activity::activity_json;
 pub(crate) use membership::{RingChange, membership_json, role_text};
 pub(crate) use object::checksum_text;
-pub(crate) use overview::overview_json;
+pub(crate) use overview::{activity_summary, overview_json};
 pub use receipt::{Names, receipt_json};
 pub use ring::{founder_json, member_lines, ring_json, shares};
 pub(crate) use security::security_json;

@@ -2,16 +2,20 @@
 
 use super::encoding::Protocol;
 use crate::message::DatabaseId;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(super) struct ClientInfo {
     pub(super) id: i64,
     /// The client's `HOST:PORT`; `local` is the server's.
     pub(super) address: String,
-    local: String,
-    since: Instant,
+    pub(super) local: String,
+    pub(super) since: Instant,
     details: Mutex<Details>,
+    is_killed: AtomicBool,
+    kill: Notify,
 }
 
 /// The fields that change.
@@ -30,6 +34,13 @@ pub(super) struct Details {
     pub(super) last_at: Instant,
 }
 
+impl Details {
+    /// The name of its token, or Redis's `default` if it has none with a name.
+    pub(super) fn user_name(&self) -> &str {
+        if self.user.is_empty() || self.user.starts_with('(') { "default" } else { &self.user }
+    }
+}
+
 impl ClientInfo {
     pub(super) fn new(id: i64, address: String, local: String) -> ClientInfo {
         let now = Instant::now();
@@ -45,7 +56,32 @@ impl ClientInfo {
             last_command: "NULL",
             last_at: now,
         };
-        ClientInfo { id, address, local, since: now, details: Mutex::new(details) }
+        ClientInfo {
+            id,
+            address,
+            local,
+            since: now,
+            details: Mutex::new(details),
+            is_killed: AtomicBool::new(false),
+            kill: Notify::new(),
+        }
+    }
+
+    /// Makes its connection close.
+    pub(super) fn kill(&self) {
+        self.is_killed.store(true, Ordering::SeqCst);
+        self.kill.notify_one();
+    }
+
+    #[inline]
+    pub(super) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::SeqCst)
+    }
+
+    pub(super) async fn killed(self: Arc<Self>) {
+        if !self.is_killed() {
+            self.kill.notified().await;
+        }
     }
 
     pub(super) fn details(&self) -> MutexGuard<'_, Details> {
@@ -60,14 +96,15 @@ impl ClientInfo {
     pub(super) fn line(&self) -> String {
         let flags = if self.is_subscriber() { "P" } else { "N" };
         let ClientInfo { id, address, local, since, .. } = self;
-        let Details { name, user, library, library_version, protocol, database, channels, patterns, last_command, last_at } =
-            &*self.details();
+        let details = self.details();
+        let Details { name, library, library_version, protocol, database, channels, patterns, last_command, last_at, .. } =
+            &*details;
         format!(
             "id={id} addr={address} laddr={local} name={name} age={} idle={} flags={flags} db={database} sub={channels} \
              psub={patterns} cmd={last_command} user={} lib-name={library} lib-ver={library_version} resp={}\n",
             since.elapsed().as_secs(),
             last_at.elapsed().as_secs(),
-            if user.is_empty() || user.starts_with('(') { "default" } else { user },
+            details.user_name(),
             if *protocol == Protocol::Three { 3 } else { 2 },
         )
     }

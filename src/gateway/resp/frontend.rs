@@ -7,7 +7,7 @@ use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
 use crate::ops::redis::{self, Policy};
-use crate::server::LocalClient;
+use crate::server::{LocalClient, Monitor};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,6 +26,7 @@ pub(super) struct Shared {
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
     pub(super) stats: Stats,
     pub(super) command_stats: CommandStats,
+    pub(super) monitor: Arc<Monitor>,
     pub(super) connections_max: usize,
     /// The listener's `HOST:PORT`.
     pub(super) address: String,
@@ -107,6 +108,7 @@ impl Shared {
             clients: Mutex::default(),
             stats: Stats::default(),
             command_stats: CommandStats::new(),
+            monitor: client.monitor().clone(),
             connections_max,
             address,
             budget,

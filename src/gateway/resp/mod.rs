@@ -1,7 +1,7 @@
 //! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern
-//! the connection or the server are in `session`, `info`, `server_info`, `subscriptions` and `sentinel`.
+//! the connection or the server are in `session`, `clients`, `info`, `server_info`, `slow_log`, `subscriptions` and `sentinel`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
@@ -9,6 +9,7 @@
 mod backend;
 mod buffer;
 mod client_info;
+mod clients;
 mod command_stats;
 mod connection;
 mod encoding;
@@ -24,6 +25,7 @@ mod sentinel;
 mod serial;
 mod server_info;
 mod session;
+mod slow_log;
 mod streamed;
 mod subscriptions;
 

@@ -5,7 +5,7 @@ use crate::limits;
 use crate::message::DatabaseId;
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
 use crate::ops::redis::{self, Args, CommandFuture, CommandResult, ErrorCode, KeyAccess, Response, Step, syntax_error};
-use crate::server::{LocalClient, Usage};
+use crate::server::{LocalClient, SLOW_LOG_ENTRIES_MAX, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ async fn get_options(
     notifications: Option<CommandFuture>,
 ) -> CommandResult {
     let usage = client.usage().await.ok_or_else(stopping)?;
-    let options: [(&'static str, String); 11] = [
+    let options: [(&'static str, String); 13] = [
         ("appendonly", "yes".into()),
         ("bind", shared.address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
         ("databases", DatabaseId::COUNT.to_string()),
@@ -85,6 +85,8 @@ async fn get_options(
         ("proto-max-bulk-len", limits::RESP_COMMAND_BYTES_MAX.to_string()),
         ("save", String::new()),
         ("slave-read-only", "no".into()),
+        ("slowlog-log-slower-than", shared.monitor.slow_log.threshold().as_micros().to_string()),
+        ("slowlog-max-len", SLOW_LOG_ENTRIES_MAX.to_string()),
         ("timeout", "0".into()),
     ];
 

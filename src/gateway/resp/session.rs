@@ -6,15 +6,13 @@ use super::frontend::PerThread;
 use super::large_reads::LargeReads;
 use super::sentinel::{Arrival, SentinelSession};
 use super::subscriptions::{Kind, Subscriptions};
-use super::{info, server_info};
-use crate::auth::{Action, Token};
+use super::{clients, info, server_info, slow_log};
+use crate::auth::Token;
 use crate::ops::redis::{
     self, Args, CommandResult, Connection, ErrorCode, KeyAccess, Local, Response, Step, parse_integer, syntax_error,
 };
-use crate::server::LocalClient;
-use bytes::Bytes;
+use crate::server::{Caller, KeyList, LocalClient, UNAUTHENTICATED};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -27,7 +25,8 @@ pub(super) struct Session {
     pub(super) commands: redis::Session<LocalClient>,
     pub(super) sentinel: SentinelSession,
     pub(super) subscriptions: Subscriptions,
-    /// Completes if the connection must close at once: its token was revoked, or a Sentinel client must ask another peer.
+    /// Completes if the connection must close at once: it was killed, its token was revoked, or a Sentinel client must ask
+    /// another peer.
     pub(super) expulsion: Pin<Box<dyn Future<Output = ()>>>,
     pub(super) info: Arc<ClientInfo>,
     /// Copied to `info` once per batch of commands, which saves a lock for each.
@@ -69,6 +68,10 @@ impl Connection for Session {
     fn run(&mut self, command: Local, args: Args) -> Step {
         let result = match command {
             Local::Auth => self.auth(&args),
+            Local::Client if args[1].eq_ignore_ascii_case(b"KILL") => {
+                let principal = self.local_client().principal();
+                return clients::kill(&self.thread.shared, &self.info, principal, &args[2..]).unwrap_or_else(Step::Response);
+            }
             Local::Client => {
                 let result = self.client(&args);
                 if let Some(step) = self.sentinel.turn_away(&self.info.details().library) {
@@ -105,6 +108,7 @@ impl Connection for Session {
                 let library = self.info.details().library.clone();
                 return self.sentinel.command(&args, &library).unwrap_or_else(Step::Response);
             }
+            Local::Slowlog => slow_log::slowlog(self.local_client(), &args),
             Local::Subscribe => return self.subscribe(Kind::Channel, &args),
             Local::Time => Ok(server_info::time()),
             Local::Unsubscribe => return self.unsubscribe(Kind::Channel, &args),
@@ -125,7 +129,7 @@ impl Session {
             sentinel: SentinelSession::new(thread.clone(), arrival),
             subscriptions: Subscriptions::new(thread.shared.clone()),
             last_command: Cell::new("NULL"),
-            expulsion: Box::pin(std::future::pending()),
+            expulsion: Box::pin(info.clone().killed()),
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
@@ -150,17 +154,33 @@ impl Session {
         self.commands.backend()
     }
 
+    #[inline]
+    pub(super) fn caller(&self) -> Caller<'_> {
+        let client = self.local_client();
+        let token = if self.is_authenticated { client.principal().token_name() } else { UNAUTHENTICATED };
+        Caller { frontend: client.name(), address: &self.info.address, token }
+    }
+
+    /// Up to `limit` keys of a command that is about to be dispatched.
+    #[inline]
+    pub(super) fn keys_of(&mut self, args: &Args, limit: usize) -> KeyList {
+        let Some(names) = self.commands.keys_of(args) else { return KeyList::default() };
+        KeyList::named(self.commands.selected(), names.take(limit), self.thread.shared.serial.is_some())
+    }
+
     /// Takes the rights of `client`. `None` ends the authentication; the replies of earlier commands are still sent.
     fn act_as(&mut self, client: Option<LocalClient>) {
         self.is_authenticated = client.is_some();
         self.info.details().user = client.as_ref().map_or("", |client| client.principal().name()).to_string();
         if let Some(client) = client {
             let expelled = client.principal().clone().expelled();
+            let killed = self.info.clone().killed();
             let hung_up = self.sentinel.hung_up();
             self.expulsion = Box::pin(async {
                 tokio::select! {
                     biased;
                     () = expelled => {}
+                    () = killed => {}
                     () = hung_up => {}
                 }
             });
@@ -294,34 +314,6 @@ impl Session {
         Ok(Response::Simple("RESET"))
     }
 
-    /// `CLIENT LIST [TYPE type | ID id …]`.
-    fn list_clients(&self, filter: &[Bytes]) -> CommandResult {
-        let clients = self.thread.shared.clients().clone();
-        let ids: BTreeSet<i64> = match filter {
-            [] => clients.keys().copied().collect(),
-            [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => match &kind.to_ascii_lowercase()[..] {
-                kind @ (b"normal" | b"pubsub") => {
-                    let of_kind = clients.values().filter(|client| client.is_subscriber() == (kind == b"pubsub"));
-                    of_kind.map(|client| client.id).collect()
-                }
-                b"master" | b"replica" | b"slave" => BTreeSet::new(),
-                _ => return Err(Response::error(format!("Unknown client type '{}'", kind.escape_ascii()))),
-            },
-            [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => ids
-                .iter()
-                .map(|id| parse_integer(id))
-                .collect::<Result<_, _>>()
-                .map_err(|_| Response::error("Invalid client ID"))?,
-            _ => return Err(syntax_error()),
-        };
-
-        // Other applications' addresses and client names are for admins only.
-        let is_admin = self.local_client().principal().may(Action::Admin);
-        let user = self.info.details().user.clone();
-        let is_visible = |client: &&Arc<ClientInfo>| is_admin || client.details().user == user;
-        Ok(Response::Text(ids.iter().filter_map(|id| clients.get(id)).filter(is_visible).map(|client| client.line()).collect()))
-    }
-
     /// `CLIENT …`.
     fn client(&mut self, args: &Args) -> CommandResult {
         self.record_activity();
@@ -349,19 +341,17 @@ impl Session {
                 Ok(Response::OK)
             }
             (b"INFO", []) => Ok(Response::Text(info.line())),
-            (b"LIST", filter) => self.list_clients(filter),
+            (b"LIST", filter) => clients::list(&self.thread.shared, info, self.local_client().principal(), filter),
             (b"NO-EVICT" | b"NO-TOUCH", [switch]) if is_switch(switch) => Ok(Response::OK),
             (b"REPLY", [mode]) if mode.eq_ignore_ascii_case(b"ON") => Ok(Response::OK),
             (b"TRACKING", [switch, ..]) if switch.eq_ignore_ascii_case(b"OFF") => Ok(Response::OK),
             (b"GETREDIR", []) => Ok(Response::Integer(-1)),
-            (b"REPLY" | b"TRACKING" | b"CACHING" | b"PAUSE" | b"UNPAUSE" | b"KILL" | b"UNBLOCK", _) => {
-                Err(Response::error(format!(
-                    "CLIENT {} is not supported: no peer sees all writes or controls other peers' clients",
-                    subcommand.escape_ascii()
-                )))
-            }
+            (b"REPLY" | b"TRACKING" | b"CACHING" | b"PAUSE" | b"UNPAUSE" | b"UNBLOCK", _) => Err(Response::error(format!(
+                "CLIENT {} is not supported: no peer sees all writes or controls other peers' clients",
+                subcommand.escape_ascii()
+            ))),
             _ => Err(Response::error(format!(
-                "unknown subcommand or wrong number of arguments for '{}'. Try CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST",
+                "unknown subcommand or wrong number of arguments for '{}'. Try CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST, KILL",
                 args[1].escape_ascii()
             ))),
         }

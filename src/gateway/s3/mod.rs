@@ -48,12 +48,13 @@ pub(crate) use host::Domain;
 
 use super::accept::serve_listener;
 use super::http::REFUSALS;
-use super::http::connection::serve_client;
+use super::http::connection::{CommandName, serve_client};
 use crate::server::{Gateway, LocalClient};
 use crate::transport::{Socket, host_of};
 use budget::Budget;
 use expiry::{DueBuckets, expire_objects};
 use routes::App;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -86,14 +87,15 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
                 budget: budget.clone(),
                 due_buckets: due_buckets.clone(),
             });
-            move |socket, _| serve_socket(app.clone(), socket, connections_max)
+            move |socket, address| serve_socket(app.clone(), socket, address, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
     };
     Gateway { name: "s3", listen, insecure, serve: Box::new(serve) }
 }
 
-async fn serve_socket(app: Rc<App>, socket: Socket, connections_max: usize) {
+async fn serve_socket(app: Rc<App>, socket: Socket, address: SocketAddr, connections_max: usize) {
     let is_tls = socket.is_tls();
-    serve_client(socket, &app.client, connections_max, |request| app.handle(request, is_tls)).await;
+    let command_name: CommandName = |method, _| format!("S3 {:.16}", method.as_str());
+    serve_client(socket, address, &app.client, connections_max, command_name, |request| app.handle(request, is_tls)).await;
 }

@@ -11,6 +11,7 @@ use super::response::{self, Answer, set_header};
 use super::signature::{SignatureChain, authenticate};
 use super::{access, bucket, copy, cors, delete, form, lifecycle, list, multipart, object, tags};
 use crate::auth::Action;
+use crate::gateway::http::meter::{note_keys, note_principal};
 use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use crate::membership::RingReport;
 use crate::ops::s3::{Bucket, Buckets, Code, Error, Payload};
@@ -108,6 +109,7 @@ impl App {
     }
 
     async fn serve(&self, request: Request, incoming: &mut Incoming) -> Response {
+        note_target(&request);
         let origin = request.headers.get(ORIGIN).cloned();
         let bucket = request.bucket.clone();
         let method = request.method.clone();
@@ -154,6 +156,7 @@ impl App {
 
         let is_anonymous = found.identity.is_none();
         let client = self.client.acting_as(found.identity.unwrap_or_else(|| access.anonymous(None)));
+        note_principal(client.principal());
         let content_hash = found.content_hash;
         let chain = found.chain;
         Ok(Call { app: self, request, client, is_anonymous, incoming, content_hash, chain, permit: None })
@@ -297,6 +300,13 @@ impl Call<'_> {
         let (document, _) = data.read_all().await?;
         self.permit = Some(permit);
         Ok(document)
+    }
+}
+
+/// Names the request's key for the monitor. A request to a bucket counts for `BUCKET/`.
+pub(super) fn note_target(request: &Request) {
+    if !request.bucket.is_empty() {
+        note_keys([&[request.bucket.as_bytes(), b"/", &request.name].concat()[..]]);
     }
 }
 

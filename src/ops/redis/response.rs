@@ -102,6 +102,13 @@ impl Response {
         elements.filter_map(|element| if let Response::Object(manifest, _) = element { Some(manifest.id) } else { None })
     }
 
+    /// The data of its objects, which [`Response::bytes`] leaves out.
+    #[inline]
+    pub(crate) fn object_bytes(&self) -> usize {
+        let elements = self.elements().iter().flat_map(Response::elements);
+        elements.map(|element| if let Response::Object(_, range) = element { (range.end - range.start) as usize } else { 0 }).sum()
+    }
+
     /// The elements of an array, or else the response itself.
     fn elements(&self) -> &[Response] {
         if let Response::Array(items) = self { items } else { std::slice::from_ref(self) }

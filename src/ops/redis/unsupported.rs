@@ -47,7 +47,7 @@ pub(super) const SERVER: &str =
 pub(super) const CLUSTER: &str =
     "This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";
 /// MONITOR.
-pub(super) const MONITOR: &str = "not supported: no peer sees the commands of all others. See `henge status`";
+pub(super) const MONITOR: &str = "not supported: no peer sees the commands of all others. See `henge top`";
 /// MOVE.
 pub(super) const MOVE: &str = "keys cannot move between databases: DUMP the key, and RESTORE it in the other one";
 /// LCS.

@@ -47,6 +47,12 @@ impl Principal {
         &self.0.name
     }
 
+    /// Like `name`, for an operator who looks for a client. One that needs no token has a peer's rights, but is no peer.
+    #[inline]
+    pub(crate) fn token_name(&self) -> &str {
+        if matches!(self.0.authority, Authority::Peer) { "(no token)" } else { self.name() }
+    }
+
     /// Fails with [`RequestError::is_permission_denied`] unless the action is allowed.
     #[inline]
     pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {

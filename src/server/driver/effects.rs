@@ -69,6 +69,15 @@ impl Driver {
 
     /// May move out of `response`, which must not be used afterwards.
     fn respond(&mut self, to: Origin, response: &mut Response) {
+        if matches!(response, Response::Request(_) | Response::Transaction(_)) && self.is_observed(to) {
+            self.respond_observed(to, response);
+        } else {
+            self.end_and_deliver(to, response);
+        }
+    }
+
+    #[inline]
+    pub(super) fn end_and_deliver(&mut self, to: Origin, response: &mut Response) {
         if let Some(from) = self.request_metrics.end(to, response) {
             self.deliver(from, response);
         }

@@ -6,6 +6,7 @@ mod batch;
 mod calls;
 mod effects;
 mod forwarded_reads;
+mod monitoring;
 mod objects;
 mod reservations;
 mod ring;

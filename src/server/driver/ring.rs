@@ -36,6 +36,8 @@ impl Driver {
                 self.last_backup.record(wall_ms() / 1_000);
                 Some(AdminReply::Recorded)
             }
+            AdminRequest::Activity(span_ms) => Some(AdminReply::Activity(Box::new(self.frontends.monitor().report(*span_ms)))),
+            AdminRequest::Counters => Some(AdminReply::Counters(self.counters())),
             _ => None,
         }
     }

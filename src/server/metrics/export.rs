@@ -167,9 +167,14 @@ pub(in crate::server) fn render(
 
     security(&mut scrape, access);
     if let Some(disk) = disk {
-        scrape.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());
+        scrape.registry.register_with_unit(
+            "log_write",
+            "Time to write and sync a WAL batch",
+            Unit::Seconds,
+            disk.log.histogram.clone(),
+        );
         let help = "Duration of other disk jobs, such as cold reads and segment preparation";
-        scrape.registry.register_with_unit("disk_job", help, Unit::Seconds, disk.other.clone());
+        scrape.registry.register_with_unit("disk_job", help, Unit::Seconds, disk.other.histogram.clone());
     }
 
     let mut text = String::new();

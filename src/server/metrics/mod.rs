@@ -5,5 +5,5 @@ mod requests;
 mod steps;
 
 pub(super) use export::{Queues, render, resident_bytes};
-pub(super) use requests::{RequestId, RequestMetrics, histogram, slot_key};
+pub(super) use requests::{LogLimiter, RequestId, RequestMetrics, histogram, slot_key};
 pub(super) use steps::StepMetrics;

@@ -1,5 +1,8 @@
-//! Request metrics by kind, frontend and outcome, and the slow request log.
+//! Request metrics by kind, frontend and outcome, and the log of those that are slow.
+//!
+//! These are the coordinator's requests. A client's command may take several, and `server::monitor` times it as a whole.
 
+use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockedCall;
 use crate::message::operation::{OperationError, Outcome};
 use crate::message::update::UpdateReply;
@@ -106,9 +109,18 @@ pub(in crate::server) struct RequestId {
     pub operation: OperationId,
 }
 
-/// Rate limiter for the slow request log.
-struct LogLimiter {
-    since: Instant,
+/// A request that is about to end.
+pub(in crate::server) struct Ending {
+    pub kind: &'static str,
+    /// `None` for a scan.
+    pub key: Option<Bytes>,
+    pub elapsed: Duration,
+}
+
+/// Rate limiter for the log lines about slow requests.
+#[derive(Default, Debug)]
+pub(in crate::server) struct LogLimiter {
+    since: Option<Instant>,
     count: u32,
 }
 
@@ -201,7 +213,7 @@ impl RequestMetrics {
             started: Instant::now(),
             now: 0,
             slow_threshold,
-            log_limiter: LogLimiter { since: Instant::now(), count: 0 },
+            log_limiter: LogLimiter::default(),
         }
     }
 
@@ -213,7 +225,7 @@ impl RequestMetrics {
         self.series.iter().cloned().chain(unused.map(Series::new)).collect()
     }
 
-    /// The latencies of all reads and writes: each bucket's upper bound in seconds, and its count. Diagnostics are left out, since
+    /// The latencies of all reads, writes and transactions: each bucket's upper bound in seconds, and its count. Diagnostics are left out, since
     /// the console itself causes most of them.
     pub(in crate::server) fn data_latency(&self) -> Vec<(f64, u64)> {
         let series = || self.series.iter().filter(|series| !matches!(series.labels.kind, "why" | "other"));
@@ -265,6 +277,20 @@ impl RequestMetrics {
     /// The client's own origin for one that [`RequestMetrics::begin`] has returned, unless it has disconnected.
     pub(in crate::server) fn client_origin(&self, origin: Origin) -> Option<Origin> {
         self.in_flight.get(slot_key(origin.request)).map(|tracked| tracked.from)
+    }
+
+    #[inline]
+    pub(in crate::server) fn is_slow(&self, origin: Origin) -> bool {
+        let tracked = self.in_flight.get(slot_key(origin.request));
+        tracked.is_some_and(|tracked| Duration::from_nanos(self.now - tracked.started_ns) >= self.slow_threshold)
+    }
+
+    /// `None` for a request that concerns no keys.
+    pub(in crate::server) fn describe(&self, origin: Origin) -> Option<Ending> {
+        let tracked = self.in_flight.get(slot_key(origin.request))?;
+        let kind = Some(self.series[tracked.series as usize].labels.kind).filter(|kind| *kind != "other")?;
+        let key = (kind != "list").then(|| tracked.key.clone());
+        Some(Ending { kind, key, elapsed: Duration::from_nanos(self.now - tracked.started_ns) })
     }
 
     /// Records that the response is ready but may have to wait for local durability.
@@ -391,9 +417,9 @@ pub(in crate::server) fn slot_key(number: u64) -> DefaultKey {
 }
 
 impl LogLimiter {
-    fn allow(&mut self) -> bool {
-        if self.since.elapsed() >= Duration::from_secs(1) {
-            *self = LogLimiter { since: Instant::now(), count: 0 };
+    pub(in crate::server) fn allow(&mut self) -> bool {
+        if self.since.is_none_or(|since| since.elapsed() >= Duration::from_secs(1)) {
+            *self = LogLimiter { since: Some(Instant::now()), count: 0 };
         }
         self.count += 1;
         self.count <= SLOW_LOGS_PER_SECOND
@@ -463,13 +489,13 @@ fn failure_outcome(failure: &RequestError) -> usize {
 
 /// The name of a key for logs, truncated and escaped.
 pub(super) fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
-    let name = key_name(key);
+    let name = if JournalKey::database(key).is_some() { b"(journal)" } else { key_name(key) };
     name[..name.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
 }
 
 /// `None` for database 0, which logs leave out.
 pub(super) fn database_of(key: &[u8]) -> Option<usize> {
-    Some(DatabaseId::of(key).index()).filter(|index| *index > 0)
+    Some(JournalKey::database(key).unwrap_or_else(|| DatabaseId::of(key)).index()).filter(|index| *index > 0)
 }
 
 fn first_key(transaction: &TransactionRequest) -> Bytes {
@@ -486,6 +512,13 @@ mod tests {
         let mut durations = LatencyHistogram { nanoseconds: u64::MAX.into(), ..LatencyHistogram::default() };
         durations.observe(1);
         assert_eq!(durations.nanoseconds, 1 << 64);
+    }
+
+    #[test]
+    fn the_log_names_a_key_as_its_clients_do() {
+        let database = DatabaseId::new(3).unwrap();
+        let logged = |key: Bytes| format!("{:?} {}", database_of(&key), display_key(&key));
+        assert_eq!([database.key(b"k\n"), JournalKey::Head.of(database)].map(logged), ["Some(3) k\\n", "Some(3) (journal)"]);
     }
 
     #[test]

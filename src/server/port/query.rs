@@ -24,6 +24,8 @@ pub(in crate::server) enum Query {
     RingReport(Sender<RingReport>),
     /// The status of every member.
     Survey(Sender<Arc<Survey>>),
+    /// See `LocalClient::survey_with_activity`.
+    Activity(Sender<Arc<Survey>>),
     /// The number of keys in the cluster. Without one, the channel is closed.
     KeyCounts(Sender<KeyCounts>),
     /// See `Store::sample_key`.

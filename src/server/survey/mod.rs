@@ -10,6 +10,7 @@ pub(crate) use census::KeyCounts;
 
 use super::driver::SharedDriver;
 use super::handshake::Credentials;
+use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::auth::SecurityReport;
 use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS, SURVEY_WAIT_MS};
 use crate::membership::{RingReport, RoundTrips, SharedOptions, Topology};
@@ -19,7 +20,7 @@ use crate::ring::MemberId;
 use crate::system::wall_ms;
 use bytes::Bytes;
 use probe::Probe;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -42,6 +43,10 @@ pub(crate) struct Survey {
     pub(crate) round_trips: BTreeMap<MemberId, RoundTrips>,
     /// The options of the same members that must be equal.
     pub(crate) options: BTreeMap<MemberId, SharedOptions>,
+    /// The counters of those that are new enough to report them.
+    pub(crate) counters: BTreeMap<MemberId, Counters>,
+    /// Their activity, while a viewer asks for it.
+    pub(crate) activity: BTreeMap<MemberId, Report>,
     /// This peer's request latencies since startup: each bucket's upper bound in seconds, and its count.
     pub(crate) latency: Vec<(f64, u64)>,
     /// This peer's security settings.
@@ -57,6 +62,8 @@ pub(crate) struct Survey {
 pub(super) struct SurveyRequests {
     waiting: RefCell<Vec<oneshot::Sender<Arc<Survey>>>>,
     arrived: Notify,
+    /// When a request last asked for the members' activity.
+    activity_asked_at: Cell<Option<Instant>>,
     /// The same for key counts.
     counting: RefCell<Vec<oneshot::Sender<KeyCounts>>>,
     count_arrived: Notify,
@@ -66,6 +73,15 @@ impl SurveyRequests {
     pub(super) fn push(&self, responder: oneshot::Sender<Arc<Survey>>) {
         self.waiting.borrow_mut().push(responder);
         self.arrived.notify_one();
+    }
+
+    pub(super) fn push_with_activity(&self, responder: oneshot::Sender<Arc<Survey>>) {
+        self.activity_asked_at.set(Some(Instant::now()));
+        self.push(responder);
+    }
+
+    fn wants_activity(&self) -> bool {
+        self.activity_asked_at.get().is_some_and(|asked_at| asked_at.elapsed() < Duration::from_millis(SPAN_MS_MAX))
     }
 
     pub(super) fn push_count(&self, responder: oneshot::Sender<KeyCounts>) {
@@ -121,11 +137,12 @@ impl Surveyor<'_> {
         let report = self.driver.borrow().peer.ring_report();
         let topology = self.driver.borrow().peer.topology().cloned();
 
+        let wants_activity = self.driver.borrow().surveys.wants_activity();
         let mut known = std::mem::take(&mut self.probes);
         for other in report.members.iter().map(|seen| &seen.member).filter(|member| member.member != report.me.member) {
             let key = (other.member, other.address.clone());
             let mut probe = known.remove(&key).unwrap_or_default();
-            probe.ask(other, self.credentials);
+            probe.ask(other, self.credentials, wants_activity);
             self.probes.insert(key, probe);
         }
 
@@ -133,11 +150,15 @@ impl Surveyor<'_> {
         let mut statuses = BTreeMap::new();
         let mut round_trips = BTreeMap::new();
         let mut options = BTreeMap::new();
+        let mut counters = BTreeMap::new();
+        let mut activity = BTreeMap::new();
         for ((member, _), probe) in &mut self.probes {
             let response = probe.latest(deadline).await;
             if let Ok(response) = &response {
                 round_trips.insert(*member, response.round_trips.clone());
                 options.insert(*member, response.options.clone());
+                counters.extend(response.counters.clone().map(|reported| (*member, reported)));
+                activity.extend(response.activity.clone().map(|reported| (*member, reported)));
             }
             statuses.insert(*member, response.map(|response| response.status));
         }
@@ -146,6 +167,9 @@ impl Surveyor<'_> {
         statuses.insert(report.me.member, Ok(driver.peer.status(driver.clock.now())));
         round_trips.insert(report.me.member, driver.peer.round_trips());
         options.insert(report.me.member, driver.shared_options.clone());
+        counters.insert(report.me.member, driver.counters());
+        activity.extend(wants_activity.then(|| (report.me.member, driver.frontends.monitor().report(SPAN_MS_MAX))));
+
         let latency = driver.request_metrics.data_latency();
         Survey {
             wall_ms: wall_ms(),
@@ -154,6 +178,8 @@ impl Surveyor<'_> {
             statuses,
             round_trips,
             options,
+            counters,
+            activity,
             latency,
             security: driver.access.report(),
             serial: driver.frontends.serial_usage().cloned(),

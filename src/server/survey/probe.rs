@@ -1,5 +1,6 @@
 //! Status requests to one member, over a client connection that is reused.
 
+use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::limits::SURVEY_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_ROUND_TRIPS, RoundTrips, SharedOptions};
 use crate::message::{Reply, Request, Status};
@@ -20,6 +21,10 @@ pub(super) struct Response {
     pub(super) round_trips: RoundTrips,
     /// Empty if it is too old to report them.
     pub(super) options: SharedOptions,
+    /// `None` in the same case.
+    pub(super) counters: Option<Counters>,
+    /// Also `None` unless it was asked for.
+    pub(super) activity: Option<Report>,
 }
 
 /// Why a member gave no status.
@@ -43,8 +48,12 @@ enum ProbeError {
 
 const STATUS_ID: u64 = 0;
 /// The other requests, each with the protocol version that it needs.
-const ADMIN_REQUESTS: [(AdminRequest, u16); 2] =
-    [(AdminRequest::RoundTrips, PROTOCOL_ROUND_TRIPS), (AdminRequest::Options, PROTOCOL_OPERATOR_REQUESTS)];
+const ADMIN_REQUESTS: [(AdminRequest, u16); 4] = [
+    (AdminRequest::RoundTrips, PROTOCOL_ROUND_TRIPS),
+    (AdminRequest::Options, PROTOCOL_OPERATOR_REQUESTS),
+    (AdminRequest::Counters, PROTOCOL_OPERATOR_REQUESTS),
+    (AdminRequest::Activity(SPAN_MS_MAX), PROTOCOL_OPERATOR_REQUESTS),
+];
 
 /// One member's connection and latest response. Dropping it cancels the request and closes the connection.
 #[derive(Default)]
@@ -61,11 +70,11 @@ pub(super) struct Probe {
 
 impl Probe {
     /// Starts a request, unless one is in flight.
-    pub(super) fn ask(&mut self, member: &MemberInfo, credentials: &Credentials) {
+    pub(super) fn ask(&mut self, member: &MemberInfo, credentials: &Credentials, wants_activity: bool) {
         self.collect();
         self.is_prompt = self.in_flight.is_empty() && !matches!(self.latest, Some(Err(_)));
         if self.in_flight.is_empty() {
-            let request = fetch_status(self.idle.take(), member.clone(), credentials.clone());
+            let request = fetch_status(self.idle.take(), member.clone(), credentials.clone(), wants_activity);
             self.in_flight.spawn_local(async {
                 timeout(Duration::from_millis(SURVEY_TIMEOUT_MS), request).await.map_err(|_| ProbeError::TimedOut)?
             });
@@ -104,10 +113,11 @@ async fn fetch_status(
     idle: Option<Established>,
     member: MemberInfo,
     credentials: Credentials,
+    wants_activity: bool,
 ) -> Result<(Response, Established), ProbeError> {
     // A member that has restarted since the last request has closed the connection, but is not down.
     if let Some(connection) = idle
-        && let Ok(response) = request_status(connection).await
+        && let Ok(response) = request_status(connection, wants_activity).await
     {
         return Ok(response);
     }
@@ -116,12 +126,14 @@ async fn fetch_status(
     if remote.member != member.member {
         return Err(ProbeError::Stranger { expected: Box::new(member), cluster: remote.cluster });
     }
-    request_status(connection).await
+    request_status(connection, wants_activity).await
 }
 
 /// Sends all requests at once, since the member may be far away.
-async fn request_status(mut established: Established) -> Result<(Response, Established), ProbeError> {
-    let requests = Vec::from_iter(ADMIN_REQUESTS.into_iter().filter(|(_, protocol)| established.protocol >= *protocol));
+async fn request_status(mut established: Established, wants_activity: bool) -> Result<(Response, Established), ProbeError> {
+    let mut requests = Vec::from_iter(ADMIN_REQUESTS.into_iter().filter(|(_, protocol)| established.protocol >= *protocol));
+    requests.retain(|(request, _)| wants_activity || !matches!(request, AdminRequest::Activity(_)));
+
     let mut encoded = Ok(());
     established.connection.queue(|out| {
         encoded = encode_request(STATUS_ID, &Request::Status, out).and_then(|()| {
@@ -133,6 +145,8 @@ async fn request_status(mut established: Established) -> Result<(Response, Estab
     let mut reply = None;
     let mut round_trips = RoundTrips::new();
     let mut options = SharedOptions::new();
+    let mut counters = None;
+    let mut activity = None;
     for _ in 0..=requests.len() {
         let frame = established.round_trip().await?;
         if frame.id() == STATUS_ID {
@@ -142,12 +156,14 @@ async fn request_status(mut established: Established) -> Result<(Response, Estab
         match decode_admin_reply(&frame) {
             Ok(AdminReply::RoundTrips(measured)) => round_trips = measured,
             Ok(AdminReply::Options(reported)) => options = reported,
+            Ok(AdminReply::Counters(reported)) => counters = Some(reported),
+            Ok(AdminReply::Activity(reported)) => activity = Some(*reported),
             _ => {}
         }
     }
 
     match reply {
-        Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips, options }, established)),
+        Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips, options, counters, activity }, established)),
         Some(Reply::Failed(failure)) => Err(ProbeError::Failed { message: failure.message }),
         _ => Err(ProbeError::UnexpectedResponse),
     }

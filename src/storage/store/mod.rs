@@ -21,6 +21,7 @@ mod repair;
 pub(super) mod replace;
 mod ring;
 mod sample;
+mod sizes;
 mod space;
 mod steps;
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Golden bytes and malformed input.
 
 use super::*;
+use crate::activity::{Counters, KeyName, Report, SlowCommand, Traffic};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
@@ -80,6 +81,8 @@ fn admin_requests_match_the_golden_file() {
         propose(Command::Replicate(vec![founder(1)], 2)),
         AdminRequest::Options,
         AdminRequest::BackupCompleted,
+        AdminRequest::Activity(9),
+        AdminRequest::Counters,
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -87,6 +90,33 @@ fn admin_requests_match_the_golden_file() {
         |request, out| encode_admin_request(7, request, out),
         decode_admin_request,
     );
+}
+
+fn activity() -> Report {
+    let key = KeyName { name: "k".into(), database: 3, is_serial: true };
+    let traffic = Traffic { requests: 1, bytes: 2 };
+    let slow = SlowCommand {
+        id: 5,
+        time_ms: 6,
+        microseconds: 7,
+        frontend: "resp".into(),
+        client: "h:1".into(),
+        client_name: "n".into(),
+        token: "t".into(),
+        command: "get".into(),
+        key: Some(key.clone()),
+        batch: 8,
+    };
+    Report {
+        elapsed_ms: 9,
+        total: traffic,
+        keys: vec![(key.clone(), traffic)],
+        tokens: vec![("t".into(), traffic)],
+        clients: vec![("h".into(), traffic)],
+        largest: vec![(key, 4)],
+        is_largest_complete: true,
+        slow: vec![slow],
+    }
 }
 
 #[test]
@@ -112,6 +142,14 @@ fn admin_replies_match_the_golden_file() {
         with_databases.clone(),
         AdminReply::Options([("evict".into(), "unset".into())].into()),
         AdminReply::Recorded,
+        AdminReply::Activity(Box::new(activity())),
+        AdminReply::Counters(Counters {
+            latency: vec![(Some(100), 1), (None, 2)],
+            transactions: 3,
+            failed_transactions: 4,
+            syncs: 5,
+            sync_microseconds: 6,
+        }),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 

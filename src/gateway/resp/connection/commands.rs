@@ -76,13 +76,14 @@ impl Connection {
 
     #[inline]
     fn start(&mut self, args: Args, bytes: usize) {
+        let first_key = self.unanswered.inspect(&mut self.session, &self.shared, &args, bytes);
         let step = redis::dispatch(&mut self.session, args);
 
         let mut name = self.session.commands.last_command();
         if let Some(rejected) = name.take_if(|_| matches!(step, Step::Response(Response::Error(_)))) {
             self.shared.command_stats.count_rejected(rejected);
         }
-        self.unanswered.push(name);
+        self.unanswered.push(name, first_key);
 
         match step {
             Step::Response(response) => self.queue.push_response(response, self.session.protocol),

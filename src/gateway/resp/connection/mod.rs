@@ -8,9 +8,9 @@ mod bounds;
 mod commands;
 mod deliveries;
 mod replies;
+mod unanswered;
 
 use super::buffer::ChunkedBuffer;
-use super::command_stats::Unanswered;
 use super::encoding::Protocol;
 use super::frontend::{PerThread, Shared, add};
 use super::input::Input;
@@ -37,6 +37,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until};
+use unanswered::Unanswered;
 
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -158,7 +159,8 @@ impl Connection {
         };
         tokio::pin!(stopping);
 
-        loop {
+        // A client that always has more to do might never get to the branch of its expulsion.
+        while !self.session.info.is_killed() {
             if self.backlog.is_due(&self.watch) && self.input.len() > 0 && self.session.is_authenticated() {
                 Box::pin(self.read_backlog()).await.or_else(|error| self.on_socket_error(error))?;
             }
@@ -241,8 +243,12 @@ impl Connection {
             }
 
             match event {
-                Event::Completed | Event::Writable => {}
-                Event::Streamed(Ok(())) => self.blocked_since = None,
+                Event::Completed => {}
+                Event::Writable => self.unanswered.excuse(),
+                Event::Streamed(Ok(())) => {
+                    self.blocked_since = None;
+                    self.unanswered.excuse();
+                }
                 Event::Streamed(Err(failure)) => self.abandon_reply(&failure.message),
                 Event::Readable => {
                     self.session.local_client().detect_pause();
@@ -320,6 +326,7 @@ impl Connection {
                 }
             }
         }
+        Ok(())
     }
 
     async fn read_backlog(&mut self) -> Result<()> {

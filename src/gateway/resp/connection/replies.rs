@@ -28,7 +28,7 @@ impl Connection {
 
     /// Queues a response that belongs to no command.
     pub(super) fn queue_notice(&mut self, response: Response) {
-        self.unanswered.push(None);
+        self.unanswered.push_notice(&self.shared);
         self.queue.push_response(response, self.session.protocol);
     }
 
@@ -65,9 +65,8 @@ impl Connection {
             self.watch.on_progress();
             self.scripts.on_reply();
             self.session.large_reads.on_reply();
-            let is_error = matches!(response, Response::Error(_));
-            self.unanswered.on_reply(is_error, &self.shared.command_stats);
-            if is_error {
+            self.unanswered.on_reply(&response, &self.session, &self.shared);
+            if matches!(response, Response::Error(_)) {
                 add(&self.shared.stats.errors, 1);
             }
             if self.is_reset {

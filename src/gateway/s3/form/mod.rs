@@ -16,8 +16,10 @@ use super::lifecycle::set_expiration_of_written;
 use super::request::{Request, invalid};
 use super::response::Answer;
 use super::routes::App;
+use super::routes::note_target;
 use super::signature::{SIGNATURE_HEADERS, authenticate_form};
 use super::tags::{parse_tagging, tag_header};
+use crate::gateway::http::meter::note_principal;
 use crate::limits::HTTP_BODY_DEADLINE_MS;
 use crate::ops::s3::{Code, Error, Headers};
 use crate::system::wall_ms;
@@ -52,6 +54,9 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
     let signer = authenticate_form(&fields, |key| access.s3_secrets(key)).inspect_err(|_| access.count_failed_authentication())?;
     let name = fields.get("key").filter(|name| !name.is_empty());
     request.name = name.ok_or_else(|| Code::InvalidArgument.because("a form needs a key before its file"))?.clone().into();
+    note_principal(&signer);
+    note_target(&request);
+
     let mut policy = FormPolicy::of(&fields)?;
     policy.check(&fields, &request.bucket, wall_ms())?;
     if let Some(text) = fields.get("content-length") {

@@ -141,6 +141,7 @@ pub enum Local {
     Role,
     Select,
     Sentinel,
+    Slowlog,
     Subscribe,
     Time,
     Unsubscribe,

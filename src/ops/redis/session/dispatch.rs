@@ -144,6 +144,12 @@ impl<B: RedisBackend> Session<B> {
         self.last_command.map(|command| command.name)
     }
 
+    /// The keys that a command names, before it is dispatched. An unknown or incomplete one has none.
+    #[inline]
+    pub(crate) fn keys_of<'a>(&mut self, args: &'a Args) -> Option<impl Iterator<Item = &'a [u8]> + use<'a, B>> {
+        self.find(&args[0]).filter(|command| command.accepts_count(args.len())).map(|command| command.keys(args))
+    }
+
     /// True if this would wait for a key, were it the next command.
     pub(crate) fn may_block(&self, args: &[Bytes]) -> bool {
         !self.multi.is_open() && Command::<B>::find(&args[0]).is_some_and(|command| command.may_block(args))

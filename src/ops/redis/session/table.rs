@@ -469,7 +469,7 @@ impl<B: RedisBackend> Command<B> {
         command("sismember", Sets, 3, First, Read(run!(sets::sismember)), "Tests whether a set contains a member.")
             .members(Members::All),
         refuse("slaveof", unsupported::SERVER),
-        refuse("slowlog", unsupported::SERVER),
+        local("slowlog", Server, -2, Local::Slowlog, "Returns or resets this peer's slow commands.").flags(&[Introspection]),
         command("smembers", Sets, 2, First, Read(read!(ReadAs::Set)), "Returns the members of a set.")
             .plain(PlainForm::Get(ReadAs::Set)),
         command(

@@ -86,7 +86,7 @@ impl<B> Default for Multi<B> {
 
 impl<B: RedisBackend> Multi<B> {
     /// True between MULTI and EXEC.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         !matches!(self.block, State::Closed)
     }
 

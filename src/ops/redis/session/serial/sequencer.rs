@@ -297,6 +297,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             position: self.copy.position(),
         };
         self.databases.usage.report(self.journal.database, usage);
+        self.databases.usage.offer_copy(self.journal.database, dataset);
     }
 }
 

@@ -1,8 +1,10 @@
 //! The size and the activity of a peer's copies, for the memory limit, INFO and metrics.
 
+use crate::activity::{KeyName, Largest};
 use crate::message::DatabaseId;
+use crate::serial::Dataset;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// One database, as of its sequencer's last step.
 #[derive(Clone, Copy, Default, Debug)]
@@ -24,6 +26,30 @@ pub(crate) struct SerialUsage {
     memory_bytes: AtomicUsize,
     is_in_use: AtomicBool,
     databases: Mutex<[DatabaseUsage; DatabaseId::COUNT]>,
+    /// Where the databases put their copies, while somebody waits for them.
+    wanted_copies: Mutex<Weak<Copies>>,
+}
+
+/// Copies of the databases. They share their memory with the originals, until those change.
+#[derive(Default, Debug)]
+pub(crate) struct Copies(Mutex<[Option<Dataset>; DatabaseId::COUNT]>);
+
+impl Copies {
+    /// Looks at every key that has been copied so far. Sizes are those of MEMORY USAGE.
+    pub fn largest_keys(&self, limit: usize) -> Largest<KeyName> {
+        let copies = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut largest = Largest::new(limit);
+
+        for (database, copy) in DatabaseId::all().zip(&copies) {
+            for (name, item) in copy.iter().flat_map(|copy| copy.keys().iter()) {
+                let bytes = item.memory_bytes(name) as u64;
+                if largest.admits(bytes) {
+                    largest.offer(KeyName::new(database, name, true), bytes);
+                }
+            }
+        }
+        largest
+    }
 }
 
 impl SerialUsage {
@@ -33,6 +59,7 @@ impl SerialUsage {
             memory_bytes: AtomicUsize::new(0),
             is_in_use: AtomicBool::new(false),
             databases: Mutex::default(),
+            wanted_copies: Mutex::default(),
         }
     }
 
@@ -54,6 +81,19 @@ impl SerialUsage {
         (self.memory_bytes() >= self.memory_bytes_max / 10 * 8).then(|| {
             "the serial databases are full or nearly so: let the workers drain them, delete keys, or raise --serial-memory".into()
         })
+    }
+
+    /// Each database that is in use adds its copy with its next report.
+    pub fn request_copies(&self) -> Arc<Copies> {
+        let copies = Arc::default();
+        *self.wanted_copies.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&copies);
+        copies
+    }
+
+    pub(super) fn offer_copy(&self, database: DatabaseId, dataset: &Dataset) {
+        if let Some(copies) = self.wanted_copies.lock().unwrap_or_else(PoisonError::into_inner).upgrade() {
+            copies.0.lock().unwrap_or_else(PoisonError::into_inner)[database.index()].get_or_insert_with(|| dataset.clone());
+        }
     }
 
     pub(super) fn report(&self, database: DatabaseId, usage: DatabaseUsage) {

@@ -1,0 +1,70 @@
+//! The driver's part in monitoring: the requests of native clients, and the peer's counters.
+
+use super::{ClientState, Driver, NATIVE, slot_key};
+use crate::activity::{Counters, SlowCommand};
+use crate::auth::Action;
+use crate::peer::{Call, Origin, Response};
+use crate::server::monitor::{Caller, KeyList};
+
+impl ClientState {
+    fn caller(&self) -> Caller<'_> {
+        Caller { frontend: NATIVE, address: &self.connection.address, token: self.principal.token_name() }
+    }
+}
+
+impl Driver {
+    /// Counts a native client's call that took this many bytes, unless it concerns no keys, as those of the monitoring itself.
+    #[inline]
+    pub(in crate::server) fn count_call(&self, client: u64, call: &Call, bytes: usize) {
+        let monitor = self.frontends.monitor();
+        let Some(state) = self.clients.get(slot_key(client)).filter(|_| monitor.is_watched()) else { return };
+
+        let keys = match call {
+            Call::Request(request) => match Action::of_plain_request(request) {
+                Action::Read(key) | Action::Write(key) => KeyList::of([key]),
+                Action::Scan(_) => KeyList::default(),
+                _ => return,
+            },
+            Call::Transaction(transaction) => KeyList::of(transaction.keys().map(|key| &key[..])),
+            _ => return,
+        };
+        monitor.count_request(state.caller(), &keys, bytes);
+    }
+
+    /// True if `origin` is a native client's request that has been slow, or whose bytes must be counted.
+    #[inline]
+    pub(super) fn is_observed(&self, origin: Origin) -> bool {
+        self.clients.contains_key(slot_key(origin.client))
+            && (self.frontends.monitor().is_watched() || self.request_metrics.is_slow(origin))
+    }
+
+    /// Like `respond`, for such a request.
+    #[cold]
+    pub(super) fn respond_observed(&mut self, to: Origin, response: &mut Response) {
+        let queued_bytes = |driver: &Driver| driver.clients.get(slot_key(to.client)).map_or(0, |it| it.connection.queued_bytes());
+        let request = self.request_metrics.describe(to);
+        let before = queued_bytes(self);
+        self.end_and_deliver(to, response);
+
+        let Some((request, state)) = request.zip(self.clients.get(slot_key(to.client))) else { return };
+        let monitor = self.frontends.monitor();
+        let keys = KeyList::of(request.key.as_deref());
+        monitor.count_bytes(state.caller(), &keys, queued_bytes(self).saturating_sub(before));
+        if request.elapsed >= monitor.slow_log.threshold() {
+            monitor.slow_log.record(SlowCommand::new(state.caller(), request.kind, &keys, request.elapsed));
+        }
+    }
+
+    pub(in crate::server) fn counters(&self) -> Counters {
+        let transactions = self.peer.transaction_stats();
+        let (syncs, sync_microseconds) = self.disk.as_ref().map(|disk| disk.metrics().log.totals()).unwrap_or_default();
+        let microseconds = |seconds: f64| seconds.is_finite().then(|| (seconds * 1e6).round() as u64);
+        Counters {
+            latency: self.request_metrics.data_latency().into_iter().map(|(bound, count)| (microseconds(bound), count)).collect(),
+            transactions: transactions.succeeded + transactions.condition_failed,
+            failed_transactions: transactions.failed + transactions.unknown,
+            syncs,
+            sync_microseconds,
+        }
+    }
+}
