@@ -52,7 +52,7 @@ pub(crate) struct FinishedPull {
 
 impl Pulls {
     pub fn set_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
-        self.throttle.bytes_per_second = bytes_per_second;
+        self.throttle.set_rate(bytes_per_second);
     }
 
     pub fn mark_ready(&mut self, pull: OperationId) {

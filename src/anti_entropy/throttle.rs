@@ -9,7 +9,7 @@ use std::num::NonZeroU64;
 pub(crate) struct Throttle {
     is_busy: bool,
     /// Replaces `PULL_BYTES_PER_SECOND`.
-    pub bytes_per_second: Option<NonZeroU64>,
+    bytes_per_second: Option<NonZeroU64>,
     /// Monotonic microseconds.
     resume_us: u64,
 }
@@ -18,6 +18,13 @@ impl Throttle {
     pub fn set_busy(&mut self, is_busy: bool) {
         self.is_busy = is_busy;
         if !is_busy {
+            self.resume_us = 0;
+        }
+    }
+
+    /// A new rate also ends the current pause, which may be minutes long at the old one.
+    pub fn set_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
+        if std::mem::replace(&mut self.bytes_per_second, bytes_per_second) != bytes_per_second {
             self.resume_us = 0;
         }
     }
@@ -57,6 +64,17 @@ mod tests {
             throttle.resume_ms()
         };
         assert_eq!([0, 3, 60_000].map(pause_ms), [0, 6, TRANSFER_PAUSE_US_PER_ITEM_MAX / 10]);
+    }
+
+    #[test]
+    fn a_changed_rate_takes_effect_at_once() {
+        let mut throttle = Throttle { bytes_per_second: NonZeroU64::new(1_000), is_busy: true, resume_us: 0 };
+        throttle.charge(0, 0, 1_000_000);
+        let resume_ms = [1_000, 2_000].map(|rate| {
+            throttle.set_rate(NonZeroU64::new(rate));
+            throttle.resume_ms()
+        });
+        assert_eq!(resume_ms, [1_000_000, 0]);
     }
 
     #[test]
