@@ -1,9 +1,11 @@
 use super::render::render;
+use super::verdict::obstacles;
 use super::{Report, Ring};
 use crate::cli::layout::WIDTH;
-use crate::limits::{HINT_AGE_WARNING_MS, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
+use crate::limits::{HINT_AGE_WARNING_MS, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX, PLACEMENT_RULE};
+use crate::membership::{RingConfig, Topology};
 use crate::message::{ComparisonStatus, DebtStatus, Failure, FailureKind, LinkStatus, MemberStatus, MemberView, Status, ViewState};
-use crate::ring::{ClusterId, MemberId};
+use crate::ring::{Change, ClusterId, Founder, MemberId};
 use crate::vclock::Generation;
 
 /// Five healthy peers, named `{prefix}-1` to `{prefix}-5`.
@@ -167,4 +169,42 @@ fn the_minority_side_of_a_cut_counts_as_down_although_it_responds() {
         report.response.as_mut().unwrap().gossip.others.extend(across.map(dead));
     }
     assert_eq!([1, 2, 3, 4, 5].map(|id| super::zones::is_cut_off(MemberId(id), &reports)), [true, true, false, false, false]);
+}
+
+#[test]
+fn a_peer_cannot_be_stopped_while_another_owner_is_not_dependable() {
+    let founder =
+        |id| Founder { member: MemberId(id), name: format!("p-{id}"), address: format!("h:{id}"), zone: "z".into(), weight: 1 };
+    let members = Vec::from_iter((1..=5).map(founder));
+    let formed = Change::Formed {
+        cluster: ClusterId(1),
+        secret: [0; 16],
+        partitions: 64,
+        replicas: 3,
+        placement_rule: PLACEMENT_RULE,
+        founders: members.clone(),
+    };
+    let ring = Ring {
+        members,
+        topology: Topology::new(&formed, RingConfig::initial(&formed), None).map(Some).unwrap(),
+        ..Ring::default()
+    };
+    let first_obstacle = |change: fn(&mut [Report])| {
+        let mut reports = cluster("p", "h");
+        change(&mut reports);
+        obstacles("p-5", &reports, &ring).unwrap().into_iter().next().unwrap_or_default()
+    };
+
+    assert_eq!(first_obstacle(|reports| first(reports).member.alarms.push("any".into())), "");
+    assert_eq!(first_obstacle(|reports| reports[4].is_disk_full = true), "");
+    assert_eq!(first_obstacle(|reports| reports[0].is_disk_full = true), "p-1 has a full disk");
+    assert_eq!(first_obstacle(|reports| first(reports).member.incomplete_partitions = 1), "p-1 is repairing");
+    assert_eq!(first_obstacle(|reports| first(reports).gossip.clock_trouble = Some("ahead".into())), "p-1 has a wrong clock");
+
+    let hold_a_hint = |reports: &mut [Report]| {
+        let backlog =
+            DebtStatus { member: MemberId(2), name: "p-2".into(), hints: 1, bytes: 1, oldest_ms: 0, paid: 0, in_flight: 0 };
+        first(reports).member.debts.push(backlog);
+    };
+    assert_eq!(first_obstacle(hold_a_hint), "p-2 has yet to receive hints");
 }

@@ -96,7 +96,7 @@ fn answer(problems: Vec<String>, yes: &str, no: &str, is_json: bool) -> Result<(
 }
 
 /// Empty if every partition keeps a majority of dependable owners without the member.
-fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<Vec<String>, Exit> {
+pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<Vec<String>, Exit> {
     let Some(topology) = &ring.topology else { return Ok(vec!["no member of a cluster responds".into()]) };
     let stopped = resolve(&ring.members, name)?;
     if topology.partitions_without_majority(|member| member != stopped) > 0 {
