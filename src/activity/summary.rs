@@ -3,7 +3,7 @@
 use super::ranking::{Largest, busiest};
 use super::{Counters, KeyName, ROWS_MAX, Report, SlowCommand, Traffic};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Traffic per second.
 #[derive(Clone, Copy, PartialEq, Default, Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Summary {
     pub clients: Vec<(String, Rates)>,
     pub largest: Vec<(KeyName, u64)>,
     pub is_largest_complete: bool,
-    /// With the names of their peers, newest first.
+    /// With the names of their peers, newest first. Of the same command and key by one token at one peer, only the last.
     pub slow: Vec<(String, SlowCommand)>,
 }
 
@@ -45,6 +45,9 @@ impl Summary {
             slow.extend(report.slow.iter().map(|entry| (name.clone(), entry.clone())));
         }
         slow.sort_by_key(|(_, entry)| Reverse(entry.time_ms));
+        // One cause tends to fill a log with its repeats, which would hide all others.
+        let mut seen = BTreeSet::new();
+        slow.retain(|(peer, entry)| seen.insert((peer.clone(), entry.token.clone(), entry.command.clone(), entry.key.clone())));
         slow.truncate(limit);
 
         let reports = || reports().map(|(_, report)| report);

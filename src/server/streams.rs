@@ -12,7 +12,8 @@ use crate::transport::{Reader, Writer};
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, ErrorKind};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// The request that starts a stream.
@@ -22,6 +23,10 @@ pub(super) enum Transfer {
 }
 
 impl Transfer {
+    fn name(&self) -> &'static str {
+        if matches!(self, Transfer::Upload(_)) { "upload" } else { "download" }
+    }
+
     fn key(&self) -> &[u8] {
         match self {
             Transfer::Upload(request) => &request.operation.key,
@@ -30,16 +35,28 @@ impl Transfer {
     }
 }
 
-/// Reports a stream's bytes to the monitor.
+/// Reports a stream to the monitor.
 struct Meter<'a> {
     monitor: &'a Monitor,
     caller: Caller<'a>,
+    command: &'static str,
     keys: KeyList,
+    /// When data last came from the client or went to it. The time before that depends on the client.
+    waiting_since: Mutex<Instant>,
 }
 
 impl Meter<'_> {
-    fn count(&self, bytes: usize) {
+    fn on_transfer(&self, bytes: usize) {
         self.monitor.count_bytes(self.caller, &self.keys, bytes);
+        *self.waiting_since() = Instant::now();
+    }
+
+    fn on_reply(&self) {
+        self.monitor.slow_log.observe(self.caller, || self.command.into(), &self.keys, self.waiting_since().elapsed());
+    }
+
+    fn waiting_since(&self) -> MutexGuard<'_, Instant> {
+        self.waiting_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -66,7 +83,8 @@ pub(super) async fn serve_stream(
         let keys = KeyList::of([transfer.key()]);
         client.monitor().count_request(caller, &keys, 0);
 
-        let meter = Meter { monitor: client.monitor(), caller, keys };
+        let meter =
+            Meter { monitor: client.monitor(), caller, command: transfer.name(), keys, waiting_since: Instant::now().into() };
         let sent = tokio::select! {
             biased;
             () = disconnected => None,
@@ -169,6 +187,7 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     async fn reply(self, mut reply: StreamReply) -> io::Result<()> {
+        self.meter.on_reply();
         match &mut reply {
             StreamReply::Transacted(outcome) => outcome.adapt_to_protocol(self.protocol),
             _ if self.protocol >= PROTOCOL_ATTRIBUTES => {}
@@ -188,7 +207,7 @@ impl Sender<'_> {
     }
 
     async fn send(self, mut frame: BytesMut, idle_timeout: Duration) -> io::Result<()> {
-        self.meter.count(frame.len());
+        let bytes = frame.len();
         while !frame.is_empty() {
             timeout(idle_timeout, self.socket.writable()).await??;
             match self.socket.try_write(&frame) {
@@ -196,6 +215,7 @@ impl Sender<'_> {
                 written => frame.advance(written?),
             }
         }
+        self.meter.on_transfer(bytes);
         Ok(())
     }
 }
@@ -215,12 +235,13 @@ impl Source for Frames<'_> {
             sender.reply(StreamReply::Ready).await?;
         }
         if let Some(piece) = self.input.data().await? {
-            self.meter.count(piece.len());
+            self.meter.on_transfer(piece.len());
             return Ok(Some(piece));
         }
         let Ok(StreamRequest::End(checksum)) = wire::decode_stream_request(&self.input.frame().await?) else {
             return Err(io::Error::other("expected a data frame or the end of the upload"));
         };
+        self.meter.on_transfer(0);
         self.checksum = checksum;
         Ok(None)
     }

@@ -98,7 +98,6 @@ async fn the_activity_covers_every_frontend_and_the_largest_keys_of_every_kind()
 
     let largest = [json!(["files/video"]), json!(["jobs"]), json!(["hash"]), json!(["string"])];
     assert_eq!(columns(&activity["largest"], &["key"])[..4], largest);
-    assert_eq!(activity["peers"][0]["requests_per_second"], 0.0, "only the viewer is connected there");
     assert_eq!(activity["largest"][0]["bytes"], 3 << 20);
     let heaviest = activity["tokens"].as_array().unwrap().iter().max_by_key(|row| row["bytes_per_second"].as_f64().unwrap() as u64);
     assert_eq!(heaviest.unwrap()["token"], "app");
@@ -127,18 +126,29 @@ async fn the_slow_log_names_who_sent_what_and_shows_a_token_only_its_own_command
         redis.call(command).await;
     }
     let mut serial = Redis::connect(peer.address_of(Frontend::Serial)).await;
-    serial.pipeline(&["BLPOP queue 0.01", "LLEN queue", "LLEN other"].map(String::from)).await;
+    serial.pipeline(&["BLPOP queue 0.01", "LLEN queue", "LLEN other", "XREAD STREAMS events 0"].map(String::from)).await;
     peer.http().get("/doc/page/title?r=1").await;
     S3::clients(&cluster).await[0].call("GET /files/video");
     cli(peer, &["get", "native"]).await;
+    let file = cluster.folder.path().join("large");
+    std::fs::write(&file, vec![7; 2 << 20]).unwrap();
+    cli(peer, &["put", "large", "-f", file.to_str().unwrap()]).await;
+    connect_as(peer.resp(), &web).await.pipeline(&["GET before".into(), "RESET".into()]).await;
 
     let all = admin.call("SLOWLOG GET -1").await;
     assert_contains(&all, &["[exec n]", "[llen queue]", "[GET /doc page]", "[S3 GET files/video]", "[get native]"]);
+    assert_contains(&all, &["[xread events]", "[upload large]"]);
     assert!(!all.contains("blpop") && !all.contains("hset") && !peer.stderr().contains("secret-"), "{all}");
 
-    assert_eq!(redis.call("SLOWLOG LEN").await, ":3");
-    assert!(!redis.call("SLOWLOG GET").await.contains("queue"));
+    assert_eq!(redis.call("SLOWLOG LEN").await, ":5");
+    let own = redis.call("SLOWLOG GET").await;
+    assert!(own.contains("[get before]") && !own.contains("queue"), "{own}");
     assert_contains(&redis.call("SLOWLOG RESET").await, &["-NOPERM", "use an admin token"]);
+
+    cli(peer, &["token", "revoke", "web"]).await;
+    let namesake = cli(peer, &["token", "create", "web", "--rights", "read", "--prefix", "z"]).await.stdout;
+    assert!(!connect_as(peer.resp(), namesake.trim()).await.call("SLOWLOG GET").await.contains("before"));
+
     for _ in 0..130 {
         admin.call("PING").await;
     }
@@ -172,4 +182,41 @@ async fn client_kill_closes_the_connections_that_match_all_filters() {
     assert_eq!(list.lines().count(), 1);
     assert_eq!(admin.call(&format!("CLIENT KILL {own}")).await, "+OK");
     assert_eq!(admin.next().await, None);
+}
+
+#[tokio::test]
+async fn the_bytes_of_mget_and_exec_count_for_the_key_that_has_them() {
+    let cluster = Cluster::new("activity-bytes", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
+    let peer = &cluster.peers[0];
+    let mut redis = Redis::connect(peer.resp()).await;
+    redis.call(&format!("MSET a {0} b {0}", "x".repeat(100_000))).await;
+
+    let poll = async || peer.http().get("/activity").await.ok().json();
+    let idle = until("a sample", async || Some(poll().await).filter(|activity| activity["seconds"] != 0.0)).await;
+    assert_eq!(idle["clients"], json!([]), "the viewer does not count");
+
+    let keys = until("the activity has all keys", async || {
+        redis.pipeline(&["MGET small a", "MULTI", "PING", "GET b", "EXEC"].map(String::from)).await;
+        let keys = poll().await["keys"].take();
+        (keys.as_array().unwrap().len() == 3).then_some(keys)
+    })
+    .await;
+    for key in keys.as_array().unwrap() {
+        let bytes_per_request = key["bytes_per_second"].as_f64().unwrap() / key["requests_per_second"].as_f64().unwrap();
+        assert_eq!(bytes_per_request > 10_000.0, key["key"] != "small", "{keys}");
+    }
+}
+
+#[tokio::test]
+async fn the_slow_log_has_the_commands_whose_clients_gave_up() {
+    let cluster = Cluster::new("activity-gave-up", 2).serving(&[Frontend::Serial]).flags(&["--slow-ms", "0"]);
+    let mut cluster = cluster.form_with(&["--partitions", "8"]).await;
+    let mut admin = Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
+    let mut serial = Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
+    serial.call("SET warm 1").await;
+
+    cluster.peers[1].signal(Signal::STOP);
+    serial.send(b"SET abandoned 1\r\n").await;
+    drop(serial);
+    until("it is logged", async || admin.call("SLOWLOG GET -1").await.contains("[set abandoned]").then_some(())).await;
 }

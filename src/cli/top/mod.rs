@@ -21,6 +21,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The live view covers this many polls.
 const LIVE_POLLS: usize = (SPAN_MS_MAX / POLL_INTERVAL.as_millis() as u64) as usize;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+/// Without wrapping, the terminal cuts long lines.
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";
 
 /// The flags of `henge top`.
 #[derive(clap::Args, Debug)]
@@ -65,7 +68,11 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         match end {
             Some(end) if polled_at >= end => return cluster.check_any_responds().and_then(|()| cluster.show(&args, global.json)),
             Some(_) => {}
-            None => cluster.show(&args, global.json)?,
+            None => match cluster.check_any_responds() {
+                // Peers come back, but a token that has been revoked does not.
+                Err(refusal) if refusal.code == Exit::REFUSED => return Err(refusal),
+                _ => cluster.show(&args, global.json)?,
+            },
         }
     }
 }
@@ -115,7 +122,7 @@ impl Cluster {
             return output::print_line(text);
         }
         let height = rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| size.ws_row.into());
-        output::print_line(format!("{CLEAR_SCREEN}{}", render::fit(&text, height)))
+        output::print_line(format!("{CLEAR_SCREEN}{WRAP_OFF}{}{WRAP_ON}", render::fit(&text, height)))
     }
 }
 

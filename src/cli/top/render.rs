@@ -74,7 +74,7 @@ fn slow(entries: &[(String, SlowCommand)]) -> Vec<String> {
     let rows = entries.iter().map(|(peer, entry)| {
         let SlowCommand { command, client, token, batch, .. } = entry;
         let key = entry.key.as_ref().map(|key| format!(" {}", key_text(key))).unwrap_or_default();
-        let others = if *batch > 1 { format!(" and {} more", batch - 1) } else { String::new() };
+        let others = if *batch > 1 { format!(" (first of {batch} in a pipeline)") } else { String::new() };
         let took = ms_text(Some(entry.microseconds as f64 / 1_000.0));
         let age = duration_text(wall_ms().saturating_sub(entry.time_ms));
         format!(

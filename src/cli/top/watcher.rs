@@ -114,14 +114,14 @@ impl Watcher {
         self.spans.extend(merged);
     }
 
-    /// Why the last poll has failed.
+    /// Why it has nothing to show.
     pub fn failure(&self) -> Option<&Exit> {
-        self.failure.as_ref()
+        self.failure.as_ref().filter(|_| self.spans.iter().all(|span| span.report.elapsed_ms == 0))
     }
 
     /// The report of all spans, or why there is none.
     pub fn report(&self) -> Result<Report, String> {
-        match &self.failure {
+        match self.failure() {
             Some(failure) => Err(failure.message.clone().unwrap_or_default()),
             None => Ok(self.spans.iter().map(|span| span.report.clone()).fold(Report::default(), Report::followed_by)),
         }

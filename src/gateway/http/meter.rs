@@ -3,7 +3,6 @@
 //! Bytes are counted at the socket, so a long transfer shows while it runs. One task serves a connection, one request at a time, and
 //! carries its meter. A handler names the token and the keys as it learns them.
 
-use crate::activity::SlowCommand;
 use crate::server::{Caller, KeyList, LocalClient, Monitor, Principal, UNAUTHENTICATED};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -90,9 +89,7 @@ impl Meter {
 
         self.with_caller(|caller, keys| {
             self.monitor.count_request(caller, keys, bytes);
-            if took >= self.monitor.slow_log.threshold() {
-                self.monitor.slow_log.record(SlowCommand::new(caller, &command(), keys, took));
-            }
+            self.monitor.slow_log.observe(caller, command, keys, took);
         });
     }
 

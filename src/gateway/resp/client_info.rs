@@ -2,9 +2,11 @@
 
 use super::encoding::Protocol;
 use crate::message::DatabaseId;
+use futures_util::task::AtomicWaker;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
+use std::task::Poll;
 use tokio::time::Instant;
 
 pub(super) struct ClientInfo {
@@ -15,7 +17,7 @@ pub(super) struct ClientInfo {
     pub(super) since: Instant,
     details: Mutex<Details>,
     is_killed: AtomicBool,
-    kill: Notify,
+    killed_waker: AtomicWaker,
 }
 
 /// The fields that change.
@@ -63,14 +65,14 @@ impl ClientInfo {
             since: now,
             details: Mutex::new(details),
             is_killed: AtomicBool::new(false),
-            kill: Notify::new(),
+            killed_waker: AtomicWaker::new(),
         }
     }
 
     /// Makes its connection close.
     pub(super) fn kill(&self) {
         self.is_killed.store(true, Ordering::SeqCst);
-        self.kill.notify_one();
+        self.killed_waker.wake();
     }
 
     #[inline]
@@ -78,10 +80,12 @@ impl ClientInfo {
         self.is_killed.load(Ordering::SeqCst)
     }
 
-    pub(super) async fn killed(self: Arc<Self>) {
-        if !self.is_killed() {
-            self.kill.notified().await;
-        }
+    /// Only its own connection may wait for this.
+    pub(super) fn killed(self: Arc<Self>) -> impl Future<Output = ()> {
+        poll_fn(move |context| {
+            self.killed_waker.register(context.waker());
+            if self.is_killed() { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 
     pub(super) fn details(&self) -> MutexGuard<'_, Details> {

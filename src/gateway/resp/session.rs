@@ -9,7 +9,7 @@ use super::subscriptions::{Kind, Subscriptions};
 use super::{clients, info, server_info, slow_log};
 use crate::auth::Token;
 use crate::ops::redis::{
-    self, Args, CommandResult, Connection, ErrorCode, KeyAccess, Local, Response, Step, parse_integer, syntax_error,
+    self, Args, Command, CommandResult, Connection, ErrorCode, KeyAccess, Local, Response, Step, parse_integer, syntax_error,
 };
 use crate::server::{Caller, KeyList, LocalClient, UNAUTHENTICATED};
 use std::cell::Cell;
@@ -33,6 +33,8 @@ pub(super) struct Session {
     last_command: Cell<&'static str>,
     pub(super) protocol: Protocol,
     is_authenticated: bool,
+    /// The name under which the monitor counts new commands.
+    pub(super) token: Rc<str>,
     pub(super) large_reads: Arc<LargeReads>,
     /// The time of the connect or last RESET.
     since: Instant,
@@ -133,6 +135,7 @@ impl Session {
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
+            token: Rc::default(),
             large_reads,
             since: Instant::now(),
         };
@@ -154,23 +157,29 @@ impl Session {
         self.commands.backend()
     }
 
+    /// `token` is the value that [`Session::token`] had when the command arrived.
     #[inline]
-    pub(super) fn caller(&self) -> Caller<'_> {
-        let client = self.local_client();
-        let token = if self.is_authenticated { client.principal().token_name() } else { UNAUTHENTICATED };
-        Caller { frontend: client.name(), address: &self.info.address, token }
+    pub(super) fn caller<'a>(&'a self, token: &'a str) -> Caller<'a> {
+        Caller { frontend: self.local_client().name(), address: &self.info.address, token }
     }
 
-    /// Up to `limit` keys of a command that is about to be dispatched.
-    #[inline]
-    pub(super) fn keys_of(&mut self, args: &Args, limit: usize) -> KeyList {
-        let Some(names) = self.commands.keys_of(args) else { return KeyList::default() };
-        KeyList::named(self.commands.selected(), names.take(limit), self.thread.shared.serial.is_some())
+    /// The keys of a command that is about to be dispatched.
+    #[inline(always)]
+    pub(super) fn keys_of(&self, command: Option<&Command<LocalClient>>, args: &Args) -> KeyList {
+        let Some(names) = command.and_then(|command| command.named_keys(args)) else { return KeyList::default() };
+        KeyList::named(self.commands.selected(), names, self.thread.shared.serial.is_some())
+    }
+
+    /// The same with only the first of them.
+    pub(super) fn first_key_of(&self, command: Option<&Command<LocalClient>>, args: &Args) -> KeyList {
+        let first = command.and_then(|command| command.named_keys(args)?.next());
+        KeyList::named(self.commands.selected(), first.into_iter(), self.thread.shared.serial.is_some())
     }
 
     /// Takes the rights of `client`. `None` ends the authentication; the replies of earlier commands are still sent.
     fn act_as(&mut self, client: Option<LocalClient>) {
         self.is_authenticated = client.is_some();
+        self.token = client.as_ref().map_or(UNAUTHENTICATED, |client| client.principal().token_name()).into();
         self.info.details().user = client.as_ref().map_or("", |client| client.principal().name()).to_string();
         if let Some(client) = client {
             let expelled = client.principal().clone().expelled();
@@ -232,8 +241,8 @@ impl Session {
         let Some(client) = self.thread.authenticator.authenticate(password).ok().filter(is_user) else {
             tracing::debug!(address = %self.info.address, "RESP authentication failed: invalid token");
             return Err(ErrorCode::WrongPass.reply(
-                "invalid username-password pair or user is disabled: the password is a token that has not been revoked, \
-                 and the user is `default` or that token's name",
+                "invalid username-password pair or user is disabled: the password is a token that has not been revoked \
+                 and has not expired, and the user is `default` or that token's name",
             ));
         };
         self.act_as(Some(client));

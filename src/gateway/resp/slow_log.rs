@@ -1,9 +1,10 @@
 //! `SLOWLOG`, on the slow log that all frontends of this peer share.
 
-use crate::activity::SlowCommand;
+use crate::activity::{KeyName, SlowCommand};
 use crate::auth::Action;
+use crate::message::DatabaseId;
 use crate::ops::redis::{Args, CommandResult, Response, parse_integer};
-use crate::server::LocalClient;
+use crate::server::{LocalClient, Principal};
 
 /// The number of entries that `SLOWLOG GET` returns by default.
 const COUNT_DEFAULT: usize = 10;
@@ -12,7 +13,7 @@ const COUNT_DEFAULT: usize = 10;
 pub(super) fn slowlog(client: &LocalClient, args: &Args) -> CommandResult {
     let log = &client.monitor().slow_log;
     let principal = client.principal();
-    let latest = |count| log.latest(count, |entry| principal.may(Action::Supervise) || entry.token == principal.token_name());
+    let latest = |count| log.latest(count, |entry| is_visible(entry, principal));
     let reply = |count| Response::Array(latest(count).into_iter().map(entry_reply).collect());
 
     match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
@@ -32,6 +33,13 @@ pub(super) fn slowlog(client: &LocalClient, args: &Args) -> CommandResult {
             args[1].escape_ascii()
         ))),
     }
+}
+
+fn is_visible(entry: &SlowCommand, principal: &Principal) -> bool {
+    // A revoked token of the same name may have had other rights.
+    let may_read =
+        |key: &KeyName| DatabaseId::new(key.database.into()).is_some_and(|it| principal.may(Action::Read(&it.key(&key.name))));
+    principal.may(Action::Supervise) || (entry.token == principal.token_name() && entry.key.as_ref().is_none_or(may_read))
 }
 
 /// Redis's six fields. The only argument is the first key.

@@ -38,6 +38,7 @@ pub(crate) use response::syntax_error;
 pub use response::{CommandFuture, CommandResult, Response};
 pub(crate) use session::command::Command;
 pub use session::command::{Args, Local};
+pub(crate) use session::dispatch::dispatch_found;
 pub use session::dispatch::{Connection, Session, Step, dispatch};
 pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};

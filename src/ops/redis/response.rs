@@ -102,11 +102,14 @@ impl Response {
         elements.filter_map(|element| if let Response::Object(manifest, _) = element { Some(manifest.id) } else { None })
     }
 
-    /// The data of its objects, which [`Response::bytes`] leaves out.
+    /// Like [`Response::bytes`], with the data of objects.
     #[inline]
-    pub(crate) fn object_bytes(&self) -> usize {
-        let elements = self.elements().iter().flat_map(Response::elements);
-        elements.map(|element| if let Response::Object(_, range) = element { (range.end - range.start) as usize } else { 0 }).sum()
+    pub(crate) fn sent_bytes(&self) -> usize {
+        match self {
+            Response::Object(_, range) => (range.end - range.start) as usize,
+            Response::Array(items) => items.iter().map(Response::sent_bytes).sum(),
+            other => other.bytes(),
+        }
     }
 
     /// The elements of an array, or else the response itself.

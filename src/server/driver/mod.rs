@@ -293,8 +293,8 @@ impl Driver {
 
     /// Deregisters a client connection. Later responses to it are dropped.
     pub(super) fn remove_client(&mut self, client: u64) {
-        if self.clients.remove(slot_key(client)).is_some_and(|state| state.in_flight > 0) {
-            self.request_metrics.remove_client(client);
+        if let Some(state) = self.clients.remove(slot_key(client)).filter(|state| state.in_flight > 0) {
+            self.abandon_requests(client, &state);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The driver's part in monitoring: the requests of native clients, and the peer's counters.
 
 use super::{ClientState, Driver, NATIVE, slot_key};
-use crate::activity::{Counters, SlowCommand};
+use crate::activity::Counters;
 use crate::auth::Action;
 use crate::peer::{Call, Origin, Response};
 use crate::server::monitor::{Caller, KeyList};
@@ -50,8 +50,15 @@ impl Driver {
         let monitor = self.frontends.monitor();
         let keys = KeyList::of(request.key.as_deref());
         monitor.count_bytes(state.caller(), &keys, queued_bytes(self).saturating_sub(before));
-        if request.elapsed >= monitor.slow_log.threshold() {
-            monitor.slow_log.record(SlowCommand::new(state.caller(), request.kind, &keys, request.elapsed));
+        monitor.slow_log.observe(state.caller(), || request.kind.into(), &keys, request.elapsed);
+    }
+
+    /// Forgets the requests of a client that has left. It may have done so because they were slow.
+    pub(super) fn abandon_requests(&mut self, client: u64, state: &ClientState) {
+        self.request_metrics.refresh_clock();
+        for request in self.request_metrics.remove_client(client) {
+            let keys = KeyList::of(request.key.as_deref());
+            self.frontends.monitor().slow_log.observe(state.caller(), || request.kind.into(), &keys, request.elapsed);
         }
     }
 

@@ -287,7 +287,10 @@ impl RequestMetrics {
 
     /// `None` for a request that concerns no keys.
     pub(in crate::server) fn describe(&self, origin: Origin) -> Option<Ending> {
-        let tracked = self.in_flight.get(slot_key(origin.request))?;
+        self.ending(self.in_flight.get(slot_key(origin.request))?)
+    }
+
+    fn ending(&self, tracked: &InFlight) -> Option<Ending> {
         let kind = Some(self.series[tracked.series as usize].labels.kind).filter(|kind| *kind != "other")?;
         let key = (kind != "list").then(|| tracked.key.clone());
         Some(Ending { kind, key, elapsed: Duration::from_nanos(self.now - tracked.started_ns) })
@@ -396,9 +399,12 @@ impl RequestMetrics {
         })
     }
 
-    /// Drops the in-flight requests of a disconnected client.
-    pub(in crate::server) fn remove_client(&mut self, client: u64) {
+    /// Drops the in-flight requests of a disconnected client, and returns those on keys.
+    pub(in crate::server) fn remove_client(&mut self, client: u64) -> Vec<Ending> {
+        let of_client = self.in_flight.values().filter(|tracked| tracked.from.client == client);
+        let ended = of_client.filter_map(|tracked| self.ending(tracked)).collect();
         self.in_flight.retain(|_, tracked| tracked.from.client != client);
+        ended
     }
 
     pub(in crate::server) fn remove_all_clients(&mut self) {

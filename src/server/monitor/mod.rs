@@ -63,27 +63,30 @@ impl Monitor {
         self.period.load(Relaxed) > 0
     }
 
-    /// Counts a request, with bytes that it has sent or received.
+    /// Counts a request, with bytes that it has sent or received. Its keys share them equally.
     #[inline]
     pub fn count_request(&self, caller: Caller<'_>, keys: &KeyList, bytes: usize) {
-        self.count(caller, keys, Some(keys.len()), bytes);
+        self.count(caller, keys, Some(keys.len()), equal_shares(keys, bytes));
     }
 
     /// Counts further bytes of a request, or ones that belong to none.
     #[inline]
     pub fn count_bytes(&self, caller: Caller<'_>, keys: &KeyList, bytes: usize) {
-        self.count(caller, keys, None, bytes);
+        self.count(caller, keys, None, equal_shares(keys, bytes));
     }
 
-    #[inline]
-    fn count(&self, caller: Caller<'_>, keys: &KeyList, request_keys: Option<u32>, bytes: usize) {
-        let parts = keys.len().max(1);
-        let bytes = bytes as u64 / u64::from(parts);
-        for index in 0..parts {
+    /// Like `count_bytes`, with the size of each key's own part.
+    pub fn count_parts(&self, caller: Caller<'_>, keys: &KeyList, sizes: impl Iterator<Item = usize>) {
+        self.count(caller, keys, None, sizes);
+    }
+
+    #[inline(always)]
+    fn count(&self, caller: Caller<'_>, keys: &KeyList, request_keys: Option<u32>, sizes: impl Iterator<Item = usize>) {
+        for (index, bytes) in sizes.enumerate() {
             if let period @ 1.. = self.period.load(Relaxed)
-                && let Some(weight) = sample_weight(period, bytes, rand::random())
+                && let Some(weight) = sample_weight(period, bytes as u64, rand::random())
             {
-                self.add_sample(caller, keys.get(index), request_keys, bytes, weight);
+                self.add_sample(caller, keys.get(index), request_keys, bytes as u64, weight);
             }
         }
     }
@@ -140,6 +143,12 @@ impl Monitor {
     fn lock(&self) -> MutexGuard<'_, Option<Watch>> {
         self.watch.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+#[inline]
+fn equal_shares(keys: &KeyList, bytes: usize) -> impl Iterator<Item = usize> + use<> {
+    let parts = keys.len().max(1) as usize;
+    std::iter::repeat_n(bytes / parts, parts)
 }
 
 impl Watch {

@@ -28,7 +28,7 @@ struct State {
 
 impl SlowCommand {
     /// An entry for one command that has just been answered.
-    pub fn new(caller: Caller<'_>, command: &str, keys: &KeyList, took: Duration) -> SlowCommand {
+    pub fn new(caller: Caller<'_>, command: String, keys: &KeyList, took: Duration) -> SlowCommand {
         SlowCommand {
             id: 0,
             time_ms: wall_ms(),
@@ -37,7 +37,7 @@ impl SlowCommand {
             client: caller.address.into(),
             client_name: String::new(),
             token: caller.token.into(),
-            command: command.into(),
+            command,
             key: keys.get(0),
             batch: 1,
         }
@@ -52,6 +52,14 @@ impl SlowLog {
     #[inline]
     pub fn threshold(&self) -> Duration {
         Duration::from_micros(self.threshold_microseconds.load(Relaxed))
+    }
+
+    /// Records one command if it has been slow.
+    #[inline]
+    pub fn observe(&self, caller: Caller<'_>, command: impl FnOnce() -> String, keys: &KeyList, took: Duration) {
+        if took >= self.threshold() {
+            self.record(SlowCommand::new(caller, command(), keys, took));
+        }
     }
 
     /// Numbers an entry and keeps it. Unless there are too many, it is also logged.

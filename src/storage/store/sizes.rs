@@ -17,11 +17,11 @@ impl Store {
     ) -> bool {
         walk.advance(self.index.partition(partition).trie(), budget, |key, slot| {
             let mut bytes = location_of(slot).bytes_max();
-            // A collection in use may have grown since its last whole record.
+            // A collection in use may have changed since its last whole record.
             if bytes >= self.collections.record_bytes_min
-                && let Some(collection) = self.collections.get(partition, key)
+                && let Some(collection) = self.collections.get(partition, key).filter(|collection| collection.is_dirty())
             {
-                bytes = bytes.max(collection.versions.totals().size().bytes);
+                bytes = collection.versions.totals().size().bytes;
             }
             visit(key, bytes as u64);
         })

@@ -76,14 +76,14 @@ impl Connection {
 
     #[inline]
     fn start(&mut self, args: Args, bytes: usize) {
-        let first_key = self.unanswered.inspect(&mut self.session, &self.shared, &args, bytes);
-        let step = redis::dispatch(&mut self.session, args);
+        let command = self.session.commands.find(&args[0]);
+        self.unanswered.push_command(command, &args, bytes, &self.session, &self.shared);
 
-        let mut name = self.session.commands.last_command();
-        if let Some(rejected) = name.take_if(|_| matches!(step, Step::Response(Response::Error(_)))) {
-            self.shared.command_stats.count_rejected(rejected);
+        let step = redis::dispatch_found(&mut self.session, command, args);
+        if let (Step::Response(Response::Error(_)), Some(command)) = (&step, command) {
+            self.shared.command_stats.count_rejected(command.name);
+            self.unanswered.reject_last(&self.session);
         }
-        self.unanswered.push(name, first_key);
 
         match step {
             Step::Response(response) => self.queue.push_response(response, self.session.protocol),

@@ -136,6 +136,8 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {
         tracing::debug!(%address, %error, "RESP connection ended");
     }
+    connection.report_unanswered();
+
     // The writes that have started stay within the connection's budget until they end.
     connection.queue.abandon();
     connection.session.commands.discard_replies();

@@ -28,7 +28,7 @@ impl Connection {
 
     /// Queues a response that belongs to no command.
     pub(super) fn queue_notice(&mut self, response: Response) {
-        self.unanswered.push_notice(&self.shared);
+        self.unanswered.push_notice(&self.session, &self.shared);
         self.queue.push_response(response, self.session.protocol);
     }
 
@@ -158,9 +158,18 @@ impl Connection {
         self.renew_at.get_or_insert(now + objects.renewal_interval());
     }
 
+    /// Call it when the remaining commands will get no reply.
+    pub(super) fn report_unanswered(&mut self) {
+        if !self.out.is_empty() {
+            self.unanswered.excuse();
+        }
+        self.unanswered.abandon(&self.session, &self.shared);
+    }
+
     /// Closes once the output is sent. RESP has no other way to report an error in a bulk string, or to move a client.
     pub(super) fn abandon_reply(&mut self, reason: &str) {
         tracing::debug!(address = %self.session.info.address, reason, "truncated a Redis reply");
+        self.report_unanswered();
         self.queue.abandon();
         self.session.commands.discard_replies();
         self.scripts.set_output(Output::Closed);

@@ -190,8 +190,10 @@ impl<B: RedisBackend> Command<B> {
     }
 
     /// A read of streams blocks only with an option.
-    pub(super) fn may_block(&self, args: &[Bytes]) -> bool {
-        self.is_blocking() && (!matches!(self.keys, Keys::Streams) || streams::has_block_option(args))
+    pub(crate) fn may_block(&self, args: &[Bytes]) -> bool {
+        self.is_blocking()
+            && self.accepts_count(args.len())
+            && (!matches!(self.keys, Keys::Streams) || streams::has_block_option(args))
     }
 
     pub(super) fn has(&self, flag: Flag) -> bool {
@@ -217,7 +219,7 @@ impl<B: RedisBackend> Command<B> {
     pub(crate) fn is_restricted_on_first_port(&self) -> bool {
         let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction);
         let is_optional = self.runs_script() || matches!(self.handler, Handler::Flush(_));
-        is_optional || matches!(self.control(), Some(Control::Exec)) || (writes_atomically && !matches!(self.keys, Keys::First))
+        is_optional || self.runs_block() || (writes_atomically && !matches!(self.keys, Keys::First))
     }
 
     pub(super) fn may_write(&self) -> bool {
@@ -242,6 +244,11 @@ impl<B: RedisBackend> Command<B> {
     /// The command's role in a MULTI block, if it controls one.
     pub(super) fn control(&self) -> Option<Control> {
         if let Handler::Transaction(control) = self.handler { Some(control) } else { None }
+    }
+
+    /// True for EXEC.
+    pub(crate) fn runs_block(&self) -> bool {
+        matches!(self.control(), Some(Control::Exec))
     }
 
     /// True for the forms of EVAL. SCRIPT, which declares no keys, only manages scripts.
@@ -352,12 +359,18 @@ impl<B: RedisBackend> Command<B> {
         self.key_indexes(args).map(|index| &args[index][..])
     }
 
+    /// Like `keys`, for arguments that have not been checked. `None` if their number is wrong.
+    #[inline]
+    pub(crate) fn named_keys<'a>(&self, args: &'a Args) -> Option<impl Iterator<Item = &'a [u8]> + use<'a, B>> {
+        self.accepts_count(args.len()).then(|| self.keys(args))
+    }
+
     /// The keys for which a blocking command waits.
     pub(super) fn awaited_keys<'a>(&self, args: &'a Args) -> impl Iterator<Item = &'a [u8]> + use<'a, B> {
         self.keys(args).take(if matches!(self.keys, Keys::FirstTwo) { 1 } else { usize::MAX })
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn key_indexes(&self, args: &[Bytes]) -> impl ExactSizeIterator<Item = usize> + use<B> {
         let counted = |args| popped_keys(args).map_or(0, <[Bytes]>::len);
         let indexes = match self.keys {

@@ -139,17 +139,6 @@ impl<B: RedisBackend> Session<B> {
         Ok(Response::OK)
     }
 
-    /// The name of the command that was dispatched last; `None` if it is unknown.
-    pub(crate) fn last_command(&self) -> Option<&'static str> {
-        self.last_command.map(|command| command.name)
-    }
-
-    /// The keys that a command names, before it is dispatched. An unknown or incomplete one has none.
-    #[inline]
-    pub(crate) fn keys_of<'a>(&mut self, args: &'a Args) -> Option<impl Iterator<Item = &'a [u8]> + use<'a, B>> {
-        self.find(&args[0]).filter(|command| command.accepts_count(args.len())).map(|command| command.keys(args))
-    }
-
     /// True if this would wait for a key, were it the next command.
     pub(crate) fn may_block(&self, args: &[Bytes]) -> bool {
         !self.multi.is_open() && Command::<B>::find(&args[0]).is_some_and(|command| command.may_block(args))
@@ -187,8 +176,9 @@ impl<B: RedisBackend> Session<B> {
         if self.multi.has_watches() { None } else { Plain::take(&self.db, command, args) }
     }
 
+    /// Looks up the next command by its name.
     #[inline]
-    fn find(&mut self, name: &[u8]) -> Option<&'static Command<B>> {
+    pub(crate) fn find(&mut self, name: &[u8]) -> Option<&'static Command<B>> {
         let repeated = self.last_command.filter(|last| last.name.as_bytes().eq_ignore_ascii_case(name));
         self.last_command = repeated.or_else(|| Command::find(name));
         self.last_command
@@ -196,8 +186,18 @@ impl<B: RedisBackend> Session<B> {
 }
 
 /// Dispatches a command. `args` must not be empty.
-pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
+pub fn dispatch<C: Connection>(connection: &mut C, args: Args) -> Step {
     let found = connection.session().find(&args[0]);
+    dispatch_found(connection, found, args)
+}
+
+/// Like [`dispatch`], with the result of [`Session::find`].
+#[inline]
+pub(crate) fn dispatch_found<C: Connection>(
+    connection: &mut C,
+    found: Option<&'static Command<C::Backend>>,
+    mut args: Args,
+) -> Step {
     let command = match admit(connection, found, &mut args) {
         Ok(command) => command,
         Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
