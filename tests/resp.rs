@@ -364,8 +364,8 @@ async fn commands_require_authentication() {
     cluster.check_events();
 }
 
-const WRONG_PASSWORD: &str = "-WRONGPASS invalid username-password pair or user is disabled: the password is a token that has not been revoked, \
-     and the user is `default` or that token's name";
+const WRONG_PASSWORD: &str = "-WRONGPASS invalid username-password pair or user is disabled: the password is a token that has not been revoked \
+     and has not expired, and the user is `default` or that token's name";
 
 #[tokio::test]
 async fn misbehaving_clients_do_not_affect_others() {
