@@ -14,6 +14,9 @@ const DIALLER: u64 = 1 << 34;
 const LOCAL: Origin = Origin { client: DIALLER + 1, request: 0 };
 /// Client id of all operators.
 pub(super) const OPERATOR: u64 = DIALLER + 2;
+/// Client id of a dialler's request for its own snapshot, which begins an exchange. The request id has the indexes of the dialler
+/// and of the other peer, in its two halves.
+const OFFER: u64 = DIALLER + 3;
 
 /// A scheduled event that concerns the ring.
 #[derive(Debug)]
@@ -57,6 +60,10 @@ impl World {
     pub(in crate::world) fn on_admin_reply(&mut self, to: Origin, reply: AdminReply) {
         match (to.client, reply) {
             (OPERATOR, reply) => self.on_command_reply(to.request, &reply),
+            (OFFER, AdminReply::Snapshot(snapshot @ Some(_))) => {
+                let origin = Origin { client: DIALLER, request: to.request >> u32::BITS };
+                self.send_admin(to.request as u32 as usize, origin, AdminRequest::Exchange(snapshot));
+            }
             (DIALLER, AdminReply::Snapshot(snapshot @ Some(_))) => {
                 self.send_admin(to.request as usize, LOCAL, AdminRequest::Exchange(snapshot));
             }
@@ -69,12 +76,13 @@ impl World {
         self.after(delay, Event::Ring(RingEvent::Admin { node, incarnation, origin, request: Box::new(request) }));
     }
 
-    /// After a refused link, each side that dials the other offers its snapshot.
+    /// After a refused link, each side that dials the other offers its snapshot. Like the server, it gets that by a request,
+    /// whose reply waits for the disk. A sole voter's decision could otherwise spread, and then be undone by a crash.
     pub(in crate::world) fn exchange_snapshots(&mut self, a: usize, b: usize) {
         for (dialler, other) in [(a, b), (b, a)] {
             if self.nodes[dialler].dials(self.nodes[other].member) {
-                let snapshot = self.nodes[dialler].peer.as_ref().and_then(|peer| peer.ring_snapshot());
-                self.send_admin(other, Origin { client: DIALLER, request: dialler as u64 }, AdminRequest::Exchange(snapshot));
+                let origin = Origin { client: OFFER, request: (dialler as u64) << u32::BITS | other as u64 };
+                self.send_admin(dialler, origin, AdminRequest::Exchange(None));
             }
         }
     }
