@@ -1,7 +1,7 @@
 """Upgrades a cluster peer by peer from a release, rolls a peer back, and grows and shrinks the ring.
 
-Native, Redis and S3 clients write throughout, and all writes are verified. HENGE names the new binary, or it is
-target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
+Native, Redis and S3 clients and two job queues write throughout, and all writes are verified. HENGE names the new binary, or it
+is target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
 """
 
 import argparse
@@ -20,8 +20,9 @@ from peers import (
     wait_until,
 )
 from protocol_client import Client
+from queues import QueueLoad
 from redis_stories import redis_loads
-from releases import RELEASES
+from releases import RELEASES, Release
 from s3_stories import s3_load
 from workload import Load, Workload
 
@@ -86,19 +87,21 @@ def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
 
 
 def upgrade_with_member_down(cluster: Cluster, workload: Workload, old: Path) -> None:
-    """The new peer cannot raise the protocol yet, so it writes deadlines while an old one writes expiry marks."""
+    """Every quorum needs both releases. Below protocol 6, the new one writes deadlines while the old one writes expiry marks."""
     first, _, third = cluster.members
+    protocol = required_protocol(cluster)
     third.stop()
     for program in (cluster.program, old, cluster.program):
         first.stop()
         first.start(program)
         workload.report(f"{'rolled back' if program == old else 'upgraded'} {first.name} while {third.name} is down")
-    require(required_protocol(cluster) < 6, f"the protocol was raised without {third.name}")
+    require(required_protocol(cluster) == protocol, f"the protocol was raised without {third.name}")
 
     third.start(old)
     wait_until("links between all members", cluster.is_healthy)
-    wait_until("the peers to require protocol 6", lambda: required_protocol(cluster) == 6)
-    workload.report(f"{third.name} returned, and the cluster requires protocol 6")
+    protocol = max(protocol, 6)
+    wait_until(f"the peers to require protocol {protocol}", lambda: required_protocol(cluster) == protocol)
+    workload.report(f"{third.name} returned, and the cluster requires protocol {protocol}")
 
 
 def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer) -> None:
@@ -146,10 +149,15 @@ def refuse_old_binary(cluster: Cluster, old: Path) -> None:
     print(f"an old peer cannot join: {refused_join(cluster, joiner, joiner)}")
 
 
-def run(cluster: Cluster, old: Path) -> None:
-    form_at_protocol_1(cluster, old)
+def run(cluster: Cluster, release: Release, old: Path) -> None:
+    queues: list[Load] = []
+    if release.has_serial_port:
+        cluster.form(REPLICAS, old)
+        queues = [QueueLoad(name, cluster) for name in ("mail", "reports")]
+    else:
+        form_at_protocol_1(cluster, old)
     joiners = cluster.start_peers(3)
-    workload = Workload(create_loads(cluster, old))
+    workload = Workload(create_loads(cluster, old) + queues)
 
     with workload.running():
         workload.report(f"formed {REPLICAS} peers of the old release")
@@ -172,15 +180,16 @@ def run(cluster: Cluster, old: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/upgrade", description=__doc__)
-    parser.add_argument("--from", dest="release", choices=RELEASES, default="0.4.0", help="the old release (default: %(default)s)")
+    parser.add_argument("--from", dest="release", choices=RELEASES, default="0.5.0", help="the old release (default: %(default)s)")
     release = RELEASES[parser.parse_args().release]
 
     new = from_environment("HENGE") or ROOT / "target/debug/henge"
     require(new.exists(), f"{new} is missing: run `cargo test --workspace --no-run`, or set HENGE")
     old = from_environment("HENGE_OLD") or release.program()
 
-    with temporary_cluster(new, ["--resp-allow", "scripts"], frontends=["resp", "s3"]) as cluster:
-        run(cluster, old)
+    frontends = ["resp", "s3", "resp-serial"] if release.has_serial_port else ["resp", "s3"]
+    with temporary_cluster(new, ["--resp-allow", "scripts"], frontends=frontends) as cluster:
+        run(cluster, release, old)
     print("passed: no write lost or repeated, no delete undone, and every planted fault detected")
 
 

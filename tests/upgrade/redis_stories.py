@@ -36,16 +36,16 @@ def redis_loads(cluster: Cluster) -> list[Load]:
 
 
 @cache
-def client_of(peer: Peer) -> Redis:
+def client_of(peer: Peer, frontend: str) -> Redis:
     # By default, redis-py resends a command after a broken connection, and so repeats increments itself.
-    url = f"redis://{peer.frontend('resp')}"
+    url = f"redis://{peer.frontend(frontend)}"
     return Redis.from_url(url, decode_responses=True, retry=Retry(NoBackoff(), 0), socket_timeout=peers.TIMEOUT_S)
 
 
 @contextmanager
-def connect(peer: Peer) -> Iterator[Redis]:
+def connect(peer: Peer, frontend: str = "resp") -> Iterator[Redis]:
     try:
-        yield client_of(peer)
+        yield client_of(peer, frontend)
     except redis.ConnectionError as error:
         raise Unanswered(error) from error
     except redis.ResponseError as error:

@@ -18,6 +18,7 @@ DEV_PROFILE = re.compile(r"^\[profile\.dev[.\]].*?(?=^\[|\Z)", re.MULTILINE | re
 class Release:
     # In full, because git cannot fetch an abbreviation.
     commit: str
+    has_serial_port: bool
 
     def program(self) -> Path:
         """Builds the release's binary, unless an earlier run has."""
@@ -31,7 +32,10 @@ class Release:
         return program
 
 
-RELEASES = {"0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6")}
+RELEASES = {
+    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", has_serial_port=False),
+    "0.5.0": Release("6627877ac88faea762d154f8e8835ed71f18649b", has_serial_port=True),
+}
 
 
 def git(*arguments: str) -> subprocess.CompletedProcess[str]:

@@ -1,8 +1,8 @@
 //! Compatibility with release 0.4.0, at commit 04bad0d4.
 
-mod buckets;
-mod contents;
-mod databases;
+pub(super) mod buckets;
+pub(super) mod contents;
+pub(super) mod databases;
 mod files;
 mod program;
 mod types;
