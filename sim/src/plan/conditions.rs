@@ -8,8 +8,8 @@ const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;
 const OLD_PEER_STREAM: u64 = SKEW_STREAM + 2;
 
-/// That of release 0.4.0.
-const LAST_RELEASED_PROTOCOL: u16 = 6;
+/// The protocols of releases 0.4.0 and 0.5.0.
+const RELEASED_PROTOCOLS: [u16; 2] = [6, 7];
 
 /// A peer that runs the current code, but links at the protocol of an earlier release.
 #[derive(Clone, Copy, Debug)]
@@ -53,9 +53,9 @@ impl Plan {
         }
 
         if rng.chance(0.5) {
-            self.old_protocol = LAST_RELEASED_PROTOCOL;
-            // Otherwise the peers raise the protocol themselves.
+            // Otherwise the peers raise the protocol to 6 themselves.
             self.is_upgraded = rng.chance(0.7);
+            self.old_protocol = if self.is_upgraded { *rng.pick(&RELEASED_PROTOCOLS) } else { RELEASED_PROTOCOLS[0] };
         }
     }
 }
