@@ -34,10 +34,16 @@ pub use crate::rdb::payload::survives_dump;
 pub use crate::ring::database::DatabaseId;
 pub use crate::serial::{Dataset, FormatError};
 pub use crate::server::run::DRAIN_TIMEOUT;
+pub use crate::vclock::checked_time::CheckedTime;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
 pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
 pub use crate::wire::extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};
+
+/// The wall time of `now`, if the clocks of the peer's other members confirm it.
+pub fn checked_time(peer: &crate::peer::Peer, now: crate::peer::Now) -> Option<CheckedTime> {
+    peer.checked_time(now)
+}
 
 /// The S3 operations, and the parsers of their frontend.
 pub mod s3 {

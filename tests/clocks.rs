@@ -4,18 +4,24 @@ use crate::harness::http::Endpoint;
 use crate::harness::{Cluster, Frontend, Peer, assert_contains, tools, until};
 use crate::resp_client::Redis;
 
-/// The first peer's clock has this offset, in the syntax of libfaketime. `None` if that is missing.
-async fn cluster_with_offset(size: usize, offset: &str) -> Option<Cluster> {
+/// A wrapper that runs a peer under libfaketime, with these variables. `None` if the library is missing.
+fn fake_time(variables: &[&str]) -> Option<Vec<String>> {
     let mut libraries = std::fs::read_dir("/usr/lib").unwrap().flatten().map(|dir| dir.path().join("faketime/libfaketime.so.1"));
     let Some(library) = libraries.find(|path| path.exists()) else {
         tools::skip("libfaketime is not installed");
         return None;
     };
 
+    let preload = format!("LD_PRELOAD={}", library.display());
+    Some(["env", &preload, "FAKETIME_DONT_FAKE_MONOTONIC=1"].iter().chain(variables).map(|word| word.to_string()).collect())
+}
+
+/// The first peer's clock has this offset, in the syntax of libfaketime. `None` if that is missing.
+async fn cluster_with_offset(size: usize, offset: &str) -> Option<Cluster> {
+    let wrapper = fake_time(&[&format!("FAKETIME={offset}")])?;
     let mut cluster =
         Cluster::new(&format!("clocks-{size}{offset}"), size).serving(&[Frontend::Resp, Frontend::Http, Frontend::S3]);
-    let preload = format!("LD_PRELOAD={}", library.display());
-    cluster.peers[0].wrapper = vec!["env".into(), preload, format!("FAKETIME={offset}"), "FAKETIME_DONT_FAKE_MONOTONIC=1".into()];
+    cluster.peers[0].wrapper = wrapper;
 
     let cluster = cluster.flags(&["--resp-allow", "scripts"]).form().await;
     for peer in &cluster.peers {
@@ -72,6 +78,41 @@ async fn a_peer_that_is_an_hour_ahead_is_not_ready_and_hides_no_key() {
 #[tokio::test]
 async fn a_peer_that_is_an_hour_behind_is_not_ready_and_deletes_no_key() {
     assert_wrong_clock_does_no_harm("-1h").await;
+}
+
+#[tokio::test]
+async fn a_clock_that_jumps_or_starts_an_hour_ahead_deletes_no_serial_key() {
+    let mut cluster = Cluster::new("clocks-serial", 3).serving(&[Frontend::Serial]);
+    let file = cluster.folder.path().join("offset");
+    let set_offset = |offset: &str| {
+        std::fs::write(file.with_extension("new"), offset).unwrap();
+        std::fs::rename(file.with_extension("new"), &file).unwrap();
+    };
+    set_offset("+0");
+    let Some(wrapper) = fake_time(&[&format!("FAKETIME_TIMESTAMP_FILE={}", file.display()), "FAKETIME_NO_CACHE=1"]) else { return };
+    cluster.peers[0].wrapper = wrapper;
+
+    let mut cluster = cluster.form().await;
+    let mut right = Redis::connect(cluster.peers[1].address_of(Frontend::Serial)).await;
+    assert_eq!(right.call("SET session ada EX 1800").await, "+OK");
+
+    for restarts in [false, true] {
+        set_offset("+1h");
+        if restarts {
+            cluster.peers[0].kill().await;
+            cluster.peers[0].start().await;
+        }
+        let get = async || {
+            let mut redis = Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
+            redis.send(b"GET session\r\n").await;
+            redis.next().await.filter(|reply| !reply.starts_with('-'))
+        };
+
+        assert_eq!(get().await, None);
+        assert_eq!(right.call("GET session").await, "ada");
+        set_offset("+0");
+        assert_eq!(until("the peer serves again", get).await, "ada");
+    }
 }
 
 #[tokio::test]

@@ -214,6 +214,21 @@ fn frontends_leave_requests_on_keys_to_the_operations() {
 }
 
 #[test]
+fn only_the_clock_check_issues_the_time_by_which_data_is_deleted() {
+    let issuers = ["gossip/clock_skew.rs", "peer/cluster/liveness.rs"];
+    // These work on a block's private copy, or serve released functions whose callers pass the time.
+    let others = ["transaction/dry_run.rs", "draft/life.rs", "hinted_handoff/compat.rs"];
+
+    for (file, code) in production_sources(Path::new("src")) {
+        let makes_time = |line: &&str| line.contains("CheckedTime::check") || line.contains("CheckedTime::of_only_clock");
+        if code.lines().filter(makes_time).any(|line| !line.contains("mutant!")) {
+            let is_allowed = issuers.iter().chain(&others).any(|allowed| file.ends_with(allowed));
+            assert!(is_allowed, "{} must ask its peer or backend for the `checked_time`", file.display());
+        }
+    }
+}
+
+#[test]
 fn the_core_imports_no_released_request_type() {
     let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
     let others = ["Transaction", "KeyOperation", "Mutation", "TransactionReply", "Failure"];

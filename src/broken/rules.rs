@@ -809,6 +809,8 @@ rules! {
     ServedWaiterTimesOut("served_waiter_times_out", "ops", Gate),
     /// The deletion of an expired key is not written to the journal.
     ExpiryUnlogged("expiry_unlogged", "ops", Gate),
+    /// A batch expires keys by the wall clock, whatever the other members' clocks say.
+    BatchTimeUnchecked("batch_time_unchecked", "ops", Gate),
     /// A watch of a serial database ignores other peers' entries.
     WatchMissesOtherPeers("watch_misses_other_peers", "ops", Gate),
     /// Subscribers stay connected although their peer has loaded a snapshot in place of some keyspace events.

@@ -3,6 +3,7 @@
 use super::swim::ClockReading;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::MemberId;
+use crate::vclock::CheckedTime;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -16,10 +17,6 @@ pub(super) struct ClockSkew {
 }
 
 impl ClockSkew {
-    pub(super) fn is_empty(&self) -> bool {
-        self.remote.is_empty()
-    }
-
     pub(super) fn remove(&mut self, member: MemberId) {
         self.remote.remove(&member);
     }
@@ -38,7 +35,7 @@ impl ClockSkew {
     }
 
     /// The median offset (milliseconds; positive if the others are ahead). Of two middle values, takes the one closer to zero.
-    pub(super) fn median(&self, now: ClockReading, include: impl Fn(MemberId) -> bool) -> Option<i64> {
+    fn median(&self, now: ClockReading, include: impl Fn(MemberId) -> bool) -> Option<i64> {
         let mut offsets: SmallVec<[i64; 8]> = self
             .remote
             .iter()
@@ -50,6 +47,11 @@ impl ClockSkew {
         let upper = *offsets.get(offsets.len() / 2)?;
         let lower = offsets[(offsets.len() - 1) / 2];
         Some(if lower.unsigned_abs() <= upper.unsigned_abs() { lower } else { upper })
+    }
+
+    /// The reading's wall time, if it is close to the median of all measured clocks. `None` if none has been measured.
+    pub(super) fn check(&self, now: ClockReading) -> Option<CheckedTime> {
+        CheckedTime::check(now.wall_ms, self.median(now, |_| true)?)
     }
 
     /// A warning if the local wall clock is too far from the median.

@@ -20,10 +20,8 @@ pub(super) struct Prober {
     period_ms: Option<u64>,
     /// Relayed probes, by local sequence number.
     relays: BTreeMap<u64, Relay>,
-    /// The sequence number and time of a probe that only measures the clock.
-    clock_probe: Option<(u64, u64)>,
-    /// The target of the last such probe.
-    clock_target: Option<MemberId>,
+    /// The sequence number and monotonic time of each unanswered probe that only measures a clock.
+    pub(super) clock_probes: BTreeMap<MemberId, (u64, u64)>,
     /// The last sequence number used.
     sequence: u64,
 }
@@ -63,8 +61,7 @@ impl Prober {
             current: None,
             period_ms: None,
             relays: BTreeMap::new(),
-            clock_probe: None,
-            clock_target: None,
+            clock_probes: BTreeMap::new(),
             sequence: generation.base(),
         }
     }
@@ -116,23 +113,13 @@ impl Swim {
         }
     }
 
-    /// Probes a member out of turn to measure clock skew, unless a measurement exists or is under way. Losing this probe raises
-    /// no suspicion.
-    pub(crate) fn measure_clock(&mut self, now: ClockReading, out: &mut GossipOutput) {
-        let is_under_way = self.prober.clock_probe.is_some_and(|(_, sent_ms)| now.monotonic_ms < sent_ms + self.config.timeout_ms);
-        if is_under_way || !self.clock_skew.is_empty() {
-            return;
-        }
-
-        // A repeated probe goes to another member, since the last one may be frozen.
-        let previous = self.prober.clock_target;
-        let next = self.linked.iter().find(|member| Some(**member) > previous);
-        let Some(&target) = next.or(self.linked.first()) else { return };
-
-        self.prober.clock_target = Some(target);
+    /// Probes a linked member out of turn to measure its clock. Losing this probe raises no suspicion.
+    pub(crate) fn measure_clock(&mut self, now: ClockReading, target: MemberId, out: &mut GossipOutput) {
         let sequence = self.prober.next_sequence();
-        self.prober.clock_probe = Some((sequence, now.monotonic_ms));
-        out.sends.push((target, Gossip::Probe(self.probe(now, target, sequence))));
+        self.prober.clock_probes.insert(target, (sequence, now.monotonic_ms));
+
+        let probe = Probe { number: sequence, wall_ms: now.wall_ms, digest: self.digest(), news: Vec::new() };
+        out.sends.push((target, Gossip::Probe(probe)));
     }
 
     /// Runs the probe timers that are due.
@@ -243,7 +230,10 @@ impl Swim {
                 self.clock_skew.record(from, now, current.sent_ms, wall_ms);
             }
             self.health.improve();
-        } else if let Some((_, sent_ms)) = self.prober.clock_probe.take_if(|probe| probe.0 == sequence) {
+        } else if let Some(&(awaited, sent_ms)) = self.prober.clock_probes.get(&from)
+            && awaited == sequence
+        {
+            self.prober.clock_probes.remove(&from);
             self.clock_skew.record(from, now, sent_ms, wall_ms);
         } else if let Some(relay) = self.prober.relays.get(&sequence)
             && relay.target == from

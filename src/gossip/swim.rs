@@ -8,10 +8,10 @@ use super::probe::Prober;
 use super::suspicion::Suspicion;
 use super::view::{MemberState, Transition, View, own_contribution};
 use crate::broken::mutant;
-use crate::limits::{BROADCAST_BYTES_MAX, CATCH_UP_BYTES_MAX, CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX};
+use crate::limits::{BROADCAST_BYTES_MAX, CATCH_UP_BYTES_MAX, ENDED_ACTORS_MAX};
 use crate::message::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Rank, RetiredActor};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Generation};
+use crate::vclock::{Actor, CheckedTime, Generation};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,6 +133,7 @@ impl Swim {
     pub fn on_link_down(&mut self, now: ClockReading, member: MemberId, out: &mut GossipOutput) {
         self.detect_pause(now);
         self.linked.remove(&member);
+        self.prober.clock_probes.remove(&member);
         self.on_target_unlinked(member, out);
         self.run_timers(now, out);
     }
@@ -228,7 +229,15 @@ impl Swim {
     /// True if the local wall clock is within a minute of the median of all measured clocks, including those of dead members. False
     /// if none has been measured.
     pub fn is_clock_in_sync(&self, now: ClockReading) -> bool {
-        self.clock_skew.median(now, |_| true).is_some_and(|median| median.unsigned_abs() <= CLOCK_AHEAD_MS_MAX)
+        self.clock_skew.check(now).is_some()
+    }
+
+    /// The reading's wall time, if the clock is in sync and the live members do not contradict it.
+    pub(crate) fn checked_time(&self, now: ClockReading) -> Option<CheckedTime> {
+        if self.clock_skew_warning(now).is_some() {
+            return None;
+        }
+        self.clock_skew.check(now)
     }
 
     /// A warning if the local wall clock is more than a minute from the median of the other live members.

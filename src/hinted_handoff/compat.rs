@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Lsn, OperationId};
 use crate::ring::MemberId;
-use crate::vclock::{pack, unpack};
+use crate::vclock::{CheckedTime, pack, unpack};
 use bytes::Bytes;
 
 #[doc(hidden)]
@@ -35,7 +35,7 @@ impl Handoff {
 #[deprecated = "hints keep their expired versions, which a deadline may have extended"]
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
     let mut entry = unpack(packed).ok()?;
-    let mut expired = entry.expired_dots(wall_ms.checked_sub(CLOCK_AHEAD_MS_MAX)?);
+    let mut expired = entry.expired_dots(CheckedTime::of_only_clock(wall_ms.checked_sub(CLOCK_AHEAD_MS_MAX)?));
     let counters = entry.live().iter().filter(|version| version.kind.is_counter()).map(|version| version.dot);
     expired.subtract(&counters.chain(entry.marked_dots()).collect());
     (!entry.supersede(&expired).is_empty()).then(|| pack(&entry))

@@ -33,6 +33,12 @@ pub(crate) enum FailureReason {
 }
 
 impl RequestError {
+    /// The refusal of a request that may delete expired data, at a peer that has no checked time.
+    pub(crate) fn unchecked_clock() -> RequestError {
+        let reason = "the other members' clocks do not confirm this peer's. Correct its clock, or use another peer";
+        RequestError::new(FailureKind::Unavailable, reason)
+    }
+
     /// A failure, with a retry delay if its kind is transient.
     pub(crate) fn new(kind: FailureKind, message: impl Into<String>) -> RequestError {
         let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);

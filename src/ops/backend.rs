@@ -2,6 +2,7 @@
 
 use crate::abandonment::SharedRequester;
 use crate::message::{FailureKind, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult};
+use crate::vclock::CheckedTime;
 use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
@@ -23,6 +24,11 @@ pub trait Backend {
     /// Runs an operation whose writes are those of another requester.
     fn on_behalf_of<F: Future>(&self, _requester: SharedRequester, operation: F) -> impl Future<Output = F::Output> {
         operation
+    }
+
+    /// The current time, if the backend is a peer whose clock the other members confirm.
+    fn checked_time(&self) -> Option<CheckedTime> {
+        None
     }
 
     /// The runtime of its operations.

@@ -262,7 +262,7 @@ impl Peer {
                 self.transactions.resume_read(cx, &mut self.replica, &key, proposer, id, Ok(()))
             }
             Task::MeasureObjects(key) => self.replica.measure_objects(cx, partition, key),
-            Task::Expire(key, cutoff_ms) => self.replica.expire(cx, partition, key, cutoff_ms),
+            Task::Expire(key, cutoff) => self.replica.expire(cx, partition, key, cutoff),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
             Task::Serve(key, response, slot) => {
                 self.repair.anti_entropy.serve(cx, &mut self.replica, partition, key, response, slot)

@@ -14,7 +14,7 @@ use crate::message::lock::LockMessage;
 use crate::message::{Lsn, OperationId};
 use crate::ring::MemberId;
 use crate::storage::Store;
-use crate::vclock::HybridClock;
+use crate::vclock::{CheckedTime, HybridClock};
 use smallvec::smallvec;
 use std::sync::Arc;
 
@@ -74,6 +74,11 @@ impl Env {
 }
 
 impl Cx<'_> {
+    /// The event's wall time, if the other members' clocks confirm it.
+    pub fn checked_time(&self) -> Option<CheckedTime> {
+        self.cluster.checked_time(self.now)
+    }
+
     #[inline]
     pub fn next_operation_id(&mut self) -> OperationId {
         self.sequences.next_operation_id()

@@ -10,7 +10,7 @@ use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::Gossip;
 use crate::message::heartbeat::Heartbeat;
 use crate::ring::{MemberId, MemberInfo};
-use crate::vclock::Generation;
+use crate::vclock::{CheckedTime, Generation};
 
 impl Peer {
     /// This peer's handshake identity.
@@ -80,7 +80,12 @@ impl Peer {
     /// The wall clock at the last step, in Unix milliseconds, if the other members confirm it. It may change in any release.
     #[doc(hidden)]
     pub fn trusted_wall_ms(&self) -> Option<u64> {
-        self.env.cluster.is_clock_trusted(self.env.now).then_some(self.env.now.wall_ms)
+        self.checked_time(self.env.now).map(CheckedTime::unix_ms)
+    }
+
+    /// The wall time of `now`, if the other members' clocks confirm it.
+    pub(crate) fn checked_time(&self, now: Now) -> Option<CheckedTime> {
+        self.env.cluster.checked_time(now)
     }
 
     /// The protocol that the cluster requires of its members; `None` outside a cluster. It may change in any release.
@@ -213,6 +218,7 @@ impl Peer {
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Effect>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_message(now, from, message, out));
+        self.check_clock(now);
     }
 
     pub(super) fn wake_gossip(&mut self, now: Now, outbox: &mut Vec<Effect>) {
@@ -231,20 +237,15 @@ impl Peer {
         // against later ones, and its locks would order nothing.
         let mut is_stranded = self.env.clock.next(now.wall_ms).wall_ms() > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX);
         mutant!(HybridClockStaysAhead, is_stranded = false);
-        if is_stranded && self.env.cluster.is_clock_trusted(now) {
+        if is_stranded && self.checked_time(now).is_some() {
             self.env.clock.reset();
-        }
-    }
-
-    /// A proposer waits until its clock has been compared with another, which would take up to a probe period after its start.
-    pub(super) fn measure_clock(&mut self, now: Now, outbox: &mut Vec<Effect>) {
-        if !self.env.cluster.is_clock_trusted(now) {
-            self.with_gossip(now, outbox, Swim::measure_clock);
         }
     }
 
     fn gossip_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Effect>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, link.actor, link.generation, out));
+        // Either end may have just started with a wrong clock. The regular probes would take a period for each member.
+        self.with_gossip(now, outbox, |swim, now, out| swim.measure_clock(now, member, out));
         self.refresh_reachability(now, member, outbox);
     }
 

@@ -60,6 +60,7 @@ pub use transaction::TransactionStats;
 
 use crate::consensus::ConsensusMessage;
 use crate::gossip::View;
+use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::heartbeat::Stage;
 use crate::message::{Lsn, MemberRecord, Message, ObjectId, OperationId};
 use crate::ring::{MemberId, PartitionId};
@@ -166,6 +167,10 @@ impl Peer {
     pub fn handle_event(&mut self, now: Now, event: &mut Event, hints: &mut LookupHints, outbox: &mut Vec<Effect>) {
         // Take the event's hints even if it is discarded, so that later events get their own.
         let lookup = hints.take(event.parts());
+        // After a jump of the clock, the reads up to the next timer would miss live keys.
+        if now.wall_ms.abs_diff(self.env.now.wall_ms) > CLOCK_AHEAD_MS_MAX {
+            self.check_clock(now);
+        }
         if self.state != State::Stopping && self.detect_pause(now, outbox) {
             self.state = State::DiscardingBatch;
         }
@@ -310,7 +315,6 @@ impl Peer {
         self.flush_messages(now, outbox);
 
         while self.transactions.is_due(now, self.durable_lsn()) || self.requests.has_diverted() {
-            self.measure_clock(now, outbox);
             self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
             self.flush_messages(now, outbox);

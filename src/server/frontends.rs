@@ -259,7 +259,6 @@ fn answer(driver: &mut Driver, query: Query) {
             _ = responder.send(());
         }
         Query::PartitionsToCollect(responder) => drop(responder.send(driver.peer.partitions_to_collect())),
-        Query::TrustedWallMs(responder) => drop(responder.send(driver.peer.trusted_wall_ms())),
         Query::MaySpreadChunks(responder) => drop(responder.send(driver.peer.may_spread_chunks())),
         Query::ListInternal(partition, after, responder) => {
             drop(responder.send(driver.list_loading(|peer| peer.list_internal(partition, &after))))

@@ -1,6 +1,5 @@
 //! Runs operations on the local peer.
 
-use super::port::Query;
 use super::requester::{current_requester, on_behalf_of};
 use super::{LocalClient, PeerBackend};
 use crate::abandonment::SharedRequester;
@@ -9,6 +8,7 @@ use crate::message::{PlainReply, PlainRequest, RequestError, TransactionRequest,
 use crate::ops::Backend;
 use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
+use crate::vclock::CheckedTime;
 
 impl Backend for LocalClient {
     type Runtime = SystemRuntime;
@@ -28,6 +28,10 @@ impl Backend for LocalClient {
 
     fn on_behalf_of<F: Future>(&self, requester: SharedRequester, operation: F) -> impl Future<Output = F::Output> {
         on_behalf_of(requester, operation)
+    }
+
+    fn checked_time(&self) -> Option<CheckedTime> {
+        self.port.checked_time()
     }
 
     fn runtime(&self) -> &SystemRuntime {
@@ -52,10 +56,6 @@ impl S3Backend for LocalClient {
 
     fn object_layer(&self) -> PeerBackend {
         self.objects().backend().clone()
-    }
-
-    async fn trusted_wall_ms(&self) -> Option<u64> {
-        self.port.query(Query::TrustedWallMs).await?
     }
 
     fn cluster_protocol(&self) -> Option<u16> {

@@ -2,7 +2,7 @@
 
 use super::inherited::Marks;
 use super::version::Version;
-use super::{Deadline, DotSet, EXPIRY_PATH, Entry, ExpiresAt, Kind, Newest, Path};
+use super::{CheckedTime, Deadline, DotSet, EXPIRY_PATH, Entry, ExpiresAt, Kind, Newest, Path};
 use crate::broken::mutant;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -126,9 +126,10 @@ impl Entry {
         Expiries::new(self.live())
     }
 
-    /// The values that are obsolete at `wall_ms`, with their markers. Deadlines and counter TTLs are left out: they also hide
+    /// The values that are obsolete at `time`, with their markers. Deadlines and counter TTLs are left out: they also hide
     /// values that this entry lacks.
-    pub(crate) fn expired_dots(&self, wall_ms: u64) -> DotSet {
+    pub(crate) fn expired_dots(&self, time: CheckedTime) -> DotSet {
+        let wall_ms = time.unix_ms();
         let expiries = self.expiries();
         if !self.live().iter().any(|version| expiries.has_expired(version, wall_ms)) {
             return DotSet::new();

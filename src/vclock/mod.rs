@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod checked_time;
 mod compat;
 mod counter;
 mod deadline;
@@ -34,6 +35,7 @@ mod typed;
 mod varint;
 pub(crate) mod version;
 
+pub(crate) use checked_time::CheckedTime;
 pub use compat::*;
 pub use counter::counter_add;
 pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES};

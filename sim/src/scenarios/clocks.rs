@@ -78,6 +78,7 @@ pub(super) fn owner_is_an_hour_ahead(seed: u64, print_trace: bool) -> Vec<Violat
     send(&mut world, owner, "EXPIRE # 600");
 
     world.set_clock_offset(owner, HOUR_MS);
+    expect_reply(&mut world, owner, "HGET # user", Bulk("ada".into()));
     wait(&mut world, 5 * SECOND);
     for peer in PEERS {
         expect_reply(&mut world, peer, "HGET # user", Bulk("ada".into()));
@@ -86,14 +87,14 @@ pub(super) fn owner_is_an_hour_ahead(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
-/// An owner increments the key before it notices that its clock has jumped. The clock is then corrected.
+/// All clocks jump, so that no owner can leave an increment to one with a better clock. They are then corrected.
 pub(super) fn clock_step_is_corrected(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace);
     let owner = first_owner(&world);
-    world.set_clock_offset(owner, HOUR_MS);
+    PEERS.into_iter().for_each(|peer| world.set_clock_offset(peer, HOUR_MS));
     expect_reply(&mut world, owner, "INCR #", Integer(1));
 
-    world.set_clock_offset(owner, 0);
+    PEERS.into_iter().for_each(|peer| world.set_clock_offset(peer, 0));
     wait(&mut world, 5 * SECOND);
     expect_reply(&mut world, owner, "EXPIRE # 2", Integer(1));
     expect_reply(&mut world, owner, "INCR #", Integer(2));

@@ -105,6 +105,30 @@ pub(super) fn events_are_trimmed(seed: u64, print_trace: bool) -> Vec<Violation>
     finish(world)
 }
 
+/// The clock of c is an hour ahead: for a moment, and then from its start on.
+pub(super) fn clock_is_an_hour_ahead(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const HOUR_MS: i64 = 3_600_000;
+
+    let (mut world, [a, _, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "SET session ada EX 1800", OK);
+    world.set_clock_offset(c, HOUR_MS);
+    check_fails(&mut world, c, "GET session", "clock");
+    world.set_clock_offset(c, 0);
+    check(&mut world, a, "GET session", bulk("ada"));
+
+    world.go_down_for(c, Down::Kill, SECOND);
+    world.set_clock_offset(c, HOUR_MS);
+    world.wait_until("the peer has started", |world| world.nodes[c].peer.is_some());
+    call(&mut world, c, "GET session");
+    check(&mut world, a, "GET session", bulk("ada"));
+
+    world.set_clock_offset(c, 0);
+    wait(&mut world, 3 * SECOND);
+    check(&mut world, c, "GET session", bulk("ada"));
+    check(&mut world, c, "DEL session", Integer(1));
+    finish(world)
+}
+
 /// Peer c dies within a record of several entries, and then b within a snapshot.
 pub(super) fn writers_die_halfway(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);

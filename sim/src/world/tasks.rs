@@ -12,7 +12,7 @@ use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::Settings;
 use henge::peer::{Now, Origin};
-use henge::unstable::{Call as PeerCall, LockedCall, SharedRequester};
+use henge::unstable::{Call as PeerCall, CheckedTime, LockedCall, SharedRequester, checked_time};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -87,6 +87,7 @@ struct Shared {
     now: Cell<Now>,
     /// The hybrid clock of its peer.
     hybrid_ms: Cell<Option<u64>>,
+    checked_time: Cell<Option<CheckedTime>>,
     cluster_protocol: Cell<Option<u16>>,
     /// The client that waits for the future that is being polled.
     requester: RefCell<Option<SharedRequester>>,
@@ -179,6 +180,10 @@ impl Task {
 
     pub(super) fn hybrid_ms(&self) -> Option<u64> {
         self.shared.hybrid_ms.get()
+    }
+
+    pub(super) fn checked_time(&self) -> Option<CheckedTime> {
+        self.shared.checked_time.get()
     }
 
     pub(super) fn now(&self) -> Now {
@@ -290,6 +295,7 @@ impl World {
             time: Cell::new(0),
             now,
             hybrid_ms: Cell::new(None),
+            checked_time: Cell::new(None),
             cluster_protocol: Cell::new(None),
             requester: RefCell::default(),
         });
@@ -366,6 +372,7 @@ impl World {
             task.shared.time.set(self.time);
             task.shared.now.set(node.now(self.time));
             task.shared.hybrid_ms.set(peer.hybrid_ms());
+            task.shared.checked_time.set(checked_time(peer, node.now(self.time)));
             task.shared.cluster_protocol.set(peer.cluster_protocol());
             let poll = future.as_mut().poll(&mut Context::from_waker(waker));
             task.shared.effects.take().into_iter().for_each(|effect| effect(self));

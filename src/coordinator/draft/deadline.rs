@@ -3,7 +3,9 @@
 use super::{Draft, DraftError, Lifetime, View, check_seen};
 use crate::broken::mutant;
 use crate::vclock::version::Version;
-use crate::vclock::{Deadline, Dots, EXPIRY_PATH, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp};
+use crate::vclock::{
+    CheckedTime, Deadline, DotSet, Dots, EXPIRY_PATH, Entry, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp,
+};
 use smallvec::smallvec;
 
 /// Requires: the view has the versions of a majority.
@@ -16,17 +18,14 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     }
 
     // A time in the past deletes the values, so that no concurrent extension keeps them.
-    let is_past = lifetime.expires_at.has_passed(view.wall_ms);
+    let is_past = lifetime.expires_at.has_passed(lifetime.time.unix_ms());
     let (newest, digest) = lifetime.collection.unwrap_or_default();
     let digest = if is_past { 0 } else { digest };
     let deadline = Deadline { digest, ..next_deadline(view.entry.live(), &expiries, newest, view, lifetime.expires_at) };
 
     // The new deadline would govern some of the expired values. An expired counter TTL and a live extension stay, for the values
     // from before protocol 6 that have yet to arrive.
-    let mut expired = view.entry.expired_dots(view.wall_ms);
-    let expired_winners =
-        view.entry.live().iter().filter(|version| version.is_plain() && expiries.has_expired(version, view.wall_ms));
-    expired.extend(expired_winners.map(|version| version.dot));
+    let mut expired = expired_values(view.entry, &expiries, lifetime.time);
     mutant!(DeadlineKeepsExpired, expired = Default::default());
     let is_replaced = |version: &Version| {
         let is_live_mark = version.kind == Kind::Term && !version.is_key_expiry() && !expiries.has_expired(version, view.wall_ms);
@@ -53,6 +52,13 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
         draft.receipt_mut().union_with(&seen);
     }
     Ok(draft)
+}
+
+fn expired_values(entry: &Entry, expiries: &Expiries, time: CheckedTime) -> DotSet {
+    let mut expired = entry.expired_dots(time);
+    let winners = entry.live().iter().filter(|version| version.is_plain() && expiries.has_expired(version, time.unix_ms()));
+    expired.extend(winners.map(|version| version.dot));
+    expired
 }
 
 impl Draft {

@@ -7,7 +7,7 @@ use crate::broken::mutant;
 use crate::coordinator::PrepareError;
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, SignedContext, Size};
+use crate::vclock::{CheckedTime, Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, SignedContext, Size};
 use std::cmp::Reverse;
 
 /// The inputs of a write besides its [`View`].
@@ -22,6 +22,8 @@ pub(crate) struct Lifetime {
     pub is_cut_off: bool,
     /// If a deadline is replicated alone: a bound on the values that the view omits, and the digest of the collection.
     pub collection: Option<(Newest, u64)>,
+    /// The time by which a change of expiry deletes the values that have expired.
+    pub time: CheckedTime,
 }
 
 impl Lifetime {
@@ -29,7 +31,8 @@ impl Lifetime {
     /// so the deadline governs all that it has found, and shortens nothing that is written later.
     pub(super) fn before_plan(expires: bool, view: View<'_>) -> Lifetime {
         let expires_at = if expires { ExpiresAt::at(view.wall_ms.saturating_add(1)) } else { ExpiresAt::NEVER };
-        Lifetime { expires_at, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None }
+        let time = CheckedTime::of_only_clock(view.wall_ms);
+        Lifetime { expires_at, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None, time }
     }
 }
 

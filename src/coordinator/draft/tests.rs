@@ -23,7 +23,7 @@ fn write(entry: &mut Entry, replica: usize, intent: Intent, wall_ms: u64, expiry
         KeyRead { expires_at: value_and_expiry(entry, wall_ms).map(|found| ExpiresAt::from_stored(found.1)), is_majority: false };
     let kept = expiry_ms.is_none().then_some(read);
     let expires_at = expiry_ms.map(ExpiresAt::from_stored).or(read.expires_at).unwrap_or(ExpiresAt::NEVER);
-    let lifetime = Lifetime { expires_at, kept, folding: FoldScope::ALL, is_cut_off: replica == 2, collection: None };
+    let lifetime = Lifetime { expires_at, kept, is_cut_off: replica == 2, ..Lifetime::before_plan(false, view) };
 
     let draft = intent.prepare_in_life(view, None, lifetime).unwrap();
     let (plan, _) = draft.into_plan(Bytes::new(), Dot { actor, counter: 2 * wall_ms }, time, expires_at, false);

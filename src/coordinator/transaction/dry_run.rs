@@ -11,8 +11,8 @@ use crate::message::operation::{Operation, OperationError};
 use crate::message::{Attempt, Found, PlainReply, RequestError, TransactionRequest, TransactionResult};
 use crate::ring::MemberId;
 use crate::vclock::{
-    Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline, Path,
-    Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
+    Actor, CheckedTime, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline,
+    Path, Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
 };
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -116,7 +116,7 @@ impl DryRun {
 
     fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let environment = Environment {
-            wall_ms: self.wall_ms,
+            time: CheckedTime::of_only_clock(self.wall_ms),
             first_dot: self.take_dots(0),
             clock: &mut self.clock,
             signing_keys: SigningKeys { newest: SigningKey { number: 0, secret: [0; 16] }, previous: None },

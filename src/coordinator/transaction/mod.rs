@@ -14,7 +14,7 @@ use crate::message::writes::{MergeResult, MergedWrite};
 use crate::message::{
     Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
 };
-use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
+use crate::vclock::{CheckedTime, Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
 pub(crate) use dry_run::DryRun;
 pub(crate) use keys::{MergedKey, MergedKeys};
@@ -25,7 +25,7 @@ const TOKENS_PER_MS: u64 = 1_000;
 
 /// The proposer's inputs to an evaluation.
 pub(crate) struct Environment<'a> {
-    pub wall_ms: u64,
+    pub time: CheckedTime,
     pub clock: &'a mut HybridClock,
     pub signing_keys: SigningKeys,
     pub coordinator: Attempt,
@@ -211,14 +211,14 @@ impl<'a> Evaluator<'a> {
     /// Returns a key's entry, and makes sure that no later round sees an older one, whatever its quorum and its clock.
     fn stabilize(&mut self, key: &Bytes) -> Result<Entry, RequestError> {
         let merged = self.keys.get_mut(key).ok_or_else(too_large)?;
-        let wall_ms = self.env.wall_ms;
+        let wall_ms = self.env.time.unix_ms();
         let mut entry = merged.entry.clone();
         for version in entry.live() {
             self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX);
         }
 
         // Delete the expired versions, or a later proposer with a slower clock would treat them as live.
-        let mut expired = entry.expired_dots(wall_ms);
+        let mut expired = entry.expired_dots(self.env.time);
         mutant!(ExpiredKept, expired = DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {
@@ -233,7 +233,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn next_fencing_token(&mut self) -> u64 {
-        self.fencing_token = self.fencing_token.saturating_add(1).max(self.env.wall_ms.saturating_mul(TOKENS_PER_MS));
+        self.fencing_token = self.fencing_token.saturating_add(1).max(self.env.time.unix_ms().saturating_mul(TOKENS_PER_MS));
         self.fencing_token
     }
 }

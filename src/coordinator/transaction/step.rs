@@ -83,7 +83,7 @@ impl Evaluator<'_> {
     pub(super) fn run_step(&mut self, step: &KeyStep, entry: &mut Entry, changes: &mut Changes) -> StepResult {
         // Each step visits the whole key, so its versions count against the round like a result.
         changes.reserve(entry.live().len() * DOT_BYTES)?;
-        let wall_ms = self.env.wall_ms;
+        let wall_ms = self.env.time.unix_ms();
         let lww = step.last_writer_wins;
 
         let mut result = KeyResult::default();
@@ -151,7 +151,7 @@ impl Evaluator<'_> {
 
         let tested = Tested::of(&step.part)?;
         self.count_search(entry, |array| matches!(&tested, Tested::Path(path) if array.is_array_above(path)));
-        let current = tested.value_in(entry, self.env.wall_ms, step.last_writer_wins);
+        let current = tested.value_in(entry, self.env.time.unix_ms(), step.last_writer_wins);
         result.previous_etag = current.etag(step.last_writer_wins);
         Ok(step.conditions.iter().position(|condition| !current.satisfies(condition)).map(|index| index as u32))
     }
@@ -191,7 +191,7 @@ impl Evaluator<'_> {
             Tested::Sample(_) => Target::Sample(None),
         };
         let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
-        let reply = render_reply(entry, replicas, &step.key, target, self.env.wall_ms, step.last_writer_wins);
+        let reply = render_reply(entry, replicas, &step.key, target, self.env.time.unix_ms(), step.last_writer_wins);
         let PlainReply::Found(found) = reply else { return Ok(None) };
 
         let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
@@ -202,11 +202,18 @@ impl Evaluator<'_> {
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
         let Write { intent, expires_at, kept, signed, last_writer_wins } = write;
-        let wall_ms = self.env.wall_ms;
+        let wall_ms = self.env.time.unix_ms();
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
 
-        let lifetime = Lifetime { expires_at, kept, folding: self.fold_scope(key, entry), is_cut_off: false, collection: None };
+        let lifetime = Lifetime {
+            expires_at,
+            kept,
+            folding: self.fold_scope(key, entry),
+            is_cut_off: false,
+            collection: None,
+            time: self.env.time,
+        };
         let mut draft = if last_writer_wins {
             intent.prepare_on_winners(view, lifetime)?
         } else {
@@ -278,7 +285,7 @@ impl Evaluator<'_> {
         mode: RestoreMode,
         changes: &mut Changes,
     ) -> Result<Restored, RequestError> {
-        let wall_ms = self.env.wall_ms;
+        let wall_ms = self.env.time.unix_ms();
         let first_dot = self.dot_at(changes.dots);
         let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;
 

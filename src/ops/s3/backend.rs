@@ -31,9 +31,6 @@ pub trait S3Backend: Backend + Clone {
     /// The backend of large objects, which checks no rights.
     fn object_layer(&self) -> Self::Objects;
 
-    /// See `Peer::trusted_wall_ms`.
-    fn trusted_wall_ms(&self) -> impl Future<Output = Option<u64>>;
-
     /// The protocol that the cluster requires of its members. `None` if this peer is in no cluster.
     fn cluster_protocol(&self) -> Option<u16>;
 }

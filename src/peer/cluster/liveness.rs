@@ -8,7 +8,7 @@ use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank,
 use crate::peer::{Effect, Now, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
-use crate::vclock::Generation;
+use crate::vclock::{CheckedTime, Generation};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
@@ -132,11 +132,14 @@ impl Cluster {
         self.gossip.swim.clock_skew_warning(clock_reading(now))
     }
 
-    /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
-    /// no others.
-    pub fn is_clock_trusted(&self, now: Now) -> bool {
-        let is_alone = self.members().len() <= 1;
-        self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_in_sync(clock_reading(now)))
+    /// The time by which expired data may be deleted. `None` unless the other members' clocks confirm it, or there are no others.
+    ///
+    /// Their clocks are remembered relative to the monotonic one, so the first reading after a jump already fails.
+    pub fn checked_time(&self, now: Now) -> Option<CheckedTime> {
+        if self.members().len() <= 1 {
+            return Some(CheckedTime::of_only_clock(now.wall_ms));
+        }
+        self.gossip.swim.checked_time(clock_reading(now))
     }
 
     /// Records whether most members' clocks contradict this one. This peer would then take live keys for expired, or the reverse.

@@ -23,6 +23,7 @@ use crate::message::lock::{LockNeed, LockedCall};
 use crate::message::{KeyStep, StepWrite, TransactionRequest, heartbeat};
 use crate::ring::PartitionId;
 use crate::storage::{Excess, Store};
+use crate::vclock::CheckedTime;
 use buckets::{BUCKET_MS, BucketCheck, KnownBuckets, UNREADABLE_MS};
 use chunks::PendingChunks;
 use search::{Search, Victim};
@@ -169,7 +170,8 @@ impl Eviction {
         let partitions: Vec<PartitionId> = cluster.partitions().filter(is_ready).collect();
         self.is_round_complete = partitions.len() == cluster.partitions().filter(|id| cluster.is_writer(*id)).count();
 
-        let search = Search::new(excess.keys, self.horizon_ms, health.now.wall_ms, partitions);
+        let time = cluster.checked_time(health.now).unwrap_or(CheckedTime::EPOCH);
+        let search = Search::new(excess.keys, self.horizon_ms, time, partitions);
         self.quota = self.evicted_keys + search.wanted as u64 / BARREN_SHARE;
         Stage::Searching(search)
     }

@@ -7,7 +7,7 @@ use super::{EvictionPolicy, RecentReads};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::ring::PartitionId;
 use crate::storage::{KeyWalk, Store};
-use crate::vclock::ExpiresAt;
+use crate::vclock::{CheckedTime, ExpiresAt};
 use bytes::Bytes;
 use std::collections::BinaryHeap;
 
@@ -38,8 +38,8 @@ pub(super) struct Search {
     pub wanted: usize,
     /// No later key is considered.
     horizon_ms: Option<u64>,
-    /// Unix milliseconds.
-    wall_ms: u64,
+    /// A recent read does not protect a key that has expired by this time.
+    time: CheckedTime,
     /// Those that remain, last first.
     partitions: Vec<PartitionId>,
     walk: KeyWalk,
@@ -47,11 +47,11 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub fn new(keys: u64, horizon_ms: Option<u64>, wall_ms: u64, partitions: Vec<PartitionId>) -> Search {
+    pub fn new(keys: u64, horizon_ms: Option<u64>, time: CheckedTime, partitions: Vec<PartitionId>) -> Search {
         Search {
             wanted: keys.min(ROUND_KEYS_MAX) as usize,
             horizon_ms,
-            wall_ms,
+            time,
             partitions,
             walk: KeyWalk::default(),
             found: BinaryHeap::new(),
@@ -71,7 +71,7 @@ impl Search {
             let by_ms = latest.map_or(self.horizon_ms.unwrap_or(u64::MAX), |latest| latest.expires_at.last_live_ms());
             let is_wanted = |start: &[u8]| policy.may_allow(start, buckets);
             let visit = |key: &[u8], expires_at: ExpiresAt| {
-                let is_in_use = !expires_at.has_passed(self.wall_ms) && reads.contains(key);
+                let is_in_use = !expires_at.has_passed(self.time.unix_ms()) && reads.contains(key);
                 // There may be idle keys beyond the horizon.
                 if policy.covers(key) && !(is_in_use && self.horizon_ms.is_some()) {
                     self.found.push(Victim { is_in_use, expires_at, partition, key: Bytes::copy_from_slice(key) });

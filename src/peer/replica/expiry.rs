@@ -17,6 +17,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::PartitionId;
 use crate::storage::{KeyWalk, Store};
+use crate::vclock::CheckedTime;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,12 +113,13 @@ impl Replica {
     /// Reclaims the next batch of the running sweep. A replica has all majority writes from before its `caught_up_ms`.
     pub fn reclaim_expired(&mut self, cx: &mut Cx<'_>, caught_up_ms: impl Fn(&Cluster, &Store, PartitionId) -> u64) {
         let Some(mut cursor) = self.expiry.cursor.take() else { return };
-        if self.store.next_expiry_check().is_none_or(|check_ms| check_ms > cx.now.wall_ms) || !cx.cluster.is_clock_trusted(cx.now) {
+        let is_due = self.store.next_expiry_check().is_some_and(|check_ms| check_ms <= cx.now.wall_ms);
+        let Some(time) = cx.checked_time().filter(|_| is_due) else {
             self.expiry.blocked.clear();
             return;
-        }
+        };
 
-        let due_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS);
+        let due_ms = time.unix_ms().saturating_sub(EXPIRY_GRACE_MS);
         let mut soon_ms = due_ms + EXPIRY_PULL_LEAD_MS;
         mutant!(ExpiredEarly, soon_ms = cx.now.wall_ms);
 
@@ -140,10 +142,12 @@ impl Replica {
             settled_ms = settled_ms.saturating_sub(EXPIRY_SETTLE_MS);
             mutant!(StaleCounterReclaimed, settled_ms = due_ms);
             let horizon = Horizon { settled_ms, due_ms, soon_ms }.in_periods(partition, self.store.expiring_keys_in(partition));
+            let mut cutoff = time.at_most(horizon.due_ms).at_most(horizon.settled_ms);
+            mutant!(ExpiredEarly, cutoff = time);
 
             // The next sweep finds an unloaded partition loaded.
             let is_done = !self.store.ensure_loaded(partition)
-                || (self.reclaim_keys(cx, &mut cursor, horizon, &mut budget)
+                || (self.reclaim_keys(cx, &mut cursor, cutoff, &mut budget)
                     && self.note_unsettled_keys(cx.now, partition, horizon, &mut budget));
             if is_done {
                 cursor = Cursor::at(PartitionId(partition.0 + 1));
@@ -154,16 +158,13 @@ impl Replica {
     }
 
     /// Reclaims the next keys of the cursor's partition. Returns false if the budget runs out before the last.
-    fn reclaim_keys(&mut self, cx: &mut Cx<'_>, cursor: &mut Cursor, horizon: Horizon, budget: &mut usize) -> bool {
-        let mut cutoff_ms = horizon.due_ms.min(horizon.settled_ms);
-        mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
-
-        let (keys, is_done) = self.store.due_keys(cursor.partition, &mut cursor.walk, cutoff_ms, budget);
+    fn reclaim_keys(&mut self, cx: &mut Cx<'_>, cursor: &mut Cursor, cutoff: CheckedTime, budget: &mut usize) -> bool {
+        let (keys, is_done) = self.store.due_keys(cursor.partition, &mut cursor.walk, cutoff.unix_ms(), budget);
         for key in keys {
             let key_id = (cursor.partition, key);
             if !self.expiry.reading.contains(&key_id) {
                 self.expiry.blocked.remove(&cursor.partition);
-                self.expire(cx, cursor.partition, key_id.1.clone(), cutoff_ms);
+                self.expire(cx, cursor.partition, key_id.1.clone(), cutoff);
                 if self.is_held(&key_id) {
                     self.expiry.reading.push(key_id);
                 }
@@ -216,12 +217,12 @@ impl Replica {
         Some(last_sweep.monotonic_ms.saturating_add(wait_ms))
     }
 
-    /// Drops the key's versions that expired by `cutoff_ms`.
-    pub fn expire(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: Bytes, cutoff_ms: u64) {
+    /// Drops the key's versions that expired by `cutoff`.
+    pub fn expire(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: Bytes, cutoff: CheckedTime) {
         let ready = self.check_ready(partition, &key);
-        if let Err(blocked) = ready.and_then(|()| Ok(self.store.expire(partition, &key, cutoff_ms)?)) {
+        if let Err(blocked) = ready.and_then(|()| Ok(self.store.expire(partition, &key, cutoff.unix_ms())?)) {
             // After a failure the expired version stays hidden, and a later sweep retries.
-            let _ = self.defer(cx, partition, Task::Expire(key, cutoff_ms), blocked);
+            let _ = self.defer(cx, partition, Task::Expire(key, cutoff), blocked);
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::message::folders::FolderAsk;
 use crate::message::{Apply, FailureKind, Fetch, Lsn, Message, OperationId, RequestError, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
-use crate::vclock::{DotSet, Selection};
+use crate::vclock::{CheckedTime, DotSet, Selection};
 use bytes::Bytes;
 use expiry::ExpirySweep;
 use losses::Losses;
@@ -79,8 +79,8 @@ pub(super) enum Task {
     ReadForRound(Bytes, (MemberId, OperationId)),
     /// Deliver a hint under this operation id.
     DeliverHint(Bytes, OperationId),
-    /// Drop the versions that expired by this time (Unix milliseconds).
-    Expire(Bytes, u64),
+    /// Drop the versions that expired by this time.
+    Expire(Bytes, CheckedTime),
     MeasureObjects(Bytes),
     /// Apply a pulled entry or context.
     ApplyPulled(OperationId, PulledItem),

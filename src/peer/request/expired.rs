@@ -4,10 +4,10 @@
 use super::operation::PendingWrite;
 use crate::broken::mutant;
 use crate::coordinator::Intent;
-use crate::message::KeyRead;
+use crate::message::{KeyRead, RequestError};
 use crate::peer::env::Cx;
 use crate::storage::{Part, Store};
-use crate::vclock::{DotSet, Entry, Path, Size};
+use crate::vclock::{CheckedTime, DotSet, Entry, Path, Size};
 
 /// True if a write needs the rest of a collection, whose expired members would otherwise count against the limits.
 pub(super) fn needs_whole_collection(cx: &Cx<'_>, store: &Store, write: &PendingWrite, part: &Part) -> bool {
@@ -29,11 +29,32 @@ pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry
     mutant!(ExpiredCountKept, is_new_counter = false);
 
     let has_read = matches!(write.intent, Intent::Changes(_) | Intent::Increment { .. }) && write.has_read_majority(&Path::ROOT);
-    if (is_new_counter || has_read) && has_expired_versions(cx, store, write) && cx.cluster.is_clock_trusted(cx.now) {
-        entry.expired_dots(cx.now.wall_ms)
+    if (is_new_counter || has_read)
+        && has_expired_versions(cx, store, write)
+        && let Some(time) = cx.checked_time()
+    {
+        entry.expired_dots(time)
     } else {
         DotSet::new()
     }
+}
+
+/// The time by which a change of expiry deletes the values that it must not revive. Fails if it has some, and no checked time.
+#[inline]
+pub(super) fn time_of_expiry_change(cx: &Cx<'_>, write: &PendingWrite, entry: &Entry) -> Result<CheckedTime, RequestError> {
+    if !matches!(write.intent, Intent::Expire { .. }) {
+        return Ok(CheckedTime::EPOCH);
+    }
+    if let Some(time) = cx.checked_time() {
+        return Ok(time);
+    }
+
+    let expiries = entry.expiries();
+    let has_expired_values = entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
+    if has_expired_values || write.expires_at.has_passed(cx.now.wall_ms) {
+        return Err(RequestError::unchecked_clock());
+    }
+    Ok(CheckedTime::EPOCH)
 }
 
 /// True if a write adds to a set or document of this size, and may not fit.

@@ -22,7 +22,7 @@ use crate::peer::replica::{Refusal, Replica};
 use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
-use crate::vclock::{Dot, DotSet};
+use crate::vclock::{CheckedTime, Dot, DotSet};
 use bytes::Bytes;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -292,10 +292,12 @@ impl Rounds {
             }
             Stage::Preparing | Stage::Accepting => self.request_votes(cx, replica, in_flight),
             Stage::Committing => self.drive_commit(cx, replica, in_flight),
-            Stage::Ready if !self.calls.is_empty() && !cx.cluster.is_clock_trusted(cx.now) => {
-                Break(Some(cx.now.monotonic_ms + CLOCK_POLL_MS))
-            }
-            Stage::Ready => self.drive_read(cx, replica, in_flight),
+            Stage::Ready => match cx.checked_time() {
+                Some(time) => self.drive_read(cx, replica, in_flight, time),
+                // A barrier evaluates no key.
+                None if self.calls.is_empty() => self.drive_read(cx, replica, in_flight, CheckedTime::EPOCH),
+                None => Break(Some(cx.now.monotonic_ms + CLOCK_POLL_MS)),
+            },
         }
     }
 
@@ -399,7 +401,7 @@ impl Rounds {
         }
     }
 
-    fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
+    fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, time: CheckedTime) -> Flow {
         if self.read.is_none() {
             let id = cx.next_operation_id();
             let calls = self.calls.begin_read();
@@ -422,7 +424,7 @@ impl Rounds {
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.calls.end_abandoned(cx, in_flight);
-            self.evaluate(cx, replica, in_flight, read);
+            self.evaluate(cx, replica, in_flight, read, time);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
             self.calls.fail_read(cx, in_flight, reason);
             self.read = None;
@@ -439,7 +441,7 @@ impl Rounds {
     }
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
-    fn evaluate(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, read: QuorumRead) {
+    fn evaluate(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, read: QuorumRead, time: CheckedTime) {
         let encoded = &self.proposer.batch().receipts;
         let kept = self.receipts.take().filter(|(own, _)| own == encoded).map(|(_, receipts)| receipts);
         let Some(mut receipts) = kept.or_else(|| Receipts::decode(encoded)) else {
@@ -454,7 +456,7 @@ impl Rounds {
         let store = replica.store();
         let now_ms = cx.now.monotonic_ms;
         let env = Environment {
-            wall_ms: cx.now.wall_ms,
+            time,
             clock: cx.clock,
             signing_keys: cx.cluster.signing_keys(),
             coordinator: Attempt { member: store.member(), start: store.generation() },

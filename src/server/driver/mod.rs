@@ -218,16 +218,21 @@ impl Driver {
         self.signals.flush_due.set(false);
         self.start_writes();
 
-        let now_ms = self.clock.now().monotonic_ms;
+        let now = self.clock.now();
+        let now_ms = now.monotonic_ms;
         self.start_forwarded_reads(now_ms);
         if now_ms >= self.reported_ms + PARTIAL_REPORT_INTERVAL_MS {
             self.reported_ms = now_ms;
             self.report_partial_calls();
         }
 
+        // The instant is rounded up, so that a time derived from it is never ahead of the wall clock.
+        let checked_time = self.peer.checked_time(now).map(|time| (time, self.clock.instant(now_ms + 1)));
+
         // Before the completions, so that the next holder of a lock sees the time that came with its grant.
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
+            port.set_checked_time(checked_time);
             port.set_cluster_protocol(self.peer.cluster_protocol());
             port.set_forwards_reads(self.peer.forwards_reads());
         }

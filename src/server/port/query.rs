@@ -50,8 +50,6 @@ pub(in crate::server) enum Query {
     WatchManifest(Bytes, ObjectId, Sender<()>),
     /// See `Peer::exchange_object_changes`.
     ObjectChanges(Vec<ObjectId>, Sender<ObjectChanges>),
-    /// See `Peer::trusted_wall_ms`.
-    TrustedWallMs(Sender<Option<u64>>),
     /// See `Peer::may_spread_chunks`.
     MaySpreadChunks(Sender<bool>),
     /// See `Peer::list_internal`.

@@ -854,6 +854,7 @@ pub const DIRECTED: &[Directed] = &[
         run: serial::copy_falls_behind_a_trim,
         detects: &[Rule::JournalGuardsEntry, Rule::MissingEntrySkipped, Rule::OlderSnapshotAdopted],
     },
+    Directed { name: "a sequencer is an hour ahead", run: serial::clock_is_an_hour_ahead, detects: &[Rule::BatchTimeUnchecked] },
     Directed { name: "keyspace events are trimmed", run: serial::events_are_trimmed, detects: &[Rule::MissedEventsUnreported] },
     Directed {
         name: "the writers of a journal die halfway",

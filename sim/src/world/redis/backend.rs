@@ -11,8 +11,9 @@ use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, DatabaseId, LockId, LockNeed, LockRequest, LockedCall, PlainReply,
-    PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall, UpdateReply,
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, CheckedTime, DatabaseId, LockId, LockNeed, LockRequest, LockedCall,
+    PlainReply, PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall,
+    UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -141,6 +142,10 @@ impl Backend for Frontend {
 
     fn on_behalf_of<F: Future>(&self, requester: SharedRequester, operation: F) -> impl Future<Output = F::Output> {
         self.task.on_behalf_of(requester, operation)
+    }
+
+    fn checked_time(&self) -> Option<CheckedTime> {
+        self.task.checked_time()
     }
 
     fn runtime(&self) -> &Frontend {

@@ -42,11 +42,6 @@ impl S3Backend for Frontend {
         self.task.clone()
     }
 
-    async fn trusted_wall_ms(&self) -> Option<u64> {
-        let n = self.task.node;
-        self.task.query(move |world| world.nodes[n].peer.as_ref()?.trusted_wall_ms()).await
-    }
-
     fn cluster_protocol(&self) -> Option<u16> {
         self.task.cluster_protocol()
     }

@@ -9,7 +9,7 @@ use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::{self, Found, key_name};
 use crate::ops::redis::response::Response;
 use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, KeyChange, Popped, Record, Value};
-use crate::vclock::PageRequest;
+use crate::vclock::{CheckedTime, PageRequest};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -63,9 +63,9 @@ pub(crate) struct Savepoint {
 }
 
 impl Workspace {
-    /// Time stands still at `time_ms`, in Unix milliseconds.
-    pub(crate) fn new(mut dataset: Dataset, time_ms: u64) -> Workspace {
-        dataset.time_ms = time_ms;
+    /// Time stands still at `time`, which decides expiries, new TTLs, stream ids and idle times.
+    pub(crate) fn new(mut dataset: Dataset, time: CheckedTime) -> Workspace {
+        dataset.time_ms = time.unix_ms();
         let checkpoints = vec![(dataset.clone(), 0)];
         Workspace {
             dataset,
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn a_page_deletes_the_expired_keys_that_it_would_list() {
-        let mut workspace = Workspace::new(Dataset::default(), 10);
+        let mut workspace = Workspace::new(Dataset::default(), CheckedTime::of_only_clock(10));
         for (name, expiry_ms) in [("job:live", 11), ("job:expired", 10), ("other", 10)] {
             workspace.change(&name.into(), KeyChange::Put("v".into()));
             workspace.change(&name.into(), KeyChange::Expire(Some(expiry_ms)));

@@ -1,6 +1,6 @@
 //! Finds the buckets whose pass is due, and runs those passes that no other peer does.
 
-use super::{Lifecycle, PageReport, Pass, day_of, trusted_wall_ms};
+use super::{Lifecycle, PageReport, Pass, checked_time, day_of};
 use crate::broken::mutant;
 use crate::limits::s3::{LIFECYCLE_TAKEOVER_MS, PAGE_ENTRIES_MAX};
 use crate::message::{ETag, PlainReply, PlainRequest, ViewState};
@@ -140,7 +140,7 @@ impl<B: S3Backend> Expirer<B> {
         let Some(lifecycle) = &configuration.lifecycle else { return Ok(Step::Done) };
 
         // An older release's restore can bring rules into a cluster whose older peers could neither show nor remove them.
-        let wall_ms = trusted_wall_ms(&self.backend).await?;
+        let wall_ms = checked_time(&self.backend)?.unix_ms();
         if !lifecycle.needs_pass(wall_ms) || !self.is_upgraded() {
             return Ok(Step::Done);
         }

@@ -16,6 +16,7 @@ use super::backend::require_upgrade;
 use super::{Bucket, Code, Error, S3Backend};
 use crate::broken::mutant;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
+use crate::vclock::CheckedTime;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -117,10 +118,10 @@ fn day_of(wall_ms: u64) -> u64 {
 }
 
 /// The only time by which objects may be deleted.
-async fn trusted_wall_ms(backend: &impl S3Backend) -> Result<u64, Error> {
-    mutant!(LifecycleTrustsOwnClock, return Ok(crate::ops::Runtime::wall_ms(backend.runtime())));
+fn checked_time(backend: &impl S3Backend) -> Result<CheckedTime, Error> {
+    mutant!(LifecycleTrustsOwnClock, return Ok(CheckedTime::of_only_clock(crate::ops::Runtime::wall_ms(backend.runtime()))));
     let unconfirmed = || Code::ServiceUnavailable.because("the other members' clocks do not confirm this one; see `henge status`");
-    backend.trusted_wall_ms().await.ok_or_else(unconfirmed)
+    backend.checked_time().ok_or_else(unconfirmed)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Examines the objects and uploads of a bucket page by page, and ends those that have expired.
 
-use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, Stage, trusted_wall_ms};
+use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, Stage, checked_time};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
@@ -9,6 +9,7 @@ use crate::message::{Condition, KeyStep, TransactionRequest};
 use crate::ops::s3::list::Walk;
 use crate::ops::s3::{Bucket, Code, Configuration, Error, ListQuery, Object, S3Backend, UploadId};
 use crate::ops::{Consistency, Runtime};
+use crate::vclock::CheckedTime;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -91,7 +92,8 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn expire(&self, name: &[u8]) -> Result<bool, Error> {
         // Most objects are not due, which a plain read shows.
         let key = self.key(name);
-        let is_due = |object: Object| has_expired(self.configuration(), name, &object, self.backend.runtime().wall_ms());
+        let time = checked_time(&self.backend)?;
+        let is_due = |object: Object| has_expired(self.configuration(), name, &object, time);
         if !self.read(&key, Consistency::Strict).await?.is_some_and(is_due) {
             return Ok(false);
         }
@@ -103,7 +105,7 @@ impl<B: S3Backend> Bucket<B> {
         object.attributes.modified_ms = object.attributes.modified_ms.max(stored_ms);
 
         // The rules are read last, and the delete is not retried, so none starts long after its rule was removed.
-        if !self.is_still_due(|configuration, wall_ms| has_expired(configuration, name, &object, wall_ms)).await? {
+        if !self.is_still_due(|configuration, time| has_expired(configuration, name, &object, time)).await? {
             return Ok(false);
         }
 
@@ -117,7 +119,7 @@ impl<B: S3Backend> Bucket<B> {
     async fn expire_upload(&self, entry: &Bytes) -> Result<bool, Error> {
         mutant!(LifecycleKeepsUploads, return Ok(false));
         let Some((name, id)) = UploadId::split(entry) else { return Ok(false) };
-        if !has_upload_expired(self.configuration(), &name, id.initiated_ms, self.backend.runtime().wall_ms()) {
+        if !has_upload_expired(self.configuration(), &name, id.initiated_ms, checked_time(&self.backend)?) {
             return Ok(false);
         }
 
@@ -127,7 +129,7 @@ impl<B: S3Backend> Bucket<B> {
             listed_ms => listed_ms.max(id.initiated_ms),
         };
         mutant!(LifecycleTrustsUploadId, initiated_ms = id.initiated_ms);
-        if !self.is_still_due(|configuration, wall_ms| has_upload_expired(configuration, &name, initiated_ms, wall_ms)).await? {
+        if !self.is_still_due(|configuration, time| has_upload_expired(configuration, &name, initiated_ms, time)).await? {
             return Ok(false);
         }
 
@@ -138,12 +140,12 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     /// Asks `is_due` with the current rules, and a time that the other members confirm.
-    async fn is_still_due(&self, is_due: impl Fn(&Configuration, u64) -> bool) -> Result<bool, Error> {
-        let wall_ms = trusted_wall_ms(&self.backend).await?;
+    async fn is_still_due(&self, is_due: impl Fn(&Configuration, CheckedTime) -> bool) -> Result<bool, Error> {
+        let time = checked_time(&self.backend)?;
         let rules_read_at = self.backend.runtime().monotonic();
         let mut configuration = self.current_configuration().await?;
         mutant!(LifecycleKeepsRules, configuration = self.configuration().clone().into());
-        if !is_due(&configuration, wall_ms) {
+        if !is_due(&configuration, time) {
             return Ok(false);
         }
 
@@ -154,12 +156,12 @@ impl<B: S3Backend> Bucket<B> {
     }
 }
 
-fn has_expired(configuration: &Configuration, name: &[u8], object: &Object, wall_ms: u64) -> bool {
+fn has_expired(configuration: &Configuration, name: &[u8], object: &Object, time: CheckedTime) -> bool {
     let expiry = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.expiry(Candidate::of(name, object)));
-    expiry.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
+    expiry.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= time.unix_ms())
 }
 
-fn has_upload_expired(configuration: &Configuration, name: &[u8], initiated_ms: u64, wall_ms: u64) -> bool {
+fn has_upload_expired(configuration: &Configuration, name: &[u8], initiated_ms: u64, time: CheckedTime) -> bool {
     let abort = configuration.lifecycle.as_ref().and_then(|lifecycle| lifecycle.abort_time(name, initiated_ms));
-    abort.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= wall_ms)
+    abort.is_some_and(|(time_ms, _)| time_ms.saturating_add(SKEW_MARGIN_MS) <= time.unix_ms())
 }

@@ -16,6 +16,7 @@ use crate::ops::redis::execution::workspace::{Outputs, Wait, Workspace};
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::session::script::{Detached, Fetched};
 use crate::serial::{Dataset, HoldId, Record};
+use crate::vclock::CheckedTime;
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,8 +82,8 @@ struct Builder<'a, B> {
 }
 
 impl<B: RedisBackend> Sequencer<'_, B> {
-    pub(super) async fn run_batch(&self, time_ms: u64, scope: Scope<'_>) -> Batch {
-        let mut workspace = Workspace::new(self.copy.dataset.clone(), time_ms);
+    pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
+        let mut workspace = Workspace::new(self.copy.dataset.clone(), time);
         let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
         if let Scope::WithUpkeep = scope {
             workspace.sweep();

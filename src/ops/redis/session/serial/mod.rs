@@ -15,6 +15,7 @@ mod program;
 mod request;
 mod round;
 mod sequencer;
+mod time;
 mod usage;
 mod waiters;
 pub(super) mod watches;

@@ -10,13 +10,12 @@ use super::sequencer::Sequencer;
 use super::waiters::with_timeouts;
 use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
+use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::message::{FailureKind, RequestError};
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::commands::expiry::WRONG_CLOCK;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::receipt::Receipt;
@@ -35,6 +34,8 @@ enum Attempt {
 impl<B: RedisBackend> Sequencer<'_, B> {
     /// After an error, nothing has been written for the requests that are still queued.
     pub(super) async fn run_round(&mut self) -> Result<(), RequestError> {
+        self.await_checked_time().await;
+
         // A long load must not keep the other peers from writing.
         if self.is_behind {
             self.catch_up().await?;
@@ -61,7 +62,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
 
             self.dismiss_abandoned();
-            let batch = self.run_batch(self.batch_time_ms()?, if needs_lock { Scope::WithUpkeep } else { Scope::Requests }).await;
+            let batch = self.run_batch(self.batch_time()?, if needs_lock { Scope::WithUpkeep } else { Scope::Requests }).await;
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
 
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
@@ -85,15 +86,6 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     pub(super) async fn await_peer<T>(&mut self, call: impl Future<Output = T>) -> T {
         let runtime = self.runtime();
         with_timeouts(&RefCell::new(&mut self.waiters), runtime, call).await
-    }
-
-    /// Time does not go back from one batch to the next, unless a wrong clock has set it far ahead.
-    pub(super) fn batch_time_ms(&self) -> Result<u64, RequestError> {
-        let hybrid_ms = self.journal.backend.hybrid_ms().ok_or_else(|| RequestError::new(FailureKind::Unavailable, WRONG_CLOCK))?;
-        let own_ms = hybrid_ms.max(self.runtime().wall_ms());
-
-        let last_ms = self.copy.dataset.time_ms;
-        Ok(if last_ms > own_ms + CLOCK_AHEAD_MS_MAX { own_ms } else { own_ms.max(last_ms) })
     }
 
     fn dismiss_abandoned(&mut self) {
@@ -155,7 +147,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.is_backing_off = true;
         self.catch_up().await?;
 
-        let batch = self.run_batch(self.batch_time_ms()?, Scope::ReadsOnly(refusal)).await;
+        let batch = self.run_batch(self.batch_time()?, Scope::ReadsOnly(refusal)).await;
         Ok(self.finish(batch))
     }
 

@@ -213,7 +213,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     fn has_expired_keys(&self) -> bool {
-        self.batch_time_ms().is_ok_and(|time_ms| self.copy.dataset.has_expired_keys(time_ms))
+        self.batch_time().is_ok_and(|time| self.copy.dataset.has_expired_keys(time.unix_ms()))
     }
 
     pub fn read_mail(&mut self) {
