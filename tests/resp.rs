@@ -1,6 +1,7 @@
 //! Tests of the RESP frontend: Redis compatibility, unsupported commands and peer failures.
 
 mod atomic;
+mod blocked;
 mod channels;
 mod collections;
 mod connections;

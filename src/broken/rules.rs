@@ -811,6 +811,10 @@ rules! {
     ExpiryUnlogged("expiry_unlogged", "ops", Gate),
     /// A batch expires keys by the wall clock, whatever the other members' clocks say.
     BatchTimeUnchecked("batch_time_unchecked", "ops", Gate),
+    /// A blocked XREAD sees only the last of the records that its peer has caught up on.
+    ReaderSkipsRecords("reader_skips_records", "ops", Gate),
+    /// One record has both the XADD of an entry and a later request that deletes it.
+    BatchHidesEntries("batch_hides_entries", "ops", Gate),
     /// A watch of a serial database ignores other peers' entries.
     WatchMissesOtherPeers("watch_misses_other_peers", "ops", Gate),
     /// Subscribers stay connected although their peer has loaded a snapshot in place of some keyspace events.

@@ -124,6 +124,11 @@ impl fmt::Display for StreamId {
 }
 
 impl Stream {
+    /// The id of the last entry that has not been deleted.
+    pub fn newest_entry(&self) -> Option<StreamId> {
+        self.entries.iter().next_back().map(|(id, _)| *id)
+    }
+
     /// `None` if the change refers to something that is missing.
     pub(super) fn apply(&mut self, change: &StreamChange) -> Option<()> {
         match change {

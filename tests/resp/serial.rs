@@ -31,12 +31,12 @@ const FILLED: &[(&str, &str)] = &[
     ("SELECT 0", "+OK"),
 ];
 
-async fn start(name: &str, peers: usize, flags: &[&str]) -> Cluster {
+pub(super) async fn start(name: &str, peers: usize, flags: &[&str]) -> Cluster {
     let cluster = Cluster::new(name, peers).serving(&[Frontend::Resp, Frontend::Serial]).flags(flags);
     cluster.form_with(&["--replicas", &peers.to_string(), "--partitions", "16"]).await
 }
 
-async fn connect(cluster: &Cluster, peer: usize) -> Redis {
+pub(super) async fn connect(cluster: &Cluster, peer: usize) -> Redis {
     Redis::connect(cluster.peers[peer].address_of(Frontend::Serial)).await
 }
 
@@ -50,7 +50,7 @@ async fn run(cluster: &Cluster, command: &str, code: i32) -> String {
 }
 
 /// Sends a command, and waits until it has blocked.
-async fn block(cluster: &Cluster, peer: usize, command: &str) -> Redis {
+pub(super) async fn block(cluster: &Cluster, peer: usize, command: &str) -> Redis {
     let mut observer = connect(cluster, peer).await;
     let before = info_number(&mut observer, "blocked_clients").await;
 

@@ -129,6 +129,21 @@ pub(super) fn clock_is_an_hour_ahead(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
+/// A client waits in XREAD at c. At b, one client adds an entry, and another deletes the stream right behind it.
+pub(super) fn entry_is_deleted_at_once(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    let read = send(&mut world, c, "XREAD BLOCK 5000 STREAMS log $");
+    wait(&mut world, SECOND);
+
+    world.nodes[c].paused_until = world.time + SECOND / 4;
+    send(&mut world, b, "XADD log 1-1 f v");
+    check(&mut world, b, "DEL log", Integer(1));
+
+    let entry = Response::Array(vec![bulk("1-1"), Response::Array(vec![bulk("f"), bulk("v")])]);
+    expect_reply(&mut world, read, Response::Keyed(vec![(bulk("log"), Response::Array(vec![entry]))]));
+    finish(world)
+}
+
 /// Peer c dies within a record of several entries, and then b within a snapshot.
 pub(super) fn writers_die_halfway(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);

@@ -855,6 +855,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::JournalGuardsEntry, Rule::MissingEntrySkipped, Rule::OlderSnapshotAdopted],
     },
     Directed { name: "a sequencer is an hour ahead", run: serial::clock_is_an_hour_ahead, detects: &[Rule::BatchTimeUnchecked] },
+    Directed {
+        name: "an entry is deleted at once",
+        run: serial::entry_is_deleted_at_once,
+        detects: &[Rule::ReaderSkipsRecords, Rule::BatchHidesEntries],
+    },
     Directed { name: "keyspace events are trimmed", run: serial::events_are_trimmed, detects: &[Rule::MissedEventsUnreported] },
     Directed {
         name: "the writers of a journal die halfway",

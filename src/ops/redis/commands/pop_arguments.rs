@@ -1,9 +1,8 @@
 //! The arguments that the pops of lists and of sorted sets share.
 
 use crate::ops::redis::arguments::parse_at_least;
-use crate::ops::redis::execution::workspace::Wait;
+use crate::ops::redis::execution::wait::{Awaited, Wait};
 use crate::ops::redis::response::{Response, syntax_error};
-use crate::serial::Value;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ pub(super) fn parse_pop_count(arg: &[u8]) -> Result<usize, Response> {
 }
 
 /// The wait of a blocking pop, from its timeout in seconds. 0 stands for forever.
-pub(super) fn parse_wait(timeout: &[u8], is_ready: fn(Option<&Value>) -> bool) -> Result<Wait, Response> {
+pub(super) fn parse_wait(timeout: &[u8], awaited: Awaited) -> Result<Wait, Response> {
     let seconds = str::from_utf8(timeout).ok().and_then(|text| text.parse::<f64>().ok()).filter(|seconds| !seconds.is_nan());
     let ms = (seconds.ok_or_else(|| Response::error("timeout is not a float or out of range"))? * 1_000.0).ceil();
     if ms < 0.0 {
@@ -48,5 +47,5 @@ pub(super) fn parse_wait(timeout: &[u8], is_ready: fn(Option<&Value>) -> bool) -
     if ms >= i64::MAX as f64 {
         return Err(Response::error("timeout is out of range"));
     }
-    Ok(Wait { timeout: (ms > 0.0).then(|| Duration::from_millis(ms as u64)), is_ready, resolved: Vec::new() })
+    Ok(Wait { timeout: (ms > 0.0).then(|| Duration::from_millis(ms as u64)), awaited: vec![awaited], resolved: Vec::new() })
 }

@@ -22,5 +22,6 @@ pub(super) mod random;
 mod replace;
 pub(super) mod stage;
 mod update;
+pub(super) mod wait;
 pub(super) mod watch;
 pub(super) mod workspace;

@@ -1,6 +1,7 @@
 //! The copy of a serial database on which a batch of commands runs. It records their effects, which are committed afterwards.
 
 use super::events::Event;
+use super::wait::Wait;
 use crate::broken::mutant;
 use crate::evaluate::{evaluate_serial, typed};
 use crate::limits::RESP_STAGED_MESSAGE_BYTES_MAX;
@@ -11,7 +12,6 @@ use crate::ops::redis::response::Response;
 use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, KeyChange, Popped, Record, Value};
 use crate::vclock::{CheckedTime, PageRequest};
 use bytes::Bytes;
-use std::time::Duration;
 
 /// The expired keys that one batch deletes without being asked for them.
 const SWEPT_KEYS_MAX: usize = 1_000;
@@ -41,16 +41,6 @@ pub(crate) struct Outputs {
     pub hold: Option<HoldId>,
     /// Set by a blocking command that has found nothing.
     pub wait: Option<Wait>,
-}
-
-/// How a blocked command waits for its keys.
-pub(crate) struct Wait {
-    /// `None` to wait forever.
-    pub timeout: Option<Duration>,
-    /// False if a key with this value cannot end the wait.
-    pub is_ready: fn(Option<&Value>) -> bool,
-    /// Replacements for the arguments that depend on when the wait began, by index.
-    pub resolved: Vec<(usize, Bytes)>,
 }
 
 /// The state of a workspace between two commands.

@@ -2,6 +2,7 @@
 
 use super::length;
 use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, parse_wait};
+use crate::ops::redis::execution::wait::Awaited;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error, wrong_arity};
 use crate::serial::{End, KeyChange, Value};
@@ -70,7 +71,7 @@ fn move_element(workspace: &mut Workspace, source: &Bytes, target: &Bytes, from:
 
 /// Runs a pop, and makes it wait if it finds nothing.
 fn blocking(workspace: &mut Workspace, timeout: &[u8], pop: impl FnOnce(&mut Workspace) -> CommandResult) -> CommandResult {
-    let wait = parse_wait(timeout, |value| matches!(value, Some(Value::List(_))))?;
+    let wait = parse_wait(timeout, Awaited::List)?;
     let reply = pop(workspace)?;
     if matches!(reply, Response::Null | Response::NullArray) {
         workspace.wait(wait);

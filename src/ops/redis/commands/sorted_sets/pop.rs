@@ -9,8 +9,9 @@ use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, pars
 use crate::ops::redis::commands::take::{self, Removal};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::members::Queried;
+use crate::ops::redis::execution::wait::Awaited;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
-use crate::serial::{End, Value};
+use crate::serial::End;
 use crate::vclock::MemberQuery;
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
@@ -119,7 +120,7 @@ async fn pop_first(
     timeout: Option<&Bytes>,
     reply: fn(Response, Vec<Scored>) -> Vec<Response>,
 ) -> CommandResult {
-    let wait = timeout.map(|timeout| parse_wait(timeout, |value| matches!(value, Some(Value::SortedSet(_))))).transpose()?;
+    let wait = timeout.map(|timeout| parse_wait(timeout, Awaited::SortedSet)).transpose()?;
     for key in pop.keys {
         let members = take_first(db, key, pop.count, pop.end).await?;
         if !members.is_empty() {

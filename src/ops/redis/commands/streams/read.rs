@@ -3,7 +3,8 @@
 use super::ids::{parse_end, parse_id, parse_start};
 use super::{GroupName, ReplyBudget, SEEN_INTERVAL_MS, change, check_name, entry_replies, entry_reply};
 use crate::ops::redis::arguments::parse_integer;
-use crate::ops::redis::execution::workspace::{Wait, Workspace};
+use crate::ops::redis::execution::wait::{Awaited, Wait};
+use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
 use crate::serial::Value;
 use crate::serial::stream::{Delivery, Fields, Stream, StreamChange, StreamId};
@@ -94,8 +95,7 @@ impl ReadOptions<'_> {
 fn parse_wait(timeout_ms: &[u8]) -> Result<Wait, Response> {
     let ms = parse_integer(timeout_ms).map_err(|_| Response::error("timeout is not an integer or out of range"))?;
     let ms = u64::try_from(ms).map_err(|_| Response::error("timeout is negative"))?;
-    let is_ready = |value: Option<&Value>| matches!(value, Some(Value::Stream(_)));
-    Ok(Wait { timeout: (ms > 0).then(|| Duration::from_millis(ms)), is_ready, resolved: Vec::new() })
+    Ok(Wait { timeout: (ms > 0).then(|| Duration::from_millis(ms)), awaited: Vec::new(), resolved: Vec::new() })
 }
 
 /// The indexes of the keys of XREAD or XREADGROUP. Empty if the command is invalid.
@@ -124,6 +124,7 @@ pub fn xread(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
         let stream = workspace.get(key, Value::as_stream)?.cloned().unwrap_or_default();
         let after = if args[id_index] == "$" { stream.history.last_id } else { parse_id(&args[id_index])? };
         if let Some(wait) = &mut options.wait {
+            wait.awaited.push(Awaited::EntryAfter(after));
             wait.resolved.push((id_index, after.to_string().into()));
         }
 
@@ -144,8 +145,7 @@ pub fn xreadgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut options = ReadOptions::parse(args)?;
     let [name, consumer] = options.group.ok_or_else(|| Response::error("Missing GROUP option for XREADGROUP"))?;
     if let Some(wait) = &mut options.wait {
-        // The deletion of the stream ends the wait with an error.
-        wait.is_ready = |_| true;
+        wait.awaited.push(Awaited::EntryForGroup(Bytes::copy_from_slice(name)));
     }
 
     // An error must come before any delivery.

@@ -1,5 +1,6 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
+use super::new_entries::NewEntries;
 use super::program::{Room, Runner};
 use super::request::{Program, Reply, Request};
 use super::sequencer::Sequencer;
@@ -12,7 +13,8 @@ use crate::message::channel::ChannelCall;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::{Database, Mode};
-use crate::ops::redis::execution::workspace::{Outputs, Wait, Workspace};
+use crate::ops::redis::execution::wait::Wait;
+use crate::ops::redis::execution::workspace::{Outputs, Workspace};
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::session::script::{Detached, Fetched};
 use crate::serial::{Dataset, HoldId, Record};
@@ -76,6 +78,7 @@ struct Builder<'a, B> {
     observed_effects: usize,
     /// The numbers of receivers that PUBLISH has needed.
     fetched: Fetched,
+    new_entries: NewEntries,
     reply_bytes: usize,
     /// On the sequencer's clock.
     deadline: Duration,
@@ -99,13 +102,15 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             next_hold: HoldId { position: self.copy.position(), number: self.runtime().random_fraction().to_bits() },
             observed_effects: 0,
             fetched: Fetched::default(),
+            new_entries: NewEntries::default(),
             reply_bytes: 0,
             deadline: self.clock.now().unwrap_or_default() + TIME_MAX,
         };
 
+        builder.serve_satisfied_reads(time).await;
         builder.serve_waiters().await;
         for request in &self.queue {
-            let outcome = builder.run(request).await;
+            let Some(outcome) = builder.run_queued(request).await else { break };
             builder.results.queued.push(outcome);
             builder.serve_waiters().await;
             if builder.is_full() {
@@ -132,6 +137,36 @@ impl<B: RedisBackend> Builder<'_, B> {
             || self.sequencer.clock.now().is_none_or(|now| now >= self.deadline)
     }
 
+    /// Runs each blocked XREAD on the first committed state that had entries for it.
+    async fn serve_satisfied_reads(&mut self, time: CheckedTime) {
+        for (id, request, dataset) in self.sequencer.waiters.satisfied_reads() {
+            let current = self.workspace.replace(Workspace::new(dataset.clone(), time.at_most(dataset.time_ms)));
+            let outcome = self.run(request).await;
+            self.workspace.replace(current);
+
+            self.results.served.insert(id, Outcome { wait: None, has_effects: false, ..outcome });
+            if self.is_full() {
+                return;
+            }
+        }
+    }
+
+    /// Runs a request of the queue. Returns `None`, and undoes the request, if it must wait for the next batch.
+    async fn run_queued(&mut self, request: &Request) -> Option<Outcome> {
+        let start = self.workspace.borrow().savepoint();
+        let outcome = self.run(request).await;
+        mutant!(BatchHidesEntries, return Some(outcome));
+
+        let mut workspace = self.workspace.borrow_mut();
+        let effects = &workspace.effects()[start.effects..];
+        if self.new_entries.are_hidden_by(effects, workspace.dataset()) {
+            workspace.roll_back(start);
+            return None;
+        }
+        self.new_entries.record(effects, workspace.dataset());
+        Some(outcome)
+    }
+
     /// Runs the blocked commands whose keys have changed. They go before later requests, as in Redis.
     async fn serve_waiters(&mut self) {
         if let Scope::ReadsOnly(_) = self.scope {
@@ -139,18 +174,23 @@ impl<B: RedisBackend> Builder<'_, B> {
         }
 
         while let Some(name) = self.next_changed_key() {
-            for (id, waiter) in self.sequencer.waiters.of_key(&name) {
-                if self.results.served.contains_key(&id) || !waiter.may_proceed(self.workspace.borrow().dataset(), &name) {
-                    continue;
-                }
-                if !self.results.served.is_empty() && self.is_full() {
-                    self.results.unserved_keys.insert(name.clone());
-                    return;
-                }
+            for (awaited, queue) in self.sequencer.waiters.queues_of(&name) {
+                for (id, request) in queue {
+                    if self.results.served.contains_key(&id) {
+                        continue;
+                    }
+                    if !awaited.holds(self.workspace.borrow().dataset(), &name) {
+                        break;
+                    }
+                    if !self.results.served.is_empty() && self.is_full() {
+                        self.results.unserved_keys.insert(name.clone());
+                        return;
+                    }
 
-                let outcome = self.run(&waiter.request).await;
-                if outcome.wait.is_none() {
-                    self.results.served.insert(id, outcome);
+                    let outcome = self.run(request).await;
+                    if outcome.wait.is_none() {
+                        self.results.served.insert(id, outcome);
+                    }
                 }
             }
         }

@@ -9,6 +9,7 @@ mod batch;
 pub(super) mod client;
 mod holds;
 mod inbox;
+mod new_entries;
 mod notice;
 mod notifier;
 mod program;

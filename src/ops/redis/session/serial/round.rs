@@ -175,16 +175,14 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         // A command that has just blocked may have been followed by a push.
         self.waiters.changed = results.unserved_keys;
-        for effect in &record.effects {
-            self.waiters.observe(effect);
-        }
+        self.waiters.observe(&self.copy, &record.effects);
         self.needs_upkeep = self.copy.dataset.has_expired_keys(record.time_ms);
         Attempt::Done
     }
 
     fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, .. }: Outcome) {
         if let Some(wait) = wait {
-            return self.waiters.insert(request, wait, self.runtime().monotonic());
+            return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }
         if let Program::Watch(watch) = &request.program {
             self.watches.insert(watch);

@@ -262,7 +262,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.is_behind = true;
             vec![Effect::Flush]
         });
-        observe(&mut self.waiters, &mut self.watches, &effects);
+        observe(&mut self.waiters, &mut self.watches, &self.copy, &effects);
         self.notifier.observe(&self.copy, &effects);
     }
 
@@ -274,7 +274,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
         let waiters = RefCell::new(&mut self.waiters);
         let mut observer = |copy: &Replay, effects: &[Effect]| {
-            observe(&mut waiters.borrow_mut(), &mut self.watches, effects);
+            observe(&mut waiters.borrow_mut(), &mut self.watches, copy, effects);
             self.notifier.observe(copy, effects);
         };
         with_timeouts(&waiters, self.journal.backend.runtime(), self.journal.catch_up(&mut self.copy, &mut observer)).await?;
@@ -302,9 +302,9 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 }
 
 /// Handles the effects that another peer has committed.
-fn observe(waiters: &mut Waiters, watches: &mut Watches, effects: &[Effect]) {
+fn observe(waiters: &mut Waiters, watches: &mut Watches, copy: &Replay, effects: &[Effect]) {
+    waiters.observe(copy, effects);
     for effect in effects {
-        waiters.observe(effect);
         mutant!(WatchMissesOtherPeers, continue);
         watches.observe(effect);
     }

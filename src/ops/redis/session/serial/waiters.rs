@@ -5,11 +5,12 @@ use crate::broken::mutant;
 use crate::message::key_name;
 use crate::ops::Runtime;
 use crate::ops::redis::error::ErrorCode;
-use crate::ops::redis::execution::workspace::Wait;
+use crate::ops::redis::execution::wait::{Awaited, Wait};
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::Command;
 use crate::ops::redis::session::script::Detached;
-use crate::serial::{Dataset, Effect, Value};
+use crate::serial::stream::StreamChange;
+use crate::serial::{Dataset, Effect, KeyChange, Replay};
 use bytes::Bytes;
 use futures_util::future::select;
 use std::cell::RefCell;
@@ -25,28 +26,24 @@ pub(super) struct WaiterId(u64);
 #[derive(Default)]
 pub(super) struct Waiters {
     all: BTreeMap<WaiterId, Waiter>,
-    by_key: BTreeMap<Bytes, BTreeSet<WaiterId>>,
+    by_key: BTreeMap<Bytes, BTreeMap<Awaited, BTreeSet<WaiterId>>>,
     by_deadline: BTreeSet<(Duration, WaiterId)>,
     /// The deadlines of those that the current batch has served.
     suspended: Vec<(Duration, WaiterId)>,
     /// The keys that have changed since their waiters last ran.
     pub changed: BTreeSet<Bytes>,
+    /// For each XREAD that a committed record has satisfied, the state after that record. A later one may delete the entries.
+    satisfied_reads: BTreeMap<WaiterId, Dataset>,
     last_id: WaiterId,
 }
 
-pub(super) struct Waiter {
-    pub request: Request,
-    names: Vec<Bytes>,
+struct Waiter {
+    request: Request,
+    keys: Vec<(Bytes, Awaited)>,
+    /// The position in the journal at which the command began to wait.
+    position: u64,
     /// In monotonic time.
     deadline: Option<Duration>,
-    is_ready: fn(Option<&Value>) -> bool,
-}
-
-impl Waiter {
-    /// True if it is worth running again after this key has changed.
-    pub fn may_proceed(&self, dataset: &Dataset, name: &[u8]) -> bool {
-        (self.is_ready)(dataset.get(name).map(|item| &item.value)) && self.request.may_wait()
-    }
 }
 
 impl Waiters {
@@ -54,22 +51,22 @@ impl Waiters {
         self.all.len()
     }
 
-    pub fn insert(&mut self, mut request: Request, Wait { timeout, is_ready, resolved }: Wait, now: Duration) {
+    pub fn insert(&mut self, mut request: Request, Wait { timeout, awaited, resolved }: Wait, position: u64, now: Duration) {
         let Program::Command(args) = &mut request.program else { unreachable!("only a command on its own waits") };
         for (index, arg) in resolved {
             args[index] = arg;
         }
 
         let id = WaiterId(self.last_id.0 + 1);
-        let names =
-            Vec::from_iter(Command::<Detached>::of(args).awaited_keys(args).map(|key| Bytes::copy_from_slice(key_name(key))));
-        for name in &names {
-            self.by_key.entry(name.clone()).or_default().insert(id);
+        let names = Command::<Detached>::of(args).awaited_keys(args).map(|key| Bytes::copy_from_slice(key_name(key)));
+        let keys = Vec::from_iter(names.zip(awaited.into_iter().cycle()));
+        for (name, awaited) in &keys {
+            self.by_key.entry(name.clone()).or_default().entry(awaited.clone()).or_default().insert(id);
         }
 
         let deadline = timeout.map(|timeout| now + timeout);
         self.by_deadline.extend(deadline.map(|deadline| (deadline, id)));
-        self.all.insert(id, Waiter { request, names, deadline, is_ready });
+        self.all.insert(id, Waiter { request, keys, position, deadline });
         self.last_id = id;
     }
 
@@ -79,39 +76,78 @@ impl Waiters {
         if let Some(deadline) = waiter.deadline {
             self.by_deadline.remove(&(deadline, id));
         }
+        self.satisfied_reads.remove(&id);
 
-        for name in &waiter.names {
-            let Some(ids) = self.by_key.get_mut(name) else { continue };
+        for (name, awaited) in &waiter.keys {
+            let Some(queues) = self.by_key.get_mut(name) else { continue };
+            let Some(ids) = queues.get_mut(awaited) else { continue };
             ids.remove(&id);
             if ids.is_empty() {
+                queues.remove(awaited);
+            }
+            if queues.is_empty() {
                 self.by_key.remove(name);
             }
         }
         waiter.request
     }
 
-    pub fn of_key(&self, name: &[u8]) -> impl Iterator<Item = (WaiterId, &Waiter)> {
-        self.by_key.get(name).into_iter().flatten().map(|id| (*id, &self.all[id]))
+    /// The commands that wait for a key, in one queue for each condition.
+    pub fn queues_of(&self, name: &[u8]) -> impl Iterator<Item = (&Awaited, impl Iterator<Item = (WaiterId, &Request)>)> {
+        let queues = self.by_key.get(name).into_iter().flatten();
+        queues.map(move |(awaited, ids)| (awaited, ids.iter().filter_map(move |id| Some((*id, self.request(*id)?)))))
     }
 
-    /// The keys with waiters that an effect changes.
+    /// The reads that can be answered from an earlier state, each with that state.
+    pub fn satisfied_reads(&self) -> impl Iterator<Item = (WaiterId, &Request, &Dataset)> {
+        self.satisfied_reads.iter().filter_map(|(id, dataset)| Some((*id, self.request(*id)?, dataset)))
+    }
+
+    /// A waiter's request, unless it is about to be dismissed.
+    fn request(&self, id: WaiterId) -> Option<&Request> {
+        Some(&self.all[&id].request).filter(|request| request.may_wait())
+    }
+
+    /// The keys whose waiters an effect may satisfy.
     pub fn affected_by(&self, effect: &Effect) -> Vec<Bytes> {
         match effect {
             Effect::Flush => self.by_key.keys().cloned().collect(),
+            // Each XREADGROUP has this effect as it begins to wait.
+            Effect::Key(_, KeyChange::Stream(StreamChange::SetConsumer { .. })) => Vec::new(),
             _ => effect.keys().filter(|name| self.by_key.contains_key(*name)).cloned().collect(),
         }
     }
 
-    /// Handles a committed effect.
-    pub fn observe(&mut self, effect: &Effect) {
-        self.changed.extend(self.affected_by(effect));
+    /// Handles a committed record, given the copy that has just applied it.
+    pub fn observe(&mut self, copy: &Replay, effects: &[Effect]) {
+        for name in BTreeSet::from_iter(effects.iter().flat_map(|effect| self.affected_by(effect))) {
+            self.note_satisfied_reads(copy, &name);
+            self.changed.insert(name);
+        }
+    }
+
+    fn note_satisfied_reads(&mut self, copy: &Replay, name: &Bytes) {
+        mutant!(ReaderSkipsRecords, return);
+        let dataset = &copy.dataset;
+        if dataset.get(name).is_none_or(|item| item.has_expired(dataset.time_ms)) {
+            return;
+        }
+
+        for (awaited, ids) in &self.by_key[name] {
+            if matches!(awaited, Awaited::EntryAfter(_)) && awaited.holds(dataset, name) {
+                // A copy that is loaded again passes through states from before the command.
+                for id in ids.iter().filter(|id| self.all[*id].position <= copy.position()) {
+                    self.satisfied_reads.entry(*id).or_insert_with(|| dataset.clone());
+                }
+            }
+        }
     }
 
     /// The requests that may be able to proceed.
     pub fn ready(&self, dataset: &Dataset) -> impl Iterator<Item = &Request> {
-        let waiters =
-            self.changed.iter().flat_map(move |name| self.of_key(name).filter(move |(_, it)| it.may_proceed(dataset, name)));
-        waiters.map(|(_, waiter)| &waiter.request)
+        let queues = self.changed.iter().flat_map(move |name| self.queues_of(name).filter(move |(it, _)| it.holds(dataset, name)));
+        let queued = queues.flat_map(|(_, queue)| queue).map(|(_, request)| request);
+        queued.chain(self.satisfied_reads().map(|(_, request, _)| request))
     }
 
     pub fn next_deadline(&self) -> Option<Duration> {
