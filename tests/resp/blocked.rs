@@ -42,3 +42,33 @@ async fn an_entry_runs_only_the_blocked_consumer_that_gets_it() {
     assert!(consumers[2].next().await.unwrap().starts_with("-NOGROUP"));
     until("no client waits", async || (info_number(&mut producer, "blocked_clients").await == 0).then_some(())).await;
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_job_returns_to_its_queue_if_the_packets_of_its_worker_are_lost() {
+    use socket2::{SockFilter, SockRef};
+    use std::io::Write;
+
+    /// A BPF program whose only instruction returns 0, which drops each packet before TCP can acknowledge it.
+    const DROP_ALL: [SockFilter; 1] = [SockFilter::new(6, 0, 0, 0)];
+
+    let cluster = start("blocked-lost", 1, &[]).await;
+    let mut producer = connect(&cluster, 0).await;
+    let mut silent = block(&cluster, 0, "BLPOP jobs 0").await;
+
+    let mut unreachable = Vec::new();
+    for blocked in 2..4 {
+        let mut worker = std::net::TcpStream::connect(cluster.peers[0].address_of(crate::harness::Frontend::Serial)).unwrap();
+        worker.write_all(b"BLPOP jobs 0\r\n").unwrap();
+        until("the worker blocks", async || (info_number(&mut producer, "blocked_clients").await == blocked).then_some(())).await;
+        SockRef::from(&worker).attach_filter(&DROP_ALL).unwrap();
+        unreachable.push(worker);
+    }
+
+    let large = "x".repeat(50_000);
+    assert_eq!(producer.call(&format!("RPUSH jobs delivered small {large}")).await, ":3");
+    until("the jobs return", async || (producer.call("LLEN jobs").await == ":2").then_some(())).await;
+    assert_eq!(producer.call("LPOS jobs delivered").await, producer.call("GET nothing").await);
+    assert_eq!(silent.next().await.unwrap(), "[jobs delivered]");
+    assert_eq!(silent.call("LLEN jobs").await, ":2");
+}

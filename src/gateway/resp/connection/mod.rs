@@ -135,6 +135,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     };
     if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {
         tracing::debug!(%address, %error, "RESP connection ended");
+        connection.deliveries.undo_if_aborted(connection.socket.tcp());
     }
     connection.report_unanswered();
 
@@ -171,7 +172,8 @@ impl Connection {
                 self.begin_close();
             }
             if self.deliveries.due_at().is_some_and(|due| due <= Instant::now()) {
-                self.settle_deliveries();
+                self.session.local_client().detect_pause();
+                self.deliveries.settle_due(self.socket.tcp(), &self.watch);
             }
 
             // First, so that a client that keeps its pipeline full still gets messages.
@@ -183,6 +185,7 @@ impl Connection {
             self.write()?;
             self.update_budget();
             self.renew_leases();
+            self.deliveries.update_timeout(self.socket.tcp());
 
             let is_drained = self.queue.is_empty() && !self.streamed.is_active() && self.out.is_empty();
             if is_drained && self.rejected == Some(0) && needs_input {
@@ -271,6 +274,7 @@ impl Connection {
                         Ok(true) => {
                             self.blocked_since = None;
                             self.settle_deliveries();
+                            self.deliveries.on_input();
                         }
                         Ok(false) => {}
                         Err(error) => self.on_socket_error(error)?,
@@ -369,6 +373,7 @@ impl Connection {
     async fn close(&mut self) -> Result<()> {
         self.input = Input::default();
         self.update_budget();
+        self.deliveries.undo_if_aborted(self.socket.tcp());
         self.socket.writer.shutdown().await?;
         linger(&mut self.socket.reader).await;
         Ok(())
