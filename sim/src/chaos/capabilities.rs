@@ -102,12 +102,12 @@ pub fn reexec_in_user_namespace() {
     }
 }
 
-/// Checks that the binary serves S3, which older releases do not.
-pub(super) async fn s3(program: &Program) -> Result<(), String> {
+/// Checks that `henge serve` has this flag, which an older release may lack.
+pub(super) async fn flag(program: &Program, flag: &str) -> Result<(), String> {
     let mut command = program.command();
     command.args(["serve", "--help"]).stdin(Stdio::null());
-    let has_flag = run(command).await?.split_whitespace().any(|word| word == "--s3");
-    if has_flag { Ok(()) } else { Err("this release has no --s3".to_string()) }
+    let has_flag = run(command).await?.split_whitespace().any(|word| word == flag);
+    if has_flag { Ok(()) } else { Err(format!("this release has no {flag}")) }
 }
 
 async fn tracing() -> Result<(), String> {

@@ -42,6 +42,8 @@ pub struct ClusterConfig {
     pub has_frontends: bool,
     /// Also serves S3, if it has frontends. Needs a release that has S3.
     pub has_s3: bool,
+    /// With `has_frontends`, the peers also open the serial port.
+    pub has_serial: bool,
     /// The peer whose Redis listener has R = W = 1.
     pub local_peer: Option<usize>,
 }
@@ -57,6 +59,7 @@ impl Default for ClusterConfig {
             in_namespaces: false,
             has_frontends: false,
             has_s3: false,
+            has_serial: false,
             local_peer: None,
         }
     }
@@ -79,6 +82,7 @@ pub(super) struct Frontends {
     pub resp: u16,
     pub http: u16,
     pub s3: u16,
+    pub serial: u16,
 }
 
 /// One peer, running or not.
@@ -321,7 +325,7 @@ impl Cluster {
             let port = || free_port().ok_or("no port is free");
             peer.listen = format!("127.0.0.1:{}", port()?);
             if self.config.has_frontends {
-                peer.frontends.send_replace(Frontends { resp: port()?, http: port()?, s3: port()? });
+                peer.frontends.send_replace(Frontends { resp: port()?, http: port()?, s3: port()?, serial: port()? });
             }
         }
         let trace = peer.data.with_extension("trace");
@@ -336,11 +340,14 @@ impl Cluster {
         command.arg("--dir").arg(&peer.data).args(["--listen", &peer.listen, "--advertise", &peer.advertised, "--stop-at-eof"]);
         command.args(["--sync", &sync_flag(self.config.sync)]);
         if self.config.has_frontends {
-            let Frontends { resp, http, s3 } = *peer.frontends.borrow();
+            let Frontends { resp, http, s3, serial } = *peer.frontends.borrow();
             command.args(["--resp", &format!("127.0.0.1:{resp}"), "--http", &format!("127.0.0.1:{http}")]);
             command.args(["--resp-allow", "scripts"]);
             if self.config.local_peer == Some(index) {
                 command.args(["--resp-r", "1", "--resp-w", "1"]);
+            }
+            if self.config.has_serial {
+                command.args(["--resp-serial", &format!("127.0.0.1:{serial}")]);
             }
             if self.config.has_s3 {
                 command.args(["--s3", &format!("127.0.0.1:{s3}")]);

@@ -81,6 +81,7 @@ pub(super) enum Protocol {
     Resp,
     Http,
     S3,
+    Serial,
 }
 
 pub(super) struct Client {
@@ -93,7 +94,7 @@ pub(super) struct Client {
     /// The start of the latest request, for error messages.
     last_request: String,
     /// By protocol.
-    connections: [Option<Connection>; 3],
+    connections: [Option<Connection>; 4],
 }
 
 struct Connection {
@@ -204,6 +205,7 @@ impl Client {
             Protocol::Resp => frontends.resp,
             Protocol::Http => frontends.http,
             Protocol::S3 => frontends.s3,
+            Protocol::Serial => frontends.serial,
         };
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;

@@ -12,6 +12,7 @@
 //! | `watch`, `etags`, `updates` | read-modify-write loops over RESP and HTTP, and their checker |
 //! | `collections`, `members`, `expiries` | large sets and hashes, and their two checkers |
 //! | `ids`, `locks` | unique ids and leases, each with its checker |
+//! | `queue` | job queues at the serial port, and their checker |
 //! | `ledger` | logins, carts, counts and rate limiters |
 //! | `idioms` | a scenario of its own: TTLs that end, with skewed clocks or across a cut |
 //! | `s3` | S3 objects under overwrites and conditional writes, with their client and checkers |
@@ -27,6 +28,7 @@ mod ledger;
 mod locks;
 mod members;
 mod outcome;
+mod queue;
 mod resp;
 mod roster;
 mod round;
@@ -85,13 +87,17 @@ impl Applications {
     /// Omits the workloads that the release under test cannot serve, and notes that in the summary.
     async fn new(injector: &Injector<'_>, workloads: &[Workload], summary: &mut Summary) -> Result<Applications, String> {
         let mut applications = Applications { workloads: workloads.to_vec(), credentials: None };
-        if workloads.contains(&Workload::S3) {
-            if let Err(reason) = capabilities::s3(injector.program).await {
-                summary.skipped.insert(Workload::S3.name(), reason);
-                applications.workloads.retain(|workload| *workload != Workload::S3);
-            } else {
-                applications.credentials = Some(s3::create_credentials(injector).await?);
+        for (workload, flag) in [(Workload::S3, "--s3"), (Workload::Queue, "--resp-serial")] {
+            if workloads.contains(&workload)
+                && let Err(reason) = capabilities::flag(injector.program, flag).await
+            {
+                summary.skipped.insert(workload.name(), reason);
+                applications.workloads.retain(|other| *other != workload);
             }
+        }
+
+        if applications.workloads.contains(&Workload::S3) {
+            applications.credentials = Some(s3::create_credentials(injector).await?);
         }
         Ok(applications)
     }

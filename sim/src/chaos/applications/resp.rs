@@ -56,6 +56,11 @@ impl Client {
         Reply::of(self.exchange(Protocol::Resp, encode(command).as_bytes(), 1, parse).await?.remove(0))
     }
 
+    /// Like `command`, at the serial port.
+    pub async fn serial_command(&mut self, command: &str) -> Result<Reply, Failure> {
+        Reply::of(self.exchange(Protocol::Serial, encode(command).as_bytes(), 1, parse).await?.remove(0))
+    }
+
     /// Like `command`, counted as a read.
     pub async fn query(&mut self, command: &str) -> Result<Reply, Failure> {
         let reply = self.command(command).await;

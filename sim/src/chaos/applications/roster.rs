@@ -6,6 +6,7 @@ use super::etags::ETags;
 use super::ids::Ids;
 use super::ledger::Idioms;
 use super::locks::Lock;
+use super::queue::{Fetch, Queue};
 use super::s3::{Bucket, Increments, Overwrites, Races};
 use super::watch::{Layout, Watch};
 use super::{Application, Shared};
@@ -45,11 +46,13 @@ pub enum Workload {
     S3,
     /// Logins, carts, counts and rate limiters whose TTLs change and end.
     Idioms,
+    /// Job queues at the serial port.
+    Queue,
 }
 
 impl Workload {
     pub(super) fn name(self) -> &'static str {
-        ["counter", "fields", "bank", "ids", "locks", "collections", "expiries", "etags", "s3", "idioms"][self as usize]
+        ["counter", "fields", "bank", "ids", "locks", "collections", "expiries", "etags", "s3", "idioms", "queue"][self as usize]
     }
 }
 
@@ -150,6 +153,8 @@ impl Builder<'_> {
             Workload::Bank => add("bank", &|key| Arc::new(Watch::new(key, Layout::Bank))),
             Workload::Ids => add("ids", &|key| Arc::new(Ids::new(key))),
             Workload::Idioms => add("idioms", &|key| Arc::new(Idioms::new(key))),
+            Workload::Queue if index.is_multiple_of(2) => add("popped", &|key| Arc::new(Queue::new(key, Fetch::Pop))),
+            Workload::Queue => add("moved", &|key| Arc::new(Queue::new(key, Fetch::Move))),
             Workload::Locks => add("lock", &|key| Arc::new(Lock::new(key))),
             Workload::Collections => add(label, &|key| Arc::new(Collection::new(key, kind, Expiry::Unchanged))),
             Workload::Expiries => {

@@ -97,13 +97,15 @@ async fn run_cluster<S: Scenario>(
     summary: &mut Summary,
     on_round: impl FnMut(&mut Summary),
 ) -> Result<(), String> {
-    let has_s3 = S::HAS_FRONTENDS && capabilities::s3(program).await.is_ok();
+    let has_s3 = S::HAS_FRONTENDS && capabilities::flag(program, "--s3").await.is_ok();
+    let has_serial = S::HAS_FRONTENDS && capabilities::flag(program, "--resp-serial").await.is_ok();
     let config = ClusterConfig {
         peers: PEERS,
         replicas: REPLICAS as u8,
         partitions: options.partitions,
         has_frontends: S::HAS_FRONTENDS,
         has_s3,
+        has_serial,
         ..ClusterConfig::default()
     };
     let cluster = Cluster::form_first(program, config, FOUNDERS).await?;
