@@ -127,7 +127,9 @@ async fn first_member(contacts: &[String], connector: &Connector) -> Result<(Str
         match inspect(address, connector).await {
             Ok(report) if report.ring.is_some() => return Ok((address.clone(), report)),
             Ok(_) => {
-                let message = format!("{address} belongs to no cluster yet; use the address of a member, or run `henge form`");
+                let message = format!(
+                    "{address} belongs to no cluster yet; use the address of a member, or for a new cluster run `henge form`"
+                );
                 errors.push(Exit::new(Exit::UNAVAILABLE, message));
             }
             Err(error) => errors.push(error),

@@ -207,7 +207,7 @@ impl Kind {
                 status: StatusCode::SERVICE_UNAVAILABLE,
                 name: "not-formed",
                 title: "This peer belongs to no cluster yet",
-                next: "form the cluster with henge form or join one with henge cluster join, and try again",
+                next: "restart a member that has lost its data with --replace; otherwise run henge form or henge cluster join",
             },
             NotReady => Metadata {
                 status: StatusCode::SERVICE_UNAVAILABLE,

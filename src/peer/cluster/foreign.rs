@@ -62,6 +62,14 @@ impl Cluster {
         (encounter.last_ms - encounter.first_ms >= GRACE_MS).then(|| encounter.alarm.clone())
     }
 
+    /// What the operator of a peer without a cluster should do. Forming one beside a running cluster would split the data.
+    pub fn advice_without_cluster(&self) -> &str {
+        match &self.encounter {
+            Some(encounter) => &encounter.alarm,
+            None => "if it is a member that has lost its data, restart it with `--replace`; otherwise run `henge form ADDR…`",
+        }
+    }
+
     fn own_cluster(&self) -> Option<ClusterId> {
         self.placement().map(Placement::cluster)
     }

@@ -454,7 +454,7 @@ fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<S
 }
 
 pub(in crate::peer) fn not_formed(cluster: &Cluster) -> RequestError {
-    let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", cluster.config().name);
+    let message = format!("{} belongs to no cluster yet: {}", cluster.config().name, cluster.advice_without_cluster());
     RequestError::new(FailureKind::NotFormed, message)
 }
 
