@@ -15,6 +15,7 @@ mod expiry_cost;
 mod hashes;
 mod hot_keys;
 mod info;
+mod journal_damage;
 mod json;
 #[cfg(target_os = "linux")]
 mod large_reads;
@@ -33,6 +34,7 @@ mod payloads;
 mod quorums;
 mod races;
 mod random;
+mod readiness;
 mod restarts;
 mod samples;
 mod scores;
@@ -442,7 +444,7 @@ async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
     }
     // A clean shutdown closes client connections.
     let mut stopping = Redis::connect(cluster.peers[0].resp()).await;
-    assert_eq!(stopping.call("PING").await, "+PONG");
+    assert_eq!(stopping.call("ECHO open").await, "open");
     assert_eq!(cluster.peers[0].stop().await.code(), Some(0));
     assert_eq!(stopping.next().await, None);
     cluster.check_events();

@@ -801,6 +801,12 @@ rules! {
     UnfinishedRecordInterrupted("unfinished_record_interrupted", "ops", Gate),
     /// A reader of a journal that has been reset starts at its first entry.
     EmptySnapshotIgnored("empty_snapshot_ignored", "ops", Gate),
+    /// A journal that lacks an entry stays unreadable.
+    DamagedJournalStays("damaged_journal_stays", "ops", Gate),
+    /// A damaged journal is truncated before every owner has answered.
+    TruncationAsksMajority("truncation_asks_majority", "ops", Gate),
+    /// A damaged journal is truncated although another peer has a whole copy.
+    WholeCopyIgnored("whole_copy_ignored", "ops", Gate),
     /// Replicas whose disks have filled up refuse the batch that is under way, however often they are asked.
     FullReplicaBlocksBatch("full_replica_blocks_batch", "peer", Gate),
     /// A full disk refuses the head, catalog and floor of a journal.

@@ -15,13 +15,15 @@ use crate::client::Client;
 use crate::gateway::health::{Health, Response};
 use crate::gateway::json::{RingChange, security_json, status_json};
 use crate::gateway::zones::Zones;
-use crate::membership::{RingReport, RoundTrips, SharedOptions, Topology};
+use crate::membership::{Impairments, RingReport, RoundTrips, SharedOptions, Topology};
 use crate::message::{Failure, FailureKind, MemberStatus, Status};
 use crate::object::ObjectUsage;
 use crate::ring::{Founder, MemberId};
+use crate::server::Readiness;
 use crate::server::names::{DisplayNames, describe_stranger};
 use crate::system::wall_ms;
 use serde_json::json;
+use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
 /// The flags of `henge status`.
@@ -44,7 +46,7 @@ struct Report {
     security: Option<SecurityReport>,
     round_trips: RoundTrips,
     options: SharedOptions,
-    is_disk_full: bool,
+    impairments: Impairments,
 }
 
 impl Report {
@@ -58,7 +60,7 @@ impl Report {
             security: None,
             round_trips: RoundTrips::new(),
             options: SharedOptions::new(),
-            is_disk_full: false,
+            impairments: Impairments::default(),
         }
     }
 }
@@ -152,8 +154,8 @@ async fn ask(client: Client, expected: Founder) -> Report {
             Report::new(member, name, address, response)
         }
         response => {
-            let is_disk_full = view.is_ok_and(|view| view.resources.disk_free == Some(0));
-            Report { member, name, address, response, objects: objects.ok(), security, round_trips, options, is_disk_full }
+            let impairments = view.map(|view| view.impairments()).unwrap_or_default();
+            Report { member, name, address, response, objects: objects.ok(), security, round_trips, options, impairments }
         }
     }
 }
@@ -162,8 +164,14 @@ fn responses(reports: &[Report]) -> Vec<Response<'_>> {
     reports.iter().map(|report| (&*report.name, report.response.as_ref().map_err(|failure| &*failure.message))).collect()
 }
 
+/// What each member that responds can do.
+fn readiness_of(reports: &[Report], ring: &Ring) -> BTreeMap<MemberId, Readiness> {
+    let judge = |report: &Report| Some(Readiness::new(report.response.as_ref().ok()?, report.impairments, ring.topology.as_ref()));
+    reports.iter().filter_map(|report| Some((report.member, judge(report)?))).collect()
+}
+
 fn health_of(reports: &[Report], ring: &Ring) -> Health {
-    let mut health = Health::of(&responses(reports), ring.topology.as_ref());
+    let mut health = Health::of(&responses(reports), &readiness_of(reports, ring), ring.topology.as_ref());
     for (name, security) in security::known(reports) {
         health.check_certificates(name, security, (wall_ms() / 1_000) as i64);
     }

@@ -7,6 +7,7 @@ use crate::limits::HINT_AGE_WARNING_MS;
 use crate::membership::{SharedOptions, Topology};
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
 use crate::ring::MemberId;
+use crate::server::{Ability, Obstacle, Readiness};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,12 +33,12 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// `topology` is `None` if no member has reported one.
-    pub(crate) fn of(responses: &[Response], topology: Option<&Topology>) -> Health {
+    /// `readiness` covers the members that respond. `topology` is `None` if no member has reported one.
+    pub(crate) fn of(responses: &[Response], readiness: &BTreeMap<MemberId, Readiness>, topology: Option<&Topology>) -> Health {
         let mut health = Health { members: responses.len(), ..Health::default() };
         if let Some(topology) = topology {
             let next = "start the peers that are down, or restore the links; if they are lost, see docs/operate/recover.md";
-            health.alarms.extend(advise(lost_majorities(responses, topology), next));
+            health.alarms.extend(advise(lost_majorities(readiness, topology), next));
             health.warnings.extend(advise(missing_replicas(topology), "see Growing in docs/operate/resize.md"));
         }
 
@@ -52,6 +53,7 @@ impl Health {
                     health.alarms.extend(advise(alarms, "read this peer's log, and see docs/operate/recover.md"));
                     health.repairs.extend(advise(repair_progress(name, status), "keep the other owners up until the repair ends"));
                     health.warnings.extend(peer_warnings(name, status));
+                    health.warnings.extend(readiness.get(&status.member.member).and_then(|peer| unready_warning(name, peer)));
                 }
             }
         }
@@ -147,24 +149,22 @@ fn advise(texts: impl IntoIterator<Item = String>, next: &'static str) -> impl I
 }
 
 /// The partitions without a majority, as seen by the member that reaches the most. This client's own reach does not matter.
-fn lost_majorities(responses: &[Response], topology: &Topology) -> Option<String> {
-    let count_at = |status| {
-        let reachable = reachable_members(status);
-        topology.partitions_without_majority(|member| reachable.contains(&member))
-    };
-    let count = responding(responses).map(|(_, status)| count_at(status)).min()?;
+fn lost_majorities(readiness: &BTreeMap<MemberId, Readiness>, topology: &Topology) -> Option<String> {
+    let count_at = |peer: &Readiness| topology.partitions_without_majority(|member| peer.reachable().contains(&member));
+    let count = readiness.values().map(count_at).min()?;
 
     let partitions = plural(topology.routes().len(), "partition");
     (count > 0)
         .then(|| format!("ALARM: no majority of the owners is reachable in {count} of {partitions}; requests that need one fail"))
 }
 
-/// As for the coordinator, reachable means linked and not declared dead: gossip alone presumes every member alive after a restart.
-pub(crate) fn reachable_members(status: &Status) -> BTreeSet<MemberId> {
-    let dead: BTreeSet<MemberId> =
-        status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
-    let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
-    linked.chain([status.member.member]).collect()
+/// A warning for a peer that cannot serve all its clients, unless another finding gives the cause in more detail.
+fn unready_warning(name: &str, peer: &Readiness) -> Option<Finding> {
+    match peer.can(Ability::ServeAll).err()? {
+        // A departure is planned, and is shown with its ring change.
+        Obstacle::Leaving | Obstacle::NoCluster | Obstacle::WrongClock(_) | Obstacle::LacksQuorums { .. } => None,
+        obstacle => Some(Finding { text: format!("{name} {obstacle}"), next: "keep the other peers up until it is ready" }),
+    }
 }
 
 /// A warning if the cluster has fewer members than N.

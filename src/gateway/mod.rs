@@ -10,7 +10,6 @@ mod compat;
 pub(crate) mod health;
 pub mod http;
 pub mod json;
-mod readiness;
 pub mod resp;
 pub(crate) mod s3;
 pub(crate) mod text;

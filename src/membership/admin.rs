@@ -119,6 +119,34 @@ pub struct RingReport {
     /// How many of their keys are in databases other than 0: partition, database and keys. The frame has it after the report.
     #[serde(skip)]
     pub(crate) database_keys: Vec<(u16, u8, u32)>,
+    /// `None` before protocol 8. The frame has the impairments after the key counts.
+    #[serde(skip)]
+    pub(crate) reported_impairments: Option<Impairments>,
+}
+
+/// The conditions that limit what a peer can do, and that its status has no fields for.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Impairments {
+    pub is_disk_full: bool,
+    pub is_disk_stalled: bool,
+    /// The peer refuses new keys.
+    pub is_out_of_memory: bool,
+    /// The peer has missed writes, and takes no others while it lacks the memory to fetch them.
+    pub cannot_catch_up: bool,
+    /// The peer has yet to load its serial databases.
+    pub is_loading: bool,
+}
+
+#[cfg(feature = "server")]
+impl RingReport {
+    /// The peer's impairments or, if it is too old to report them, those that its resources show.
+    pub(crate) fn impairments(&self) -> Impairments {
+        self.reported_impairments.unwrap_or(Impairments {
+            is_disk_full: self.resources.disk_free == Some(0),
+            is_out_of_memory: self.resources.memory_free == 0,
+            ..Impairments::default()
+        })
+    }
 }
 
 /// A participant, as seen by the reporting peer.

@@ -17,6 +17,7 @@ mod route;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use admin::Impairments;
 #[cfg(feature = "server")]
 pub(crate) use admin::SharedOptions;
 pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, RoundTrips, Snapshot};
@@ -34,5 +35,8 @@ pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
 /// The protocol version that introduced [`AdminRequest::Options`] and the requests after it.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_OPERATOR_REQUESTS: u16 = 7;
+/// The first protocol version whose [`RingReport`] says what impairs the peer.
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_IMPAIRMENTS: u16 = 8;
 /// The protocol version that introduced changes of N.
 pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

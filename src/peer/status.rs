@@ -4,7 +4,7 @@ use super::cluster::health::Criterion;
 use super::repair::completeness::incomplete;
 use super::{NodeIdentity, Now, Peer};
 use crate::anti_entropy::PartnerStatus;
-use crate::membership::{Agent, MemberReport, RingReport, RoundTrips, Snapshot};
+use crate::membership::{Agent, Impairments, MemberReport, RingReport, RoundTrips, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Change, MemberId, MemberInfo, Placement};
 
@@ -132,6 +132,24 @@ impl Peer {
         disk.into_iter().chain(others.into_iter().filter_map(|(is_active, text)| is_active.then_some(text))).map(str::to_string)
     }
 
+    /// The impairments of this peer's replicas. The driver adds those of its frontends.
+    pub(crate) fn impairments(&self) -> Impairments {
+        let store = self.replica.store();
+        let meets = |criterion| self.env.health().meets(self.env.cluster.me(), criterion);
+        Impairments {
+            is_disk_full: store.is_full(),
+            is_disk_stalled: meets(Criterion::Responsive) && !meets(Criterion::Writable),
+            is_out_of_memory: store.is_short_of_memory(),
+            cannot_catch_up: store.lacks_memory_to_catch_up(),
+            is_loading: false,
+        }
+    }
+
+    /// Logs an alarm, and shows it in the status until the process ends.
+    pub(crate) fn raise_alarm(&mut self, text: String) {
+        self.env.stats.alarm(text);
+    }
+
     /// Raises or clears the alarm for uploads and downloads that are refused for lack of memory.
     pub(crate) fn set_refusing_streams(&mut self, is_refusing: bool) {
         self.env.stats.is_refusing_streams = is_refusing;
@@ -247,6 +265,7 @@ impl Peer {
                 .filter(|id| cluster.is_holder(*id))
                 .flat_map(|id| store.database_keys(id))
                 .collect(),
+            reported_impairments: None,
         }
     }
 

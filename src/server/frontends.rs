@@ -245,6 +245,7 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::Metrics(responder) => drop(responder.send(driver.metrics())),
         Query::Usage(responder) => drop(responder.send(driver.usage())),
         Query::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
+        Query::Readiness(responder) => drop(responder.send(driver.readiness())),
         Query::Survey(responder) => driver.surveys.push(responder),
         Query::Activity(responder) => driver.surveys.push_with_activity(responder),
         Query::KeyCounts(responder) => driver.surveys.push_count(responder),

@@ -9,6 +9,7 @@ use super::mailboxes::{Mailboxes, Subscriber};
 use super::monitor::Monitor;
 use super::objects::Objects;
 use super::port::{Completion, LaneId, Port, Query, ReadGate, RedisPort, Ticket, Work};
+use super::readiness::{Ability, Obstacle, Readiness};
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
@@ -422,6 +423,20 @@ impl LocalClient {
     /// This peer's view of the membership. `None` once it has stopped.
     pub async fn ring_report(&self) -> Option<RingReport> {
         self.port.query(Query::RingReport).await
+    }
+
+    /// What this peer can do now. Fails only if it is stopping.
+    pub(crate) async fn readiness(&self) -> Result<Readiness, Obstacle> {
+        tokio::select! {
+            biased;
+            () = self.stopping() => Err(Obstacle::Stopping),
+            readiness = self.port.query(Query::Readiness) => readiness.ok_or(Obstacle::Stopping),
+        }
+    }
+
+    /// See [`Readiness::can`].
+    pub(crate) async fn can(&self, ability: Ability) -> Result<(), Obstacle> {
+        self.readiness().await?.can(ability)
     }
 
     /// Tells the other members where this peer serves Redis clients. The result is notified when one of them has sent a Sentinel

@@ -39,6 +39,7 @@ mod ops_backend;
 mod port;
 mod preflight;
 mod reader;
+mod readiness;
 pub(crate) mod refusal;
 mod requester;
 mod round_trip;
@@ -68,6 +69,7 @@ pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Sto
 pub(crate) use port::ReadGate;
 pub use preflight::{check, check_with};
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
+pub(crate) use readiness::{Ability, Obstacle, Readiness};
 pub(crate) use requester::{on_behalf_of, spawn_for_requester};
 pub use run::{serve, serve_with};
 pub(crate) use survey::Survey;

@@ -41,7 +41,7 @@ pub(super) async fn connect(cluster: &Cluster, peer: usize) -> Redis {
 }
 
 /// Runs `henge`, in whose arguments `$` is the cluster's folder.
-async fn run(cluster: &Cluster, command: &str, code: i32) -> String {
+pub(super) async fn run(cluster: &Cluster, command: &str, code: i32) -> String {
     let command =
         format!("--peer {} {}", cluster.peers[0].address, command.replace('$', &cluster.folder.path().display().to_string()));
     let output = henge(&Vec::from_iter(command.split(' '))).await;

@@ -14,7 +14,15 @@ fn founder(id: u128) -> Founder {
 
 fn unformed(id: u128) -> RingReport {
     let resources = Resources { memory_free: 1 << 20, disk_free: None };
-    RingReport { me: founder(id), ring: None, members: Vec::new(), resources, partitions: Vec::new(), database_keys: Vec::new() }
+    RingReport {
+        me: founder(id),
+        ring: None,
+        members: Vec::new(),
+        resources,
+        partitions: Vec::new(),
+        database_keys: Vec::new(),
+        reported_impairments: None,
+    }
 }
 
 /// A cluster of `count` members, of which the first `live` respond. Each replica takes 1,000 bytes of disk and 100 of memory.

@@ -153,6 +153,14 @@ fn problems_fit_the_width_with_any_names_and_the_peer_count_comes_last() {
 }
 
 #[test]
+fn a_cluster_is_degraded_while_a_peer_loads() {
+    let mut reports = cluster("p", "h");
+    reports[1].impairments.is_loading = true;
+    let health = super::health_of(&reports, &Ring::default());
+    assert_eq!(Vec::from_iter(health.findings().map(|finding| &*finding.text)), ["p-2 is loading its serial databases"]);
+}
+
+#[test]
 fn the_minority_side_of_a_cut_counts_as_down_although_it_responds() {
     let mut reports = cluster("peer", "127.0.0.1");
     for report in &mut reports {
@@ -196,10 +204,14 @@ fn a_peer_cannot_be_stopped_while_another_owner_is_not_dependable() {
     };
 
     assert_eq!(first_obstacle(|reports| first(reports).member.alarms.push("any".into())), "");
-    assert_eq!(first_obstacle(|reports| reports[4].is_disk_full = true), "");
-    assert_eq!(first_obstacle(|reports| reports[0].is_disk_full = true), "p-1 has a full disk");
+    assert_eq!(first_obstacle(|reports| reports[4].impairments.is_disk_full = true), "");
+    assert_eq!(first_obstacle(|reports| reports[0].impairments.is_disk_full = true), "p-1 has a full disk");
     assert_eq!(first_obstacle(|reports| first(reports).member.incomplete_partitions = 1), "p-1 is repairing");
     assert_eq!(first_obstacle(|reports| first(reports).gossip.clock_trouble = Some("ahead".into())), "p-1 has a wrong clock");
+    assert_eq!(first_obstacle(|reports| reports[0].impairments.is_disk_stalled = true), "p-1 has a stalled disk");
+    assert_eq!(first_obstacle(|reports| reports[0].impairments.is_loading = true), "p-1 is loading its serial databases");
+    assert_eq!(first_obstacle(|reports| reports[0].impairments.is_out_of_memory = true), "p-1 has no memory left for new keys");
+    assert_eq!(first_obstacle(|reports| reports.iter_mut().for_each(|report| report.impairments.is_out_of_memory = true)), "");
 
     let hold_a_hint = |reports: &mut [Report]| {
         let backlog =

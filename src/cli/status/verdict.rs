@@ -1,12 +1,10 @@
 //! `henge cluster wait` and `henge cluster can-stop`, which answer with their exit code.
 
-use super::{Report, Ring, collect, health_of};
+use super::{Report, Ring, collect, health_of, readiness_of};
 use crate::cli::cluster::survey::resolve;
 use crate::cli::layout::plural;
 use crate::cli::request_flags::parse_ttl;
 use crate::cli::{Exit, GlobalArgs, output};
-use crate::gateway::health::reachable_members;
-use crate::message::Status;
 use crate::ring::MemberId;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -105,8 +103,8 @@ pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<V
     }
 
     // A minority may be the side that is cut off, while the member serves on the other.
-    let statuses = Vec::from_iter(reports.iter().filter_map(|report| report.response.as_ref().ok()));
-    let is_down = 2 * statuses.len() > reports.len() && statuses.iter().all(|status| !reachable_members(status).contains(&stopped));
+    let peers = readiness_of(reports, ring);
+    let is_down = 2 * peers.len() > reports.len() && peers.values().all(|peer| !peer.reachable().contains(&stopped));
     if is_down {
         return Ok(Vec::new());
     }
@@ -114,18 +112,22 @@ pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<V
     let mut problems = Vec::new();
     let mut dependable = BTreeSet::new();
     for report in reports.iter().filter(|report| report.member != stopped) {
-        match weakness(report, &statuses) {
-            Some(weakness) => problems.push(format!("{} {weakness}", report.name)),
-            None => _ = dependable.insert(report.member),
+        match peers.get(&report.member).map(|peer| peer.can_replace(peers.get(&stopped))) {
+            None => problems.push(format!("{} is down", report.name)),
+            Some(Err(obstacle)) => problems.push(format!("{} {obstacle}", report.name)),
+            Some(Ok(())) if awaits_hints(report.member, reports) => {
+                problems.push(format!("{} has yet to receive hints", report.name))
+            }
+            Some(Ok(())) => _ = dependable.insert(report.member),
         }
     }
 
     let count_among = |members: &BTreeSet<MemberId>| topology.partitions_without_majority(|member| members.contains(&member));
     let mut count = count_among(&dependable);
-    for status in statuses.iter().filter(|status| dependable.contains(&status.member.member)) {
-        let linked = &reachable_members(status) & &dependable;
+    for report in reports.iter().filter(|report| dependable.contains(&report.member)) {
+        let linked = peers[&report.member].reachable() & &dependable;
         if linked != dependable {
-            problems.push(format!("{} lacks a link to another peer", status.member.name));
+            problems.push(format!("{} lacks a link to another peer", report.name));
             count = count.max(count_among(&linked));
         }
     }
@@ -137,22 +139,8 @@ pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<V
     Ok(problems)
 }
 
-/// Why a member may fail to take a write, or lack an acknowledged one.
-fn weakness(report: &Report, all: &[&Status]) -> Option<&'static str> {
-    let Ok(status) = &report.response else { return Some("is down") };
-    let mut backlogs = all.iter().flat_map(|other| &other.member.debts);
-
-    if status.member.cluster.is_none() {
-        Some("is in no cluster")
-    } else if status.member.incomplete_partitions > 0 {
-        Some("is repairing")
-    } else if report.is_disk_full {
-        Some("has a full disk")
-    } else if status.gossip.clock_trouble.is_some() {
-        Some("has a wrong clock")
-    } else if backlogs.any(|backlog| backlog.member == report.member && backlog.hints > 0) {
-        Some("has yet to receive hints")
-    } else {
-        None
-    }
+/// True if a member may lack an acknowledged write. Only the holders of its hints know that.
+fn awaits_hints(member: MemberId, reports: &[Report]) -> bool {
+    let mut backlogs = reports.iter().flat_map(|report| &report.response).flat_map(|status| &status.member.debts);
+    backlogs.any(|backlog| backlog.member == member && backlog.hints > 0)
 }

@@ -4,8 +4,8 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::HandlerResult;
 use super::state::AppState;
-use crate::gateway::readiness::{NotReady, Reach};
 use crate::message::Quorum;
+use crate::server::{Ability, Obstacle};
 use axum::extract::{Extension, Request};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode};
@@ -17,23 +17,18 @@ pub(super) async fn alive(request: Request) -> HandlerResult {
     Ok(text_response("ok\n"))
 }
 
-/// Readiness: succeeds if this peer can reach `r` owners of every partition, by default a majority, and its clock is right.
+/// Readiness: succeeds if this peer can serve all its ports or, given a quorum `r` other than the default, its sharded keys.
 pub(super) async fn ready(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    let r = Query::parse(request.uri().query(), &["r"])?.quorum("r")?;
-    let reach = Reach::check(state.backend()).await.map_err(|reason| match reason {
-        NotReady::Failed(failure) => Problem::from(failure),
-        NotReady::NotFormed => Problem::new(Kind::NotFormed, reason.to_string()).retry_after(1),
-        _ => Problem::new(Kind::NotReady, reason.to_string()).retry_after(1),
-    })?;
+    let ability = match Query::parse(request.uri().query(), &["r"])?.quorum("r")? {
+        Quorum::Default => Ability::ServeAll,
+        r => Ability::ServeKeys(r),
+    };
 
-    match reach.partitions_without(r) {
-        0 => Ok(text_response("ready\n")),
-        unavailable => {
-            let lack = if r == Quorum::Default { "no majority of" } else { "too few" };
-            let detail = format!("{unavailable} partitions have {lack} owners that this peer can reach");
-            Err(Problem::new(Kind::NotReady, detail).retry_after(1))
-        }
-    }
+    state.backend().can(ability).await.map_err(|obstacle| {
+        let kind = if obstacle == Obstacle::NoCluster { Kind::NotFormed } else { Kind::NotReady };
+        Problem::new(kind, format!("the peer {obstacle}")).retry_after(1)
+    })?;
+    Ok(text_response("ready\n"))
 }
 
 fn text_response(text: &'static str) -> Response {

@@ -51,7 +51,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
         topology.iter().flat_map(|topology| topology.routes()).map(of_route).collect::<Vec<_>>()
     };
 
-    let mut health = Health::of(&responses, topology.as_ref());
+    let mut health = Health::of(&responses, &survey.readiness, topology.as_ref());
     health.check_certificates(&names.name_of(report.me.member), &survey.security, (survey.wall_ms / 1_000) as i64);
     health.compare_options(members.iter().zip(&labels).filter_map(|(it, name)| Some((&**name, survey.options.get(&it.member)?))));
     let latency = survey.latency.iter().map(|(bound, count)| json!([bound.is_finite().then_some(bound), count]));

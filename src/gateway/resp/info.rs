@@ -1,19 +1,22 @@
 //! INFO, with the names that Redis's monitoring tools read.
 
-use super::frontend::Shared;
+use super::frontend::{PerThread, Shared};
 use super::server_info::{eviction_policy, stopping};
 use super::session::REDIS_VERSION;
 use crate::gateway::json::quorum_text;
 use crate::message::{DatabaseId, MemberStatus, Reply, Request};
 use crate::ops::redis::{Args, CommandResult, Quorums, Response};
-use crate::server::{LocalClient, Usage};
+use crate::server::{Ability, LocalClient, Usage};
 use bytes::Bytes;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 /// The one section that is not among the default ones.
 const COMMANDS: &str = "Commandstats";
+/// How long INFO waits for the serial databases to catch up. After that it reports their copies as they are.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects the sections that the client has asked for.
 struct Report<'a> {
@@ -23,11 +26,14 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
-    fn section(&mut self, name: &str) {
+    fn wants(&self, name: &str) -> bool {
         let names = |word: &str| self.wanted.iter().any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
         let is_default = name != COMMANDS && (self.wanted.is_empty() || names("default"));
-        self.is_section_wanted = is_default || names(name) || names("all") || names("everything");
+        is_default || names(name) || names("all") || names("everything")
+    }
 
+    fn section(&mut self, name: &str) {
+        self.is_section_wanted = self.wants(name);
         if self.is_section_wanted {
             let separator = if self.text.is_empty() { "" } else { "\r\n" };
             self.text += &format!("{separator}# {name}\r\n");
@@ -42,7 +48,18 @@ impl Report<'_> {
 }
 
 /// `INFO [section …]`, on a connection with these quorums and this server mode.
-pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, mode: &str, args: Args) -> CommandResult {
+pub(super) async fn info(client: LocalClient, thread: Rc<PerThread>, quorums: Quorums, mode: &str, args: Args) -> CommandResult {
+    let shared = &thread.shared;
+    let mut report = Report { wanted: &args[1..], text: String::new(), is_section_wanted: false };
+
+    // `henge load` and `henge restore` write to the journals without telling any peer.
+    if let Some(serial) = &shared.serial
+        && (report.wants("Keyspace") || report.wants("Memory"))
+        && client.can(Ability::ServeSerial).await.is_ok()
+    {
+        _ = tokio::time::timeout(CATCH_UP_TIMEOUT, serial.catch_up(thread.authenticator.unrestricted(), || {})).await;
+    }
+
     let (Reply::Status(status), Some(mut usage)) = (client.call(Request::Status).await, client.usage().await) else {
         return Err(stopping());
     };
@@ -54,9 +71,8 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quor
         }
     }
 
-    let mut report = Report { wanted: &args[1..], text: String::new(), is_section_wanted: false };
-    describe_process(&mut report, &shared, mode, &status.member, &usage);
-    describe_activity(&mut report, &shared, &usage);
+    describe_process(&mut report, shared, mode, &status.member, &usage);
+    describe_activity(&mut report, shared, &usage);
 
     report.section("Replication");
     report.line("role", "master");
@@ -107,7 +123,7 @@ fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member
     report.line("used_memory_keys", member.trie_bytes);
 
     report.section("Persistence");
-    report.line("loading", 0);
+    report.line("loading", u8::from(serial.is_some_and(|serial| serial.condition.is_loading())));
     report.line("log_bytes", member.log_bytes);
 }
 

@@ -38,7 +38,7 @@ pub(crate) use crate::ops::redis::{Policy, Quorums};
 use crate::ops::redis::{SerialDatabases, SerialSettings};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
-use crate::server::{Gateway, LocalClient, SERIAL_FRONTEND, Serve};
+use crate::server::{Ability, Gateway, LocalClient, SERIAL_FRONTEND, Serve};
 pub(crate) use encoding::encode_command;
 use frontend::{PerThread, Shared};
 use sentinel::Sentinel;
@@ -96,8 +96,15 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
         plaintext: b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n",
     };
 
-    let sentinel = Sentinel::new(discovery, listen, policy.quorums);
+    let ability = if databases.is_some() { Ability::ServeSerial } else { Ability::ServeSharded(policy.quorums) };
+    let sentinel = Sentinel::new(discovery, listen, ability);
     Box::new(move |listener: TcpListener, client: LocalClient, connections_max| {
+        if let Some(databases) = &databases {
+            // The peer answers probes before this frontend begins to serve.
+            databases.usage.condition.set_loading(true);
+            client.set_serial_usage(databases.usage.clone());
+        }
+
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         let authenticator = Authenticator::new(&listener, client.clone(), options.token);
         let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));

@@ -5,8 +5,8 @@ use crate::limits::RESP_THREAD_REQUESTS_MIN;
 use crate::message::DatabaseId;
 use crate::message::channel::{ChannelCall, Topic};
 use crate::message::journal_key::PROTOCOL_SERIAL;
-use crate::ops::redis::{self, Policy, RedisBackend, SerialDatabases, notice_channel};
-use crate::server::LocalClient;
+use crate::ops::redis::{self, Policy, Quorums, RedisBackend, SerialDatabases, notice_channel};
+use crate::server::{Ability, LocalClient, Obstacle};
 use futures_util::future::join_all;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -18,6 +18,9 @@ use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
 const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(100);
+const LOAD_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The peer becomes ready after this many failed loads, since one database without a majority must not lock clients out of all.
+const LOAD_ATTEMPTS_MAX: usize = 10;
 
 /// Serves the databases until `connections` has completed, and then stops them.
 pub(super) async fn serve(
@@ -26,8 +29,6 @@ pub(super) async fn serve(
     global: Arc<redis::Global>,
     connections: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    client.set_serial_usage(databases.usage.clone());
-
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let (mut running, ended) = oneshot::channel::<Infallible>();
     let served = databases.clone();
@@ -39,6 +40,7 @@ pub(super) async fn serve(
             tokio::select! {
                 () = run_sequencers(&served, &backend, &shared) => {}
                 never = receive_notices(&served, &backend) => match never {},
+                never = load(&served, &backend) => match never {},
                 () = running.closed() => {}
             }
         });
@@ -63,6 +65,26 @@ async fn run_sequencers(databases: &Arc<SerialDatabases>, client: &LocalClient, 
         spawn_local(async move { databases.serve_with_clock(database, client, shared, Rc::new(ThreadClock::new(None))).await })
     });
     join_all(tasks).await;
+}
+
+/// Loads the databases as soon as the peer reaches its cluster, so that no client waits for that.
+async fn load(databases: &SerialDatabases, client: &LocalClient) -> Infallible {
+    let condition = &databases.usage.condition;
+    let mut attempts = 0;
+    while attempts < LOAD_ATTEMPTS_MAX {
+        // The journals are sharded keys.
+        match client.can(Ability::ServeSharded(Quorums::default())).await {
+            Ok(()) if databases.catch_up(client, || condition.set_loading(true)).await => break,
+            Ok(()) => attempts += 1,
+            // A new cluster has nothing to load, and is ready as soon as it is formed.
+            Err(Obstacle::NoCluster) => condition.set_loading(false),
+            Err(_) => {}
+        }
+        tokio::time::sleep(LOAD_RETRY_DELAY).await;
+    }
+
+    condition.set_loading(false);
+    std::future::pending().await
 }
 
 async fn receive_notices(databases: &SerialDatabases, client: &LocalClient) -> Infallible {

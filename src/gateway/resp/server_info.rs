@@ -1,13 +1,14 @@
 //! Server information commands, which clients often send on connect: COMMAND, CONFIG, TIME.
 
-use super::frontend::Shared;
+use super::frontend::{PerThread, Shared};
 use crate::limits;
 use crate::message::DatabaseId;
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
 use crate::ops::redis::{self, Args, CommandFuture, CommandResult, ErrorCode, KeyAccess, Response, Step, syntax_error};
-use crate::server::{LocalClient, SLOW_LOG_ENTRIES_MAX, Usage};
+use crate::server::{LocalClient, Obstacle, SLOW_LOG_ENTRIES_MAX, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
+use std::rc::Rc;
 use std::sync::Arc;
 
 type Command = redis::Command<LocalClient>;
@@ -20,6 +21,16 @@ pub(super) fn ping(args: &Args) -> CommandResult {
         [] => Ok(Response::Simple("PONG")),
         [text] => Ok(Response::Bulk(text.clone())),
         _ => Err(Response::error("wrong number of arguments for 'ping' command")),
+    }
+}
+
+/// `PING [text]` at a peer that may not be ready. Load balancers take an error as the sign to use another.
+pub(super) async fn checked_ping(thread: Rc<PerThread>, args: Args) -> CommandResult {
+    let pong = ping(&args)?;
+    match thread.shared.sentinel.monitor.check(thread.authenticator.unrestricted()).await {
+        // A stopping peer takes no new connections, and workers check their open ones before they record their last jobs.
+        Ok(_) | Err(Obstacle::Stopping) => Ok(pong),
+        Err(obstacle) => Err(ErrorCode::Loading.reply(format!("the peer {obstacle}; wait, or try another peer"))),
     }
 }
 

@@ -86,11 +86,19 @@ impl Connection for Session {
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {
-                let shared = self.thread.shared.clone();
-                let info = info::info(self.local_client().clone(), shared, self.commands.quorums(), self.sentinel.mode(), args);
+                let info = info::info(
+                    self.local_client().clone(),
+                    self.thread.clone(),
+                    self.commands.quorums(),
+                    self.sentinel.mode(),
+                    args,
+                );
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
+            Local::Ping if self.is_probing() && !self.thread.shared.sentinel.monitor.was_ready() => {
+                return Step::Async(Box::pin(server_info::checked_ping(self.thread.clone(), args)), KeyAccess::Nothing);
+            }
             Local::Ping => server_info::ping(&args),
             Local::Psubscribe => return self.subscribe(Kind::Pattern, &args),
             Local::Punsubscribe => return self.unsubscribe(Kind::Pattern, &args),
@@ -142,7 +150,7 @@ impl Session {
 
         if let Some(databases) = &thread.shared.serial {
             session.commands.set_serial_databases(databases.clone());
-            // INFO and the memory limit cover all databases, also those that no client selects.
+            // The memory limit covers all databases, also those that no client selects.
             if session.info.id == 1 {
                 databases.refresh();
             }
@@ -210,6 +218,12 @@ impl Session {
         details.database = self.commands.selected();
         details.channels = self.subscriptions.count(Kind::Channel);
         details.patterns = self.subscriptions.count(Kind::Pattern);
+    }
+
+    /// True if the current PING asks whether this peer can serve. A subscriber, a READONLY connection and a block need less, or
+    /// find out for themselves.
+    fn is_probing(&self) -> bool {
+        self.last_command.get() == "ping" && self.subscriptions.is_empty() && !self.commands.has_own_quorums()
     }
 
     fn subscribe(&mut self, kind: Kind, args: &Args) -> Step {

@@ -2,12 +2,11 @@
 
 use super::request::Request;
 use super::response::{Answer, empty, set_header};
-use crate::gateway::readiness::{NotReady, Reach};
-use crate::message::Quorum;
 use crate::ops::s3::{Code, Error};
-use crate::server::LocalClient;
+use crate::server::{Ability, LocalClient, Obstacle};
 use axum::http::Method;
 use axum::http::header::AUTHORIZATION;
+use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
@@ -47,21 +46,15 @@ impl Probe {
     }
 
     async fn check_majorities(self, client: &LocalClient) -> Result<(), Error> {
-        let not_ready = |reason: NotReady| Code::ServiceUnavailable.because(reason.to_string());
-        let mut reach = Reach::check(client).await.map_err(not_ready)?;
-
-        // Every S3 request is a conditional operation, which an owner with a wrong clock refuses.
-        reach.members.retain(|member| !reach.skewed.contains(member));
-        if reach.partitions_without(Quorum::Default) > 0 {
-            return Err(
-                Code::ServiceUnavailable.because("some partitions have no majority of reachable owners with correct clocks")
-            );
-        }
+        let not_ready = |obstacle: Obstacle| Code::ServiceUnavailable.because(format!("the peer {obstacle}"));
+        let readiness = client.readiness().await.map_err(not_ready)?;
+        readiness.can(Ability::ServeS3).map_err(not_ready)?;
 
         if self == Probe::Maintenance {
-            let report = client.ring_report().await.ok_or_else(|| not_ready(NotReady::Stopping))?;
-            reach.members.remove(&report.me.member);
-            if reach.partitions_without(Quorum::Default) > 0 {
+            let survey = client.survey().await.ok_or_else(|| not_ready(Obstacle::Stopping))?;
+            let weak = survey.readiness.values().filter(|other| other.can_replace(Some(&readiness)).is_err());
+            let lost = BTreeSet::from_iter(weak.chain([&readiness]).map(|peer| peer.member()));
+            if readiness.without(&lost).can(Ability::ServeS3).is_err() {
                 return Err(Code::PreconditionFailed.because("without this peer, some partitions would have no majority of owners"));
             }
         }

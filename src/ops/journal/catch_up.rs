@@ -4,7 +4,7 @@ use super::Journal;
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::message::journal_key::JournalKey;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{FailureKind, Quorum, RequestError};
 use crate::ops::Backend;
 use crate::serial::{Catalog, Effect, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
@@ -23,8 +23,8 @@ type Observer<'a> = dyn FnMut(&Replay, &[Effect]) + 'a;
 /// Why a copy has not caught up.
 pub(crate) enum CatchUpError {
     Failed(RequestError),
-    /// The snapshot and the entries after it do not lead to the head, as can happen after the loss of a majority.
-    Damaged(RequestError),
+    /// The snapshot of this catalog and the entries after it do not lead to the head, as after the loss of a majority.
+    Damaged(RequestError, Box<Catalog>),
 }
 
 impl From<RequestError> for CatchUpError {
@@ -35,7 +35,7 @@ impl From<RequestError> for CatchUpError {
 
 impl From<CatchUpError> for RequestError {
     fn from(error: CatchUpError) -> RequestError {
-        let (CatchUpError::Failed(failure) | CatchUpError::Damaged(failure)) = error;
+        let (CatchUpError::Failed(failure) | CatchUpError::Damaged(failure, _)) = error;
         failure
     }
 }
@@ -81,19 +81,23 @@ impl<B: Backend> Journal<'_, B> {
 
             *copy = Replay::default();
             observe(copy, &[Effect::Flush]);
-            let snapshot = self.read::<Catalog>(JournalKey::Catalog).await?.snapshot;
-            if loaded.as_ref() == Some(&snapshot) {
+            let catalog: Catalog = self.read(JournalKey::Catalog).await?;
+            if loaded.as_ref() == Some(&catalog.snapshot) {
                 let is_newer = matches!(error, FormatError::Version(_));
                 let failure = self.unreadable(error);
-                return Err(if is_newer { failure.into() } else { CatchUpError::Damaged(failure) });
+                return Err(if is_newer { failure.into() } else { CatchUpError::Damaged(failure, Box::new(catalog)) });
             }
-            result = self.load_from(loaded.insert(snapshot), copy, observe).await;
+            result = self.load_from(loaded.insert(catalog.snapshot), copy, observe).await;
         }
 
         *copy = Replay::default();
         observe(copy, &[Effect::Flush]);
+        Err(self.changes_too_fast().into())
+    }
+
+    pub(super) fn changes_too_fast(&self) -> RequestError {
         let message = format!("serial database {} changes faster than it can be loaded; try again", self.database);
-        Err(RequestError::new(FailureKind::Unavailable, message).into())
+        RequestError::new(FailureKind::Unavailable, message)
     }
 
     /// The first entries may still exist, but the snapshot is the shorter way.
@@ -142,7 +146,7 @@ impl<B: Backend> Journal<'_, B> {
         let count = (READ_BYTES / average_bytes.max(1)).clamp(1, READ_KEYS_MAX) as usize;
 
         while !numbers.is_empty() {
-            for fragment in self.read_fragments(numbers.clone().take(count).map(key_of)).await? {
+            for fragment in self.read_fragments(numbers.clone().take(count).map(key_of), Quorum::Default).await? {
                 numbers.start += 1;
                 mutant!(
                     MissingEntrySkipped,
@@ -157,9 +161,13 @@ impl<B: Backend> Journal<'_, B> {
         Ok(())
     }
 
-    async fn read_fragments(&self, keys: impl Iterator<Item = JournalKey>) -> Result<Vec<Option<Bytes>>, RequestError> {
+    pub(super) async fn read_fragments(
+        &self,
+        keys: impl Iterator<Item = JournalKey>,
+        r: Quorum,
+    ) -> Result<Vec<Option<Bytes>>, RequestError> {
         let mut results = BTreeMap::new();
-        for_each_concurrent(READ_KEYS_MAX as usize, keys.map(|key| self.read_fragment(key)), |index, result| {
+        for_each_concurrent(READ_KEYS_MAX as usize, keys.map(|key| self.read_plain(key, r)), |index, result| {
             results.insert(index, result);
             true
         })

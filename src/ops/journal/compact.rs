@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Another peer's upload is taken over once it has not advanced for this long.
 const UPLOAD_TIMEOUT: Duration = Duration::from_millis(2 * REQUEST_DEADLINE_MS);
+/// The timeout of an upload while the journal is damaged.
+const RESCUE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The entries that one transaction deletes.
 const TRIM_ENTRIES: u64 = TRANSACTION_OPERATIONS_MAX as u64 / 4;
 /// The same for parts. They are large, and a delete reads its key.
@@ -30,8 +32,13 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// Does the work that is due. `copy` must have only committed entries.
-    pub async fn step(&mut self, journal: &Journal<'_, impl Backend>, copy: Replay) -> Result<(), RequestError> {
+    /// Does the work that is due. `copy` must have only committed entries. `damaged` is a snapshot that another peer cannot use.
+    pub async fn step(
+        &mut self,
+        journal: &Journal<'_, impl Backend>,
+        copy: Replay,
+        damaged: Option<Snapshot>,
+    ) -> Result<(), RequestError> {
         let runtime = journal.backend.runtime();
 
         // Deletes come first, since a full disk refuses the snapshot.
@@ -42,14 +49,22 @@ impl Compactor {
             self.trims.pop_front();
         }
 
-        if self.catalog.as_ref().is_some_and(|known| !journal.needs_snapshot(&known.snapshot, &copy)) {
+        let is_due = |current: &Snapshot| {
+            let can_rescue = copy.position() >= current.head.position && !copy.is_inside_record();
+            journal.needs_snapshot(current, &copy) || (damaged.as_ref() == Some(current) && can_rescue)
+        };
+
+        // The known catalog may be older than the damaged snapshot.
+        if damaged.is_none() && self.catalog.as_ref().is_some_and(|known| !is_due(&known.snapshot)) {
             return Ok(());
         }
         let mut catalog: Catalog = journal.read(JournalKey::Catalog).await?;
         self.record(journal, &catalog);
 
-        let is_taken = catalog.upload.is_some() && runtime.monotonic() < self.unchanged_since + UPLOAD_TIMEOUT;
-        if is_taken || !journal.needs_snapshot(&catalog.snapshot, &copy) {
+        // A peer that cannot load the journal would truncate it before an abandoned upload has timed out.
+        let timeout = if damaged.is_some() { RESCUE_UPLOAD_TIMEOUT } else { UPLOAD_TIMEOUT };
+        let is_taken = catalog.upload.is_some() && runtime.monotonic() < self.unchanged_since + timeout;
+        if is_taken || !is_due(&catalog.snapshot) {
             return Ok(());
         }
 
@@ -98,7 +113,7 @@ impl<B: Backend> Journal<'_, B> {
 
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
     /// `None` if another upload has taken over.
-    async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
+    pub(super) async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
         let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };

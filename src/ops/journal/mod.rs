@@ -3,7 +3,9 @@
 mod catch_up;
 mod compact;
 mod restore;
+mod salvage;
 
+pub(crate) use catch_up::CatchUpError;
 pub(crate) use compact::Compactor;
 pub(crate) use restore::RECORD_BYTES;
 
@@ -103,7 +105,7 @@ impl<'a, B: Backend> Journal<'a, B> {
             }
 
             head = current;
-            let entry = self.read_fragment(JournalKey::Entry(head.position)).await?;
+            let entry = self.read_plain(JournalKey::Entry(head.position), Quorum::Default).await?;
             if entry.is_none_or(|entry| serial::ends_record(&entry)) {
                 break;
             }
@@ -114,8 +116,7 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// False if nothing has ever been written. It is a plain read, and so needs no majority if `r` is smaller.
     pub(crate) async fn exists(&self, r: Quorum) -> Result<bool, RequestError> {
-        let read = Read { r, consistency: Consistency::Strict, ..Read::of(JournalKey::Head.of(self.database)) };
-        Ok(read.send(self.backend).await?.into_found().is_some())
+        Ok(self.read_plain(JournalKey::Head, r).await?.is_some())
     }
 
     /// Reads the head, the catalog or the floor in a transaction, which orders it with all commits.
@@ -127,10 +128,10 @@ impl<'a, B: Backend> Journal<'a, B> {
         self.decode(result.previous.and_then(|previous| bytes_of(previous.value)))
     }
 
-    /// Reads an entry or a part. Requires: a head or a catalog that includes it has been read, so a majority has it, and it no longer
+    /// Reads a key from `r` owners. A majority has an entry or a part once a head or a catalog includes it, and it then no longer
     /// changes. A transaction would delay the commits, and would fail if a full disk kept it from repairing a replica.
-    async fn read_fragment(&self, key: JournalKey) -> Result<Option<Bytes>, RequestError> {
-        let read = Read { consistency: Consistency::Strict, ..Read::of(key.of(self.database)) };
+    async fn read_plain(&self, key: JournalKey, r: Quorum) -> Result<Option<Bytes>, RequestError> {
+        let read = Read { r, consistency: Consistency::Strict, ..Read::of(key.of(self.database)) };
         Ok(read.send(self.backend).await?.into_found().and_then(|found| bytes_of(found.value)))
     }
 
@@ -140,8 +141,11 @@ impl<'a, B: Backend> Journal<'a, B> {
     }
 
     fn unreadable(&self, error: FormatError) -> RequestError {
-        let advice =
-            if let FormatError::Version(_) = error { "upgrade henge" } else { "run `henge restore --overwrite`, or FLUSHDB" };
+        let advice = if let FormatError::Version(_) = error {
+            "upgrade henge"
+        } else {
+            "see `henge status`, or give up its contents with `henge restore --overwrite` or FLUSHDB"
+        };
         let message = format!("the journal of serial database {} is unreadable: {error}; {advice}", self.database);
         RequestError::new(FailureKind::Storage, message)
     }

@@ -86,7 +86,7 @@ impl<B: Backend> Journal<'_, B> {
     /// Catches up, after emptying the database if its journal is damaged.
     pub(crate) async fn reset_if_damaged(&self, copy: &mut Replay) -> Result<(), RequestError> {
         match self.catch_up(copy, &mut |_, _| {}).await {
-            Err(CatchUpError::Damaged(_)) => self.reset().await,
+            Err(CatchUpError::Damaged(..)) => self.reset().await,
             result => Ok(result?),
         }
     }
@@ -96,13 +96,18 @@ impl<B: Backend> Journal<'_, B> {
         let catalog: Catalog = self.read(JournalKey::Catalog).await?;
         let head: Head = self.read(JournalKey::Head).await?;
 
-        // The position must rise, or a peer that still trims the old journal would delete new entries.
-        let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
         // The trim then also deletes the parts of an upload that has filled the disks.
         let end = catalog.first_unused_part();
-        let emptied = Catalog { snapshot: Snapshot { head: next, parts: end..end, bytes: 0 }, upload: None, ..catalog };
+        self.restart_from(Snapshot { parts: end..end, ..Snapshot::default() }, head, catalog).await
+    }
 
-        let swaps = [self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &emptied)];
+    /// Makes a snapshot the whole database, if the head and the catalog are unchanged. Every copy then misses an entry, and reloads.
+    pub(super) async fn restart_from(&self, snapshot: Snapshot, head: Head, catalog: Catalog) -> Result<(), RequestError> {
+        // The position must rise, or a peer that still trims the old journal would delete new entries.
+        let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
+        let restarted = Catalog { snapshot: Snapshot { head: next, ..snapshot }, upload: None, ..catalog };
+
+        let swaps = [self.swap(JournalKey::Head, &head, &next), self.swap(JournalKey::Catalog, &catalog, &restarted)];
         if self.commit(swaps).await? { Ok(()) } else { Err(self.interference()) }
     }
 

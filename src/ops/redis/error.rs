@@ -27,6 +27,8 @@ pub(crate) enum ErrorCode {
     CrossSlot,
     ExecAbort,
     InvalidObject,
+    /// PING's answer at a peer that is not ready. Clients wait and try again.
+    Loading,
     /// The peer's disk is failing or full.
     Misconf,
     /// A sentinel's answer while it knows no master.
@@ -63,6 +65,7 @@ impl ErrorCode {
             ErrorCode::CrossSlot => "CROSSSLOT ",
             ErrorCode::ExecAbort => "EXECABORT ",
             ErrorCode::InvalidObject => "INVALIDOBJ ",
+            ErrorCode::Loading => "LOADING ",
             ErrorCode::Misconf => "MISCONF ",
             ErrorCode::NoMaster => "IDONTKNOW ",
             ErrorCode::NoAuth => "NOAUTH ",

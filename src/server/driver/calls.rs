@@ -207,6 +207,7 @@ impl Driver {
             Response::Admin(reply) => {
                 if let Some(state) = self.clients.get(slot_key(to.client)) {
                     reply.adapt_to_protocol(state.protocol);
+                    self.complete_report(reply, state.protocol);
                 }
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
             }

@@ -8,6 +8,7 @@ mod effects;
 mod forwarded_reads;
 mod monitoring;
 mod objects;
+mod readiness;
 mod reservations;
 mod ring;
 mod signals;
@@ -252,7 +253,8 @@ impl Driver {
             for port in self.frontends.completions.ports() {
                 port.set_window_factor(window_factor);
             }
-            self.peer.set_frontend_alarm(self.frontends.serial_usage().and_then(|usage| usage.alarm()));
+            self.peer.set_frontend_alarm(self.frontends.serial_usage().and_then(|usage| usage.condition.alarm().or(usage.alarm())));
+            self.report_serial_losses();
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
             if let Some(resident) = metrics::resident_bytes() {
                 self.peer.set_resident_memory(resident as usize);

@@ -6,7 +6,7 @@ use crate::message::{DatabaseId, ObjectId, RequestError};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::survey::KeyCounts;
-use crate::server::{Survey, Usage};
+use crate::server::{Readiness, Survey, Usage};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +22,8 @@ pub(in crate::server) enum Query {
     Usage(Sender<Usage>),
     /// This peer's view of the membership.
     RingReport(Sender<RingReport>),
+    /// What this peer can do now.
+    Readiness(Sender<Readiness>),
     /// The status of every member.
     Survey(Sender<Arc<Survey>>),
     /// See `LocalClient::survey_with_activity`.

@@ -10,6 +10,7 @@ pub(crate) use census::KeyCounts;
 
 use super::driver::SharedDriver;
 use super::handshake::Credentials;
+use super::readiness::Readiness;
 use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::auth::SecurityReport;
 use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS, SURVEY_WAIT_MS};
@@ -39,6 +40,8 @@ pub(crate) struct Survey {
     pub(crate) topology: Option<Topology>,
     /// The status of this peer and of each other participant, or why it is missing.
     pub(crate) statuses: BTreeMap<MemberId, Result<Status, String>>,
+    /// What each member that has given its status can do.
+    pub(crate) readiness: BTreeMap<MemberId, Readiness>,
     /// The round trips of each member that has given its status.
     pub(crate) round_trips: BTreeMap<MemberId, RoundTrips>,
     /// The options of the same members that must be equal.
@@ -148,6 +151,7 @@ impl Surveyor<'_> {
 
         let deadline = Instant::now() + Duration::from_millis(SURVEY_WAIT_MS);
         let mut statuses = BTreeMap::new();
+        let mut readiness = BTreeMap::new();
         let mut round_trips = BTreeMap::new();
         let mut options = BTreeMap::new();
         let mut counters = BTreeMap::new();
@@ -155,6 +159,7 @@ impl Surveyor<'_> {
         for ((member, _), probe) in &mut self.probes {
             let response = probe.latest(deadline).await;
             if let Ok(response) = &response {
+                readiness.insert(*member, Readiness::new(&response.status, response.impairments, topology.as_ref()));
                 round_trips.insert(*member, response.round_trips.clone());
                 options.insert(*member, response.options.clone());
                 counters.extend(response.counters.clone().map(|reported| (*member, reported)));
@@ -165,6 +170,7 @@ impl Surveyor<'_> {
 
         let driver = self.driver.borrow();
         statuses.insert(report.me.member, Ok(driver.peer.status(driver.clock.now())));
+        readiness.insert(report.me.member, driver.readiness());
         round_trips.insert(report.me.member, driver.peer.round_trips());
         options.insert(report.me.member, driver.shared_options.clone());
         counters.insert(report.me.member, driver.counters());
@@ -176,6 +182,7 @@ impl Surveyor<'_> {
             report,
             topology,
             statuses,
+            readiness,
             round_trips,
             options,
             counters,

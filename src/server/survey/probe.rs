@@ -2,7 +2,10 @@
 
 use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::limits::SURVEY_TIMEOUT_MS;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_ROUND_TRIPS, RoundTrips, SharedOptions};
+use crate::membership::{
+    AdminReply, AdminRequest, Impairments, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_RING_CHANGES, PROTOCOL_ROUND_TRIPS, RoundTrips,
+    SharedOptions,
+};
 use crate::message::{Reply, Request, Status};
 use crate::ring::{ClusterId, MemberInfo};
 use crate::server::handshake::{ConnectError, Credentials, Established, dial_as_client};
@@ -17,6 +20,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 #[derive(Clone)]
 pub(super) struct Response {
     pub(super) status: Status,
+    pub(super) impairments: Impairments,
     /// Empty if it predates heartbeats.
     pub(super) round_trips: RoundTrips,
     /// Empty if it is too old to report them.
@@ -48,7 +52,8 @@ enum ProbeError {
 
 const STATUS_ID: u64 = 0;
 /// The other requests, each with the protocol version that it needs.
-const ADMIN_REQUESTS: [(AdminRequest, u16); 4] = [
+const ADMIN_REQUESTS: [(AdminRequest, u16); 5] = [
+    (AdminRequest::Inspect, PROTOCOL_RING_CHANGES),
     (AdminRequest::RoundTrips, PROTOCOL_ROUND_TRIPS),
     (AdminRequest::Options, PROTOCOL_OPERATOR_REQUESTS),
     (AdminRequest::Counters, PROTOCOL_OPERATOR_REQUESTS),
@@ -143,6 +148,7 @@ async fn request_status(mut established: Established, wants_activity: bool) -> R
     encoded?;
 
     let mut reply = None;
+    let mut impairments = Impairments::default();
     let mut round_trips = RoundTrips::new();
     let mut options = SharedOptions::new();
     let mut counters = None;
@@ -154,6 +160,7 @@ async fn request_status(mut established: Established, wants_activity: bool) -> R
             continue;
         }
         match decode_admin_reply(&frame) {
+            Ok(AdminReply::Report(report)) => impairments = report.impairments(),
             Ok(AdminReply::RoundTrips(measured)) => round_trips = measured,
             Ok(AdminReply::Options(reported)) => options = reported,
             Ok(AdminReply::Counters(reported)) => counters = Some(reported),
@@ -163,7 +170,9 @@ async fn request_status(mut established: Established, wants_activity: bool) -> R
     }
 
     match reply {
-        Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips, options, counters, activity }, established)),
+        Some(Reply::Status(status)) => {
+            Ok((Response { status: *status, impairments, round_trips, options, counters, activity }, established))
+        }
         Some(Reply::Failed(failure)) => Err(ProbeError::Failed { message: failure.message }),
         _ => Err(ProbeError::UnexpectedResponse),
     }

@@ -23,7 +23,7 @@ use crate::consensus::{PROTOCOL_ROUNDS, PROTOCOL_TRANSACTIONS};
 use crate::limits::{
     CREDENTIAL_BODY_BYTES_MAX, FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX,
 };
-use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_RING_CHANGES};
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::channel::PROTOCOL_CHANNELS;
 use crate::message::folders::PROTOCOL_FOLDERS;
@@ -243,6 +243,9 @@ pub fn decode_admin_request(frame: &Frame) -> Result<AdminRequest, ExtensionErro
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Result<(), WireError> {
     match reply {
+        AdminReply::Report(report) if let Some(impairments) = &report.reported_impairments => {
+            encode_body(ExtensionKind::AdminReply, id, &(reply, &report.database_keys, impairments), out)
+        }
         AdminReply::Report(report) if !report.database_keys.is_empty() => {
             encode_body(ExtensionKind::AdminReply, id, &(reply, &report.database_keys), out)
         }
@@ -256,11 +259,12 @@ pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Re
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
     #[derive(serde::Deserialize)]
-    struct Body(AdminReply, #[serde(default)] Vec<(u16, u8, u32)>);
+    struct Body(AdminReply, #[serde(default)] Vec<(u16, u8, u32)>, #[serde(default)] Option<Impairments>);
 
-    let Body(mut reply, database_keys) = decode_body(ExtensionKind::AdminReply, frame)?;
+    let Body(mut reply, database_keys, impairments) = decode_body(ExtensionKind::AdminReply, frame)?;
     if let AdminReply::Report(report) = &mut reply {
         report.database_keys = database_keys;
+        report.reported_impairments = impairments;
     }
     Ok(reply)
 }

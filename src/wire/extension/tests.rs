@@ -5,7 +5,8 @@ use crate::activity::{Counters, KeyName, Report, SlowCommand, Traffic};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
-    Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
+    Command, Consent, Impairments, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot,
+    Status,
 };
 use crate::message::channel::{ChannelEnvelope, ChannelMessage, Published, Topic};
 use crate::message::folders::FolderAsk;
@@ -53,6 +54,7 @@ pub(super) fn assert_golden<T: PartialEq + Debug>(
         include_str!("../../../tests/golden/frames-5.txt"),
         include_str!("../../../tests/golden/frames-6.txt"),
         include_str!("../../../tests/golden/frames-7.txt"),
+        include_str!("../../../tests/golden/frames-8.txt"),
     ];
     let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());
@@ -129,8 +131,11 @@ fn admin_replies_match_the_golden_file() {
         resources: Resources { memory_free: 10, disk_free: Some(11) },
         partitions: vec![PartitionUsage { partition: 3, keys: 12, disk_bytes: 13, memory_bytes: 14, is_complete: true }],
         database_keys: Vec::new(),
+        reported_impairments: None,
     };
     let with_databases = AdminReply::Report(Box::new(RingReport { database_keys: vec![(3, 1, 5)], ..report.clone() }));
+    let impairments = Impairments { is_disk_stalled: true, is_loading: true, ..Impairments::default() };
+    let impaired = AdminReply::Report(Box::new(RingReport { reported_impairments: Some(impairments), ..report.clone() }));
     let samples = [
         AdminReply::Report(Box::new(report)),
         AdminReply::Snapshot(Some(snapshot())),
@@ -150,6 +155,7 @@ fn admin_replies_match_the_golden_file() {
             syncs: 5,
             sync_microseconds: 6,
         }),
+        impaired,
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 

@@ -85,6 +85,7 @@ impl Connection {
             self.unanswered.reject_last(&self.session);
         }
 
+        self.pipeline.record(&step);
         match step {
             Step::Response(response) => self.queue.push_response(response, self.session.protocol),
             Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),

@@ -7,6 +7,7 @@
 mod bounds;
 mod commands;
 mod deliveries;
+mod pipeline;
 mod replies;
 mod unanswered;
 
@@ -28,6 +29,7 @@ use crate::transport::Socket;
 use bounds::has_expired;
 use bytes::Bytes;
 use deliveries::Deliveries;
+use pipeline::Pipeline;
 use std::future::poll_fn;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
@@ -49,6 +51,7 @@ struct Connection {
     session: Session,
     input: Input,
     queue: Queue<Protocol>,
+    pipeline: Pipeline,
     /// One for each response of `queue`.
     unanswered: Unanswered,
     scripts: Rc<ScriptHost>,
@@ -119,6 +122,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         socket,
         input: Input::default(),
         queue,
+        pipeline: Pipeline::default(),
         unanswered: Unanswered::default(),
         scripts,
         streamed: StreamedReply::default(),
@@ -263,6 +267,7 @@ impl Connection {
                     }
                     if self.queue.is_empty() && self.input.len() == 0 {
                         self.watch.on_first_request();
+                        self.pipeline = Pipeline::default();
                     }
 
                     let received = if has_capacity {

@@ -38,7 +38,7 @@ impl Connection {
         let mut is_closed = None;
         while !self.streamed.is_active()
             && self.can_buffer_response()
-            && let Some((response, protocol)) = self.next_response()
+            && let Some((mut response, protocol)) = self.next_response()
         {
             if self.shared.serial.is_some() {
                 self.session.commands.release_replies(if self.queue.is_empty() { usize::MAX } else { response.bytes() });
@@ -48,6 +48,11 @@ impl Connection {
             if response.is_unavailable() && (self.is_peer_stopping() || (self.closing && self.shared.serial.is_some())) {
                 self.abandon_reply("the peer is stopping");
                 return;
+            }
+            if let Response::Error(error) = &mut response
+                && self.closes_instead_of(&mut error.code)
+            {
+                return self.abandon_reply(&error.message);
             }
 
             let (response, receipt) = match response {

@@ -12,8 +12,8 @@ mod query;
 
 use super::frontend::PerThread;
 use crate::limits::SENTINEL_NAME_BYTES_MAX;
-use crate::ops::redis::{Args, CommandResult, KeyAccess, Quorums, Response, Step};
-use crate::server::LocalClient;
+use crate::ops::redis::{Args, CommandResult, KeyAccess, Response, Step};
+use crate::server::{Ability, LocalClient};
 use bytes::Bytes;
 pub(super) use discovery::Arrival;
 use discovery::{Address, Advertiser};
@@ -61,10 +61,10 @@ enum Purpose {
 const LISTINGS_WHEN_POLLING: u8 = 2;
 
 impl Sentinel {
-    /// `listen` is the listener's address as configured, and `quorums` are those of its plain commands.
-    pub(super) fn new(discovery: Discovery, listen: &str, quorums: Quorums) -> Sentinel {
+    /// `listen` is the listener's address as configured, and `ability` is what its clients need of this peer.
+    pub(super) fn new(discovery: Discovery, listen: &str, ability: Ability) -> Sentinel {
         Sentinel {
-            monitor: Arc::new(Monitor::new(quorums)),
+            monitor: Arc::new(Monitor::new(ability)),
             names: discovery.listed_names(),
             advertiser: Advertiser::new(discovery.advertise.as_deref(), listen),
         }

@@ -3,11 +3,9 @@
 //! Most clients ask again only after they lose their connection, so a peer that stops being ready closes its connections. Jedis
 //! keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member.
 
-use crate::gateway::readiness::{NotReady, Reach};
 use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
-use crate::ops::redis::Quorums;
 use crate::ring::MemberId;
-use crate::server::LocalClient;
+use crate::server::{Ability, LocalClient, Obstacle};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,8 +16,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 pub(in crate::gateway::resp) struct Monitor {
-    quorums: Quorums,
-    /// Checks begin with the first Sentinel client, so that other peers need no timer.
+    ability: Ability,
+    /// The result of the latest check.
+    was_ready: AtomicBool,
+    /// Checks begin with the first Sentinel client or PING, so that other peers need no timer.
     started: Notify,
     /// Whether a client has been given this peer's address since the last eviction. A data connection does not show how its client
     /// found the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
@@ -29,9 +29,10 @@ pub(in crate::gateway::resp) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(quorums: Quorums) -> Monitor {
+    pub(super) fn new(ability: Ability) -> Monitor {
         Monitor {
-            quorums,
+            ability,
+            was_ready: AtomicBool::new(false),
             started: Notify::new(),
             has_been_named: AtomicBool::new(false),
             evictions: watch::Sender::default(),
@@ -54,8 +55,7 @@ impl Monitor {
     }
 
     /// Checks that this peer may name itself to a client, and records that it does. Returns the reachable members.
-    pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, NotReady> {
-        self.start();
+    pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
         let members = self.check(client).await?;
         self.has_been_named.store(true, Relaxed);
         Ok(members)
@@ -94,12 +94,12 @@ impl Monitor {
                     reachable = members;
                     failed_checks = 0;
                 }
-                // Shutdown closes the connections anyway, and a failed query is no evidence either way.
-                Err(NotReady::Stopping | NotReady::Failed(_)) => {}
+                // Shutdown closes the connections anyway.
+                Err(Obstacle::Stopping) => {}
                 Err(reason) => {
                     failed_checks = failed_checks.saturating_add(1);
                     if failed_checks >= SENTINEL_FAILED_CHECKS && self.has_been_named.swap(false, Relaxed) {
-                        tracing::warn!(%reason, "closing the Redis connections, so that Sentinel clients move to another peer");
+                        tracing::warn!(reason = %format_args!("the peer {reason}"), "closing the Redis connections, so that Sentinel clients move to another peer");
                         self.evictions.send_replace(());
                     }
                 }
@@ -108,11 +108,17 @@ impl Monitor {
         }
     }
 
-    async fn check(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, NotReady> {
-        let reach = Reach::check(client).await?;
-        let has_all_quorums = [self.quorums.r, self.quorums.w].into_iter().all(|quorum| reach.partitions_without(quorum) == 0);
+    /// True if the latest check has passed. Once there has been a check, they recur.
+    pub(in crate::gateway::resp) fn was_ready(&self) -> bool {
+        self.was_ready.load(Relaxed)
+    }
 
-        // With two of five peers down, all others lack some quorums. If they refused clients, a partial outage would become total.
-        if has_all_quorums || reach.is_on_larger_side() { Ok(reach.members) } else { Err(NotReady::CutOff) }
+    /// Checks that this peer can serve the listener's clients. Returns the reachable members.
+    pub(in crate::gateway::resp) async fn check(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
+        self.start();
+        let readiness = client.readiness().await?;
+        let verdict = readiness.can(self.ability);
+        self.was_ready.store(verdict.is_ok(), Relaxed);
+        verdict.map(|()| readiness.reachable().clone())
     }
 }

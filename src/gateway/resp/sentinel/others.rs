@@ -1,9 +1,8 @@
 //! The other members' Redis frontends, and the choice of one for a client that must not be given this peer.
 
 use super::discovery::Address;
-use crate::gateway::readiness::Reach;
 use crate::ring::MemberId;
-use crate::server::LocalClient;
+use crate::server::{LocalClient, Readiness};
 use rand::seq::IndexedRandom;
 
 /// Another member that serves Redis clients.
@@ -17,32 +16,32 @@ pub(super) struct Other {
 pub(super) struct Others {
     /// In the order of their ids, without those that are leaving.
     pub(super) frontends: Vec<Other>,
-    reach: Reach,
+    readiness: Readiness,
 }
 
 impl Others {
     /// `None` if this peer has no cluster, or is stopping.
     pub(super) async fn observe(client: &LocalClient) -> Option<Others> {
-        let reach = Reach::observe(client).await.ok()?;
+        let readiness = client.readiness().await.ok().filter(|readiness| readiness.member_count() > 0)?;
         let addresses = client.redis_addresses().await?;
 
-        let staying = addresses.into_iter().filter(|(member, _)| !reach.is_departing(*member));
+        let staying = addresses.into_iter().filter(|(member, _)| !readiness.is_departing(*member));
         let frontends = staying.filter_map(|(member, address)| {
-            Some(Other { member, address: Address::parse(&address)?, is_reachable: reach.members.contains(&member) })
+            Some(Other { member, address: Address::parse(&address)?, is_reachable: readiness.reachable().contains(&member) })
         });
-        Some(Others { frontends: frontends.collect(), reach })
+        Some(Others { frontends: frontends.collect(), readiness })
     }
 
     /// The ready member with the lowest id, on which all ready peers agree. `None` if that is this peer, which must be ready.
     pub(super) fn first_ready(&self) -> Option<&Other> {
-        self.presumed_ready().next().filter(|other| other.member < self.reach.me)
+        self.presumed_ready().next().filter(|other| other.member < self.readiness.member())
     }
 
     /// A member to name in place of this peer, which is not ready. Unless `may_guess`, it is ready if any member is.
     ///
     /// The choice is random, which spreads the load and lets a client that asks again get past a wrong guess.
     pub(super) fn substitute(&self, may_guess: bool) -> Option<&Other> {
-        let candidates: Vec<&Other> = if self.reach.is_on_larger_side() {
+        let candidates: Vec<&Other> = if self.readiness.is_on_larger_side() {
             self.presumed_ready().collect()
         } else if may_guess || self.needs_all_unreachable() {
             self.frontends.iter().filter(|other| !other.is_reachable).collect()
@@ -54,14 +53,12 @@ impl Others {
 
     /// The members on this side of any cut, with a right clock.
     fn presumed_ready(&self) -> impl Iterator<Item = &Other> {
-        // If this peer's own clock is wrong, the right ones are those that differ from it.
-        let has_right_clock = |other: &Other| self.reach.skewed.contains(&other.member) == self.reach.clock_trouble.is_some();
-        self.frontends.iter().filter(move |other| other.is_reachable && has_right_clock(other))
+        self.frontends.iter().filter(|other| other.is_reachable && self.readiness.trusts_clock_of(other.member))
     }
 
     /// True if the unreachable members are a majority only with every one of them up, as the other two of three are.
     fn needs_all_unreachable(&self) -> bool {
-        let members = self.reach.member_count();
-        members.saturating_sub(self.reach.members.len()) == members / 2 + 1
+        let members = self.readiness.member_count();
+        members.saturating_sub(self.readiness.reachable().len()) == members / 2 + 1
     }
 }

@@ -2,10 +2,9 @@
 
 use super::discovery::Address;
 use super::others::{Other, Others};
-use crate::gateway::readiness::NotReady;
 use crate::gateway::resp::frontend::PerThread;
 use crate::ops::redis::{CommandResult, ErrorCode, Response};
-use crate::server::LocalClient;
+use crate::server::{LocalClient, Obstacle};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -88,8 +87,8 @@ fn host_and_port(address: &Address) -> Response {
     Response::Array(vec![text(&address.host), text(address.port)])
 }
 
-fn refusal(code: ErrorCode, reason: &NotReady) -> Response {
-    code.reply(format!("{reason}; try another peer"))
+fn refusal(code: ErrorCode, reason: &Obstacle) -> Response {
+    code.reply(format!("the peer {reason}; try another peer"))
 }
 
 fn describe_master(name: &Bytes, address: &Address, other_sentinels: usize) -> Response {

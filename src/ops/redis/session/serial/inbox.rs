@@ -3,6 +3,7 @@
 use super::notice::Notice;
 use super::request::Request;
 use crate::serial::HoldId;
+use futures_channel::oneshot;
 use futures_util::task::AtomicWaker;
 use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,6 +28,8 @@ pub(super) struct Mail {
     /// The pops whose replies never will be.
     pub undelivered: Vec<HoldId>,
     pub wants_refresh: bool,
+    /// Each is answered once the copy has caught up or is found unreadable, and dropped if the journal does not respond.
+    pub refreshes: Vec<oneshot::Sender<()>>,
     pub wants_stop: bool,
 }
 

@@ -3,16 +3,18 @@
 //! A connection's `client` puts a `request` into the `inbox` of its database. That database's `sequencer` takes the requests that
 //! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
 //! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`). Its `notifier` passes the
-//! journal's keyspace events to subscribers.
+//! journal's keyspace events to subscribers, and `recovery` deals with a damaged journal.
 
 mod batch;
 pub(super) mod client;
+mod condition;
 mod holds;
 mod inbox;
 mod new_entries;
 mod notice;
 mod notifier;
 mod program;
+mod recovery;
 mod request;
 mod round;
 mod sequencer;
@@ -27,10 +29,13 @@ pub(crate) use usage::{DatabaseUsage, SerialUsage};
 use super::script::{Clock, CountingClock};
 use super::shared::Shared;
 use crate::limits::SERIAL_HOLD_MS;
-use crate::message::DatabaseId;
-use crate::ops::journal::JournalSettings;
+use crate::message::journal_key::PROTOCOL_SERIAL;
+use crate::message::{DatabaseId, Quorum};
+use crate::ops::journal::{Journal, JournalSettings};
 use crate::ops::redis::backend::RedisBackend;
 use crate::serial;
+use futures_channel::oneshot;
+use futures_util::future::join_all;
 use inbox::Inbox;
 use notice::Notice;
 use sequencer::Sequencer;
@@ -103,6 +108,37 @@ impl SerialDatabases {
         for inbox in &self.inboxes {
             inbox.update(|mail| mail.wants_refresh = true);
         }
+    }
+
+    /// Waits until the copies include all earlier writes, and calls `on_found` for each database that has any. Returns false if a
+    /// journal has not responded. `backend` must have all rights.
+    pub(crate) async fn catch_up(&self, backend: &impl RedisBackend, on_found: impl Fn()) -> bool {
+        let Some(protocol) = backend.cluster_protocol() else { return false };
+        if protocol < PROTOCOL_SERIAL {
+            return true;
+        }
+
+        let usage = self.usage.databases();
+        let catch_up = async |database: DatabaseId| {
+            // A plain read spares an unused database the consensus rounds of a load.
+            if usage[database.index()].position == 0 {
+                match Journal::new(backend, database).exists(Quorum::Default).await {
+                    Ok(true) => {}
+                    result => return result.is_ok(),
+                }
+            }
+
+            on_found();
+            let (refresh, refreshed) = oneshot::channel();
+            self.inboxes[database.index()].update(|mail| mail.refreshes.push(refresh));
+            refreshed.await.is_ok()
+        };
+        !join_all(DatabaseId::all().map(|database| catch_up(database))).await.contains(&false)
+    }
+
+    /// Takes the alarms for the journals that this peer has truncated since the last call.
+    pub fn take_losses(&self) -> Vec<String> {
+        self.usage.condition.take_losses()
     }
 
     /// Makes every database commit what it knows of its pops, and end. Call it once all connections have closed.

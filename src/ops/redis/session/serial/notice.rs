@@ -1,9 +1,9 @@
-//! The messages with which peers keep each other's copies warm. They may be lost, and nothing depends on them but speed.
+//! The messages with which peers keep each other's copies warm. They may be lost, and no guarantee depends on them.
 
-use crate::message::INTERNAL_PREFIX;
 use crate::message::channel::{ChannelCall, Published};
+use crate::message::{DatabaseId, INTERNAL_PREFIX};
 use crate::ops::redis::backend::RedisBackend;
-use crate::serial::{self, Head, HoldId};
+use crate::serial::{self, Head, HoldId, Snapshot};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -18,6 +18,16 @@ pub(super) struct Notice {
     pub entry: Option<Bytes>,
     /// The pops whose replies the sender has delivered.
     pub delivered: Vec<HoldId>,
+    /// The snapshot from which the sender cannot reach the head. A peer with a whole copy replaces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damaged: Option<Snapshot>,
+}
+
+impl Notice {
+    /// A notice that only gives the head of the sender's copy.
+    pub fn new(database: DatabaseId, head: Head) -> Notice {
+        Notice { database: database.index(), head, entry: None, delivered: Vec::new(), damaged: None }
+    }
 }
 
 /// The channel of notices. Clients can neither publish nor subscribe to it.
@@ -43,5 +53,21 @@ impl<'a> Outbox<'a> {
 
     pub fn poll(&mut self) {
         self.0.retain_mut(|call| call.now_or_never().is_none());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_notice_of_damage_has_a_fifth_field() {
+        let head = Head { position: 1, digest: 2, weight: 3 };
+        let snapshot = Snapshot { head, parts: 4..5, bytes: 6 };
+        for (damaged, golden) in [(None, "01940093010203c090"), (Some(snapshot), "01950093010203c090939301020392040506")] {
+            let encoded = serial::encode(&Notice { damaged: damaged.clone(), ..Notice::new(DatabaseId::DEFAULT, head) });
+            assert_eq!(format!("{encoded:x}"), golden);
+            assert_eq!(serial::decode::<Notice>(&encoded).unwrap().damaged, damaged);
+        }
     }
 }

@@ -199,13 +199,14 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         request.respond(reply);
     }
 
-    /// Answers the requests whose effects may have been committed. A blocked pop keeps waiting, since its elements will return.
+    /// Answers the requests whose effects may have been committed. A pop counts as not run, since its elements will return.
     fn report_unknown(&mut self, results: Results, failure: &RequestError) {
         let holds = results.queued.iter().chain(results.served.values()).filter_map(|outcome| outcome.hold);
         self.holds.record(&Vec::from_iter(holds), Fate::Undelivered);
 
         let mut outcomes = results.queued.iter();
-        let queued = self.queue.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.has_effects));
+        let queued =
+            self.queue.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.has_effects && outcome.hold.is_none()));
         let served = results.served.iter().filter(|(_, outcome)| outcome.has_effects && outcome.hold.is_none());
         for request in queued.chain(served.map(|(id, _)| self.waiters.remove(*id))) {
             request.respond(Response::from(failure.clone()));

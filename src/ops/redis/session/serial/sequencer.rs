@@ -4,6 +4,7 @@ use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
 use super::notice::{Notice, Outbox};
 use super::notifier::{self, Notifier};
+use super::recovery::Damage;
 use super::request::Request;
 use super::waiters::{Waiters, with_timeouts};
 use super::watches::Watches;
@@ -12,13 +13,14 @@ use crate::broken::mutant;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::Runtime;
-use crate::ops::journal::{Compactor, Journal};
+use crate::ops::journal::{CatchUpError, Compactor, Journal};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Clock;
 use crate::ops::redis::session::shared::Shared;
-use crate::serial::{Effect, Head, HoldId, Replay};
+use crate::serial::{Catalog, Effect, Head, HoldId, Replay, Snapshot};
 use bytes::Bytes;
+use futures_channel::oneshot;
 use futures_util::future::select;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -31,6 +33,13 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(250);
 /// The interval of reads otherwise.
 const IDLE_POLL: Duration = Duration::from_secs(5);
+
+/// The input of the compactor.
+#[derive(Default)]
+struct Offer {
+    copy: Replay,
+    damaged_snapshot: Option<Snapshot>,
+}
 
 pub(super) struct Sequencer<'a, B> {
     pub databases: &'a SerialDatabases,
@@ -54,7 +63,13 @@ pub(super) struct Sequencer<'a, B> {
     pub watches: Watches,
     pub holds: Holds,
     pub notifier: Notifier,
-    outbox: Outbox<'a>,
+    pub outbox: Outbox<'a>,
+    /// The callers that wait for the copy to catch up.
+    refreshes: Vec<oneshot::Sender<()>>,
+    /// Set while the journal cannot be loaded.
+    pub damage: Option<Damage>,
+    /// A snapshot from which another peer cannot reach the head, until the compactor has been told.
+    damaged_snapshot: Option<Snapshot>,
     /// True if keys are to be deleted or holds to be ended, even if no request writes.
     pub needs_upkeep: bool,
     pub returned_pops: u64,
@@ -87,6 +102,9 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             holds: Holds::default(),
             notifier: Notifier::new(backend.runtime().wall_ms()),
             outbox: Outbox::default(),
+            refreshes: Vec::new(),
+            damage: None,
+            damaged_snapshot: None,
             needs_upkeep: false,
             returned_pops: 0,
             is_backing_off: false,
@@ -114,7 +132,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         select(pin!(self.serve(&copies)), select(compaction, notification)).await;
     }
 
-    async fn serve(&mut self, compactor: &Inbox<Replay>) {
+    async fn serve(&mut self, compactor: &Inbox<Offer>) {
         let mut next_tick = Duration::ZERO;
         while !self.is_stopping {
             self.read_mail();
@@ -189,8 +207,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         request.respond(result.map_or_else(Response::from, |()| Response::OK));
     }
 
-    fn tick(&mut self, now: Duration, compactor: &Inbox<Replay>) {
-        self.is_backing_off = false;
+    fn tick(&mut self, now: Duration, compactor: &Inbox<Offer>) {
+        self.is_backing_off = self.refreshes.is_empty() && self.damage.as_ref().is_some_and(|damage| now < damage.retry_at);
         self.waiters.dismiss_closing();
         self.watches.prune();
         self.outbox.poll();
@@ -200,7 +218,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.needs_upkeep |= self.has_expired_keys();
 
         if self.copy.position() > 0 && !self.is_behind {
-            compactor.update(|offered| *offered = self.copy.clone());
+            compactor.update(|offer| {
+                offer.copy = self.copy.clone();
+                offer.damaged_snapshot = self.damaged_snapshot.take().or(offer.damaged_snapshot.take());
+            });
         }
 
         let unconfirmed = now.saturating_sub(self.confirmed_at);
@@ -217,9 +238,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub fn read_mail(&mut self) {
-        let Mail { requests, notices, delivered, undelivered, wants_refresh, wants_stop } = self.inbox().take();
+        let Mail { requests, notices, delivered, undelivered, wants_refresh, refreshes, wants_stop } = self.inbox().take();
         self.enqueue(requests);
-        self.is_behind |= wants_refresh;
+        self.is_behind |= wants_refresh || !refreshes.is_empty();
+        self.refreshes.extend(refreshes);
         self.is_stopping |= wants_stop;
         for notice in notices {
             self.on_notice(notice);
@@ -246,7 +268,13 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         }));
     }
 
-    fn on_notice(&mut self, Notice { head, entry, delivered, .. }: Notice) {
+    fn on_notice(&mut self, Notice { head, entry, delivered, damaged, .. }: Notice) {
+        if damaged.is_some() {
+            self.damaged_snapshot = damaged;
+            // Only a copy that matches the head may replace the snapshot.
+            self.is_behind = true;
+        }
+
         self.holds.record(&delivered, Fate::Delivered);
         if head.position <= self.copy.position() {
             return;
@@ -267,11 +295,32 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub fn announce(&mut self, entry: Option<Bytes>, delivered: Vec<HoldId>) {
-        let notice = Notice { database: self.journal.database.index(), head: self.copy.head, entry, delivered };
+        let notice = Notice { entry, delivered, ..Notice::new(self.journal.database, self.copy.head) };
         self.outbox.send(self.journal.backend, &notice);
     }
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
+        let result = self.read_journal().await;
+
+        let has_responded = !matches!(&result, Err(CatchUpError::Failed(failure)) if failure.kind != FailureKind::Storage);
+        let refreshes = std::mem::take(&mut self.refreshes);
+        if has_responded && !refreshes.is_empty() {
+            self.report_usage();
+            for refresh in refreshes {
+                // The caller may have stopped waiting.
+                _ = refresh.send(());
+            }
+        }
+
+        match &result {
+            Ok(()) => self.set_damage(None),
+            Err(CatchUpError::Damaged(_, catalog)) => Box::pin(self.recover(Catalog::clone(catalog))).await,
+            Err(CatchUpError::Failed(_)) => {}
+        }
+        Ok(result?)
+    }
+
+    async fn read_journal(&mut self) -> Result<(), CatchUpError> {
         let waiters = RefCell::new(&mut self.waiters);
         let mut observer = |copy: &Replay, effects: &[Effect]| {
             observe(&mut waiters.borrow_mut(), &mut self.watches, copy, effects);
@@ -310,11 +359,12 @@ fn observe(waiters: &mut Waiters, watches: &mut Watches, copy: &Replay, effects:
     }
 }
 
-async fn compact(journal: Journal<'_, impl RedisBackend>, copies: &Inbox<Replay>) {
+async fn compact(journal: Journal<'_, impl RedisBackend>, copies: &Inbox<Offer>) {
     let mut compactor = Compactor::default();
     loop {
         copies.wait().await;
-        if let Err(failure) = compactor.step(&journal, copies.take()).await {
+        let Offer { copy, damaged_snapshot } = copies.take();
+        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
     }

@@ -1,5 +1,6 @@
 //! The size and the activity of a peer's copies, for the memory limit, INFO and metrics.
 
+use super::condition::Condition;
 use crate::activity::{KeyName, Largest};
 use crate::message::DatabaseId;
 use crate::serial::Dataset;
@@ -28,6 +29,7 @@ pub(crate) struct SerialUsage {
     databases: Mutex<[DatabaseUsage; DatabaseId::COUNT]>,
     /// Where the databases put their copies, while somebody waits for them.
     wanted_copies: Mutex<Weak<Copies>>,
+    pub condition: Condition,
 }
 
 /// Copies of the databases. They share their memory with the originals, until those change.
@@ -60,6 +62,7 @@ impl SerialUsage {
             is_in_use: AtomicBool::new(false),
             databases: Mutex::default(),
             wanted_copies: Mutex::default(),
+            condition: Condition::default(),
         }
     }
 

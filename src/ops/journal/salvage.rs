@@ -1,0 +1,156 @@
+//! Reads what is left of a damaged journal, and lets its database go on from there.
+
+use super::Journal;
+use crate::broken::mutant;
+use crate::message::journal_key::JournalKey;
+use crate::message::{FailureKind, Quorum, RequestError};
+use crate::ops::Backend;
+use crate::serial::{Catalog, Dataset, Effect, Floor, FormatError, Head, Replay, Snapshot};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use std::ops::{ControlFlow, Range};
+
+/// The fragments that are read together. Their sizes are unknown, so there are few.
+const READ_KEYS: usize = 16;
+
+/// The readable part of a database.
+pub(crate) struct Salvage {
+    pub dataset: Dataset,
+    /// Why the rest is unreadable. `None` if the dataset is whole.
+    pub damage: Option<FormatError>,
+    catalog: Catalog,
+    head: Head,
+}
+
+impl<B: Backend> Journal<'_, B> {
+    /// Reads the database up to the first fragment that `r` owners lack. It uses only plain reads, and so needs only those owners.
+    pub(crate) async fn salvage(&self, r: Quorum) -> Result<Salvage, RequestError> {
+        let catalog: Catalog = self.read_pointer(JournalKey::Catalog, r).await?;
+        let head: Head = self.read_pointer(JournalKey::Head, r).await?;
+
+        let (dataset, damage) = match self.salvage_parts(catalog.snapshot.parts.clone(), r).await? {
+            (dataset, None) => self.salvage_entries(Replay::at(catalog.snapshot.head, dataset), head, r).await?,
+            (first_keys, damage) => match self.salvage_from_floor(&catalog.snapshot, head, r).await? {
+                (whole, None) => (whole, damage),
+                (earlier, Some(_)) => (std::cmp::max_by_key(first_keys, earlier, Dataset::memory_bytes), damage),
+            },
+        };
+
+        // The missing fragment may merely have been trimmed meanwhile.
+        if damage.is_some() && self.read_pointer::<Catalog>(JournalKey::Catalog, r).await?.snapshot != catalog.snapshot {
+            return Err(self.changes_too_fast());
+        }
+        Ok(Salvage { dataset, damage, catalog, head })
+    }
+
+    /// Replaces the journal of `catalog` by a snapshot of its readable part, if every owner lacks the rest. Calls `report_loss` if
+    /// that has happened, or may have.
+    pub(crate) async fn truncate(&self, catalog: &Catalog, report_loss: impl FnOnce()) -> Result<(), RequestError> {
+        mutant!(DamagedJournalStays, return Ok(()));
+        let mut r = Quorum::All;
+        mutant!(TruncationAsksMajority, r = Quorum::Default);
+        let Salvage { dataset, damage, catalog: mut current, head } = self.salvage(r).await?;
+
+        // A record that is present but makes no sense may be readable by another release, so only an operator may discard it.
+        let is_lost = matches!(damage, Some(FormatError::Incomplete | FormatError::Diverged));
+        if !is_lost || current != *catalog {
+            return Ok(());
+        }
+
+        let Some(snapshot) = self.upload(&mut current, &dataset).await? else { return Ok(()) };
+        let result = self.restart_from(snapshot, head, current).await;
+        if matches!(result, Ok(()) | Err(RequestError { kind: FailureKind::Unknown, .. })) {
+            report_loss();
+        }
+        result
+    }
+
+    /// Reads what precedes the current snapshot, and has not been trimmed. An owner that was behind has that part in full.
+    async fn salvage_from_floor(
+        &self,
+        current: &Snapshot,
+        head: Head,
+        r: Quorum,
+    ) -> Result<(Dataset, Option<FormatError>), RequestError> {
+        let floor: Floor = self.read_pointer(JournalKey::Floor, r).await?;
+        if floor == Floor::default() {
+            return self.salvage_entries(Replay::default(), head, r).await;
+        }
+
+        // The position of an earlier snapshot is not stored, so no entry can be applied to it.
+        let (dataset, _) = self.salvage_parts(floor.part..current.parts.start, r).await?;
+        Ok((dataset, Some(FormatError::Incomplete)))
+    }
+
+    /// Reads one snapshot, up to the first part that is missing or belongs to another.
+    async fn salvage_parts(&self, parts: Range<u64>, r: Quorum) -> Result<(Dataset, Option<FormatError>), RequestError> {
+        let mut loading = Replay::default();
+        let mut readable: Option<Dataset> = None;
+        let apply = |part: &Bytes| {
+            let effects = loading.push(part)?;
+            let Some(first) = effects.first() else { return Ok(()) };
+
+            // Only the first record of a snapshot begins with a flush, and all of them have one time.
+            let begins_snapshot = matches!(first, Effect::Flush);
+            let belongs = match &readable {
+                None => begins_snapshot,
+                Some(so_far) => !begins_snapshot && so_far.time_ms == loading.dataset.time_ms,
+            };
+            if !belongs {
+                return Err(FormatError::Incomplete);
+            }
+            readable = Some(loading.dataset.clone());
+            Ok(())
+        };
+
+        let damage = self.visit(JournalKey::Part, parts, r, apply).await?.break_value();
+        Ok((readable.unwrap_or_default(), damage.or(loading.finish().err())))
+    }
+
+    /// Applies entries to `copy`, up to the head or the first that is unreadable.
+    async fn salvage_entries(
+        &self,
+        mut copy: Replay,
+        head: Head,
+        r: Quorum,
+    ) -> Result<(Dataset, Option<FormatError>), RequestError> {
+        let positions = copy.position().saturating_add(1)..head.position.saturating_add(1);
+        let mut readable = copy.dataset.clone();
+        let apply = |entry: &Bytes| {
+            copy.push(entry)?;
+            readable = copy.dataset.clone();
+            Ok(())
+        };
+
+        let damage = match self.visit(JournalKey::Entry, positions, r, apply).await? {
+            ControlFlow::Break(damage) => Some(damage),
+            ControlFlow::Continue(()) if copy.head != head => Some(FormatError::Diverged),
+            ControlFlow::Continue(()) => None,
+        };
+        Ok((readable, damage))
+    }
+
+    /// Passes consecutive fragments to `apply`, and breaks at one that is missing or refused.
+    async fn visit(
+        &self,
+        key_of: fn(u64) -> JournalKey,
+        numbers: Range<u64>,
+        r: Quorum,
+        mut apply: impl FnMut(&Bytes) -> Result<(), FormatError>,
+    ) -> Result<ControlFlow<FormatError>, RequestError> {
+        for first in numbers.clone().step_by(READ_KEYS) {
+            for fragment in self.read_fragments((first..numbers.end).take(READ_KEYS).map(key_of), r).await? {
+                match fragment.as_ref().ok_or(FormatError::Incomplete).and_then(&mut apply) {
+                    Ok(()) => {}
+                    Err(newer @ FormatError::Version(_)) => return Err(self.unreadable(newer)),
+                    Err(damage) => return Ok(ControlFlow::Break(damage)),
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    async fn read_pointer<T: DeserializeOwned + Default>(&self, key: JournalKey, r: Quorum) -> Result<T, RequestError> {
+        self.decode(self.read_plain(key, r).await?)
+    }
+}
