@@ -26,7 +26,7 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 #[command(
     after_help = "Each key is at least as new as a quorum read at the start would have found it, but the keys are not read at one \
                   instant. A file appears only when it is complete. Exit code 2: the command line or a directory is wrong; 3: the \
-                  cluster stayed unavailable; 4: the backup cannot be written; 6: the directories lack data."
+                  cluster stayed unavailable; 4: the backup cannot be written; 6: the cluster or the directories lack data."
 )]
 pub struct Args {
     /// The file to write; - writes to standard output
@@ -50,6 +50,12 @@ pub struct Args {
     allow_partial: bool,
 }
 
+impl Args {
+    fn replaces_file(&self) -> bool {
+        self.dest.is_file() && !is_stdout(&self.dest)
+    }
+}
+
 /// Writes the backup and prints its summary.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let filter = args.filter.parse()?;
@@ -60,7 +66,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if args.dest.is_dir() && !is_stdout {
         return Err(Exit::new(Exit::USAGE, format!("{:?} is a directory; name the file to write", args.dest)));
     }
-    if args.dest.is_file() && !is_stdout && !args.overwrite {
+    if args.replaces_file() && !args.overwrite {
         return Err(Exit::new(Exit::USAGE, format!("{:?} exists; choose another name, or replace it with --overwrite", args.dest)));
     }
 
@@ -85,9 +91,10 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
     if is_stdout {
         output::eprint_line(line);
-        return Ok(());
+    } else {
+        output::print_line(line)?;
     }
-    output::print_line(line)
+    if summary.losses().is_some() && !args.allow_partial { Err(Exit::silent(Exit::DAMAGED)) } else { Ok(()) }
 }
 
 /// Tells the members, for their metrics, that a backup has been completed.

@@ -5,8 +5,8 @@ use super::key_filter::KeyFilter;
 use super::patience::Patience;
 use crate::client::Client;
 use crate::message::{DatabaseId, Failure, Quorum, RestoreMode, Restored};
-use crate::ops::journal::Journal;
-use crate::serial::{Dataset, Replay};
+use crate::ops::journal::{CatchUpError, Journal};
+use crate::serial::{Dataset, FormatError, Replay};
 use bytes::Bytes;
 
 pub(super) struct SerialSource<'a> {
@@ -41,6 +41,22 @@ impl SerialSource<'_> {
     pub async fn read(&self, database: DatabaseId) -> Result<Dataset, Failure> {
         let journal = Journal::new(self.client, database);
         Ok(self.filter.extract(self.patience.retry(|| journal.load()).await?.dataset))
+    }
+
+    /// Like [`SerialSource::read`], but makes do with `r` owners, and with a part of a damaged journal. Also returns the damage.
+    pub async fn salvage(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<FormatError>), Failure> {
+        let journal = Journal::new(self.client, database);
+        let read = || async {
+            let mut copy = Replay::default();
+            match journal.catch_up(&mut copy, &mut |_, _| {}).await {
+                Ok(()) => Ok((copy.dataset, None)),
+                Err(CatchUpError::Failed(failure)) if !matches!(r, Quorum::Exactly(_)) => Err(failure),
+                Err(_) => journal.salvage(r).await.map(|salvage| (salvage.dataset, salvage.damage)),
+            }
+        };
+
+        let (dataset, damage) = self.patience.retry(read).await?;
+        Ok((self.filter.extract(dataset), damage))
     }
 }
 

@@ -105,12 +105,22 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         source.write_next(&mut reads, &mut sink).await?;
     }
 
+    let mut losses = Losses::default();
     for database in journals {
-        let dataset =
-            serial.read(database).await.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
+        let read = serial.salvage(database, args.r).await;
+        let (dataset, damage) = read.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
+        if let Some(damage) = damage {
+            let problem = format!("only a part of serial database {database} is readable: {damage}");
+            if args.replaces_file() {
+                let advice = "a partial backup does not replace a file, so name a new one";
+                return Err(Exit::new(Exit::DAMAGED, format!("no backup was made: {problem}; {advice}")));
+            }
+            progress.suspend(|| output::eprint_line(format!("henge: warning: {problem}")));
+            losses.damaged_keys += 1;
+        }
         sink.serial_database(database, &dataset).await?;
     }
-    sink.finish(Losses::default()).await
+    sink.finish(losses).await
 }
 
 impl Source {
