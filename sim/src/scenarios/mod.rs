@@ -11,6 +11,7 @@ mod failover;
 mod frontends;
 mod installs;
 mod isolation;
+mod journal_damage;
 mod lifetimes;
 mod objects;
 mod ordering;

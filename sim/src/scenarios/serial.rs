@@ -17,7 +17,7 @@ use henge::consensus::ConsensusMessage;
 use henge::unstable::redis::Response::{self, Integer};
 use henge::unstable::{SubscriberId, Topic};
 
-fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+pub(super) fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     let world = start(Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
     let owners = world.owners_of(world.journal_partition()).try_into().expect("there are three owners");
     (world, owners)
@@ -29,7 +29,7 @@ fn send(world: &mut World, node: usize, command: &str) -> Promise<Response> {
     world.spawn(node, client)
 }
 
-fn call(world: &mut World, node: usize, command: &str) -> Option<Response> {
+pub(super) fn call(world: &mut World, node: usize, command: &str) -> Option<Response> {
     let reply = send(world, node, command);
     world.join(reply)
 }
@@ -39,12 +39,12 @@ fn expect_reply(world: &mut World, reply: Promise<Response>, expected: Response)
     expect(world, "serial", reply.as_ref() == Some(&expected), &format!("the reply is {reply:?}, and not {expected:?}"));
 }
 
-fn check(world: &mut World, node: usize, command: &str, expected: Response) {
+pub(super) fn check(world: &mut World, node: usize, command: &str, expected: Response) {
     let reply = send(world, node, command);
     expect_reply(world, reply, expected);
 }
 
-fn check_fails(world: &mut World, node: usize, command: &str, reason: &str) {
+pub(super) fn check_fails(world: &mut World, node: usize, command: &str, reason: &str) {
     let reply = call(world, node, command);
     let has_failed = matches!(&reply, Some(Response::Error(error)) if error.to_string().contains(reason));
     expect(world, "serial", has_failed, &format!("the reply is {reply:?}, and not an error with {reason:?}"));

@@ -5,6 +5,7 @@ use super::{
     retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward,
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
+use crate::scenarios::journal_damage;
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, installs, isolation, lifetimes,
     objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale,
@@ -883,6 +884,13 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::JournalPointersNeedSpace],
     },
     Directed { name: "a journal is damaged", run: serial::journal_is_damaged, detects: &[Rule::EmptySnapshotIgnored] },
+    Directed {
+        name: "every owner lacks a journal entry",
+        run: journal_damage::entry_is_lost,
+        detects: &[Rule::DamagedJournalStays, Rule::TruncationAsksMajority],
+    },
+    Directed { name: "every owner lacks a journal part", run: journal_damage::part_is_lost, detects: &[Rule::DamagedJournalStays] },
+    Directed { name: "a copy outlasts a journal entry", run: journal_damage::copy_survives, detects: &[Rule::WholeCopyIgnored] },
     Directed {
         name: "a stale serial copy answers",
         run: serial::stale_copy_answers,

@@ -35,6 +35,10 @@ impl World {
             self.check_serial_history();
         }
 
+        if self.take_truncations() > 0 && !self.has_lost_majority(self.journal_partition()) {
+            self.violations.push(Violation::new("serial", "the journal was truncated, although no majority was lost"));
+        }
+
         self.close_serial_ports();
         if self.plan.objects.is_some() {
             self.delete_journal();

@@ -116,6 +116,18 @@ impl World {
         self.spawn(self.serial.ports[index].node, async |task| task.call_locally(Call::Channels(call)).await);
     }
 
+    /// Lets the open ports of a scripted run hear each other.
+    pub(crate) fn enable_notices(&mut self) {
+        for index in 0..self.serial.ports.len() {
+            self.subscribe_to_notices(index);
+        }
+    }
+
+    /// The number of times that a port has truncated the journal, since the last call.
+    pub(crate) fn take_truncations(&mut self) -> usize {
+        self.serial.ports.iter().map(|port| port.databases.take_losses().len()).sum()
+    }
+
     /// Takes the part of a delivery that is for serial ports.
     pub(super) fn take_notices(&mut self, delivery: &mut Delivery) {
         let take_ports = |subscribers: &mut Vec<SubscriberId>| {
