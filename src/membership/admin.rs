@@ -28,6 +28,9 @@ pub enum AdminRequest {
     Activity(u64),
     /// Returns [`AdminReply::Counters`]. Needs protocol 7.
     Counters,
+    /// Returns [`AdminReply::Time`]. Needs protocol 8.
+    #[doc(hidden)]
+    Time,
 }
 
 /// The values of a peer's options that must be equal at all peers, by name. One that does not apply to the peer is left out.
@@ -83,6 +86,9 @@ pub enum AdminReply {
     Activity(Box<Report>),
     /// Its latencies and further totals, for `henge top` and the console.
     Counters(Counters),
+    /// The peer's wall clock in Unix milliseconds, and whether the clocks of the other members confirm it.
+    #[doc(hidden)]
+    Time(u64, bool),
 }
 
 impl AdminReply {

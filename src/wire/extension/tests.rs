@@ -85,6 +85,7 @@ fn admin_requests_match_the_golden_file() {
         AdminRequest::BackupCompleted,
         AdminRequest::Activity(9),
         AdminRequest::Counters,
+        AdminRequest::Time,
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -156,6 +157,7 @@ fn admin_replies_match_the_golden_file() {
             sync_microseconds: 6,
         }),
         impaired,
+        AdminReply::Time(9, true),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 
