@@ -1,6 +1,7 @@
 //! Tests of the RESP frontend: Redis compatibility, unsupported commands and peer failures.
 
 mod atomic;
+mod bitfield_cost;
 mod blocked;
 mod channels;
 mod collections;

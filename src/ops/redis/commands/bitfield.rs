@@ -1,6 +1,6 @@
 //! BITFIELD, which treats a string as an array of integers. Bit 0 is the highest of the first byte.
 
-use super::patch::{patch, read_string};
+use super::patch::{patch_parts, read_string};
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
@@ -63,9 +63,9 @@ async fn run(db: &Database<impl RedisBackend>, key: &Bytes, steps: &[Step]) -> C
     let replies =
         steps.iter().map(|step| step.run(&mut bits).map_or(Response::Null, |number| Response::Integer(number as i64))).collect();
 
-    if let Some((&first, &last)) = bits.changed.keys().next().zip(bits.changed.keys().next_back()) {
-        let changed = (first..=last).map(|index| bits.byte(index)).collect();
-        patch(db, key, bits.stored, first, changed).await?;
+    let parts = bits.changed_parts();
+    if !parts.is_empty() {
+        patch_parts(db, key, bits.stored, parts).await?;
     }
     Ok(Response::Array(replies))
 }
@@ -171,7 +171,17 @@ impl Bits {
         for (place, bit) in (field.offset..field.offset + field.width).rev().enumerate() {
             let mask = 0x80 >> (bit % 8);
             let byte = self.byte(bit / 8);
-            self.changed.insert(bit / 8, if (number >> place) & 1 == 1 { byte | mask } else { byte & !mask });
+            let new = if (number >> place) & 1 == 1 { byte | mask } else { byte & !mask };
+            if new != byte || bit / 8 >= self.stored.len() {
+                self.changed.insert(bit / 8, new);
+            }
         }
+    }
+
+    /// Each run of changed bytes, with its offset.
+    fn changed_parts(&self) -> Vec<(usize, Bytes)> {
+        let indexes = Vec::from_iter(self.changed.keys().copied());
+        let runs = indexes.chunk_by(|index, next| index + 1 == *next);
+        runs.map(|run| (run[0], run.iter().map(|index| self.byte(*index)).collect())).collect()
     }
 }

@@ -58,8 +58,17 @@ pub(super) async fn patch(
     offset: usize,
     bytes: Bytes,
 ) -> Result<usize, Response> {
-    let end = offset.saturating_add(bytes.len());
-    let length = end.max(stored.len());
+    patch_parts(db, key, stored, vec![(offset, bytes)]).await
+}
+
+/// Like [`patch`], for several parts that do not overlap, in the order of their offsets.
+pub(super) async fn patch_parts(
+    db: &Database<impl RedisBackend>,
+    key: &Bytes,
+    stored: Bytes,
+    parts: Vec<(usize, Bytes)>,
+) -> Result<usize, Response> {
+    let length = parts.iter().map(|(offset, bytes)| offset.saturating_add(bytes.len())).fold(stored.len(), usize::max);
     if length > RESP_COMMAND_BYTES_MAX {
         return Err(Response::error(format!("string exceeds maximum allowed size ({RESP_COMMAND_BYTES_MAX} bytes)")));
     }
@@ -67,7 +76,10 @@ pub(super) async fn patch(
     if let Some(mut workspace) = db.workspace() {
         // A string that is not shared is changed in place.
         drop(stored);
-        workspace.change(key, KeyChange::Patch { offset, bytes });
+        // The last part comes first, so that the string grows only once.
+        for (offset, bytes) in parts.into_iter().rev() {
+            workspace.change(key, KeyChange::Patch { offset, bytes });
+        }
         return Ok(length);
     }
 
@@ -78,6 +90,8 @@ pub(super) async fn patch(
     }
     let mut string = Vec::from(stored);
     string.resize(length, 0);
-    string[offset..end].copy_from_slice(&bytes);
+    for (offset, bytes) in parts {
+        string[offset..][..bytes.len()].copy_from_slice(&bytes);
+    }
     db.run(key, Operation::Put(string.into(), Expiry::Keep)).await.map(|_| length)
 }
