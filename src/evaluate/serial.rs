@@ -99,7 +99,9 @@ impl<'a> Key<'a> {
 
     fn put(&mut self, value: &Bytes, expiry: Expiry) -> Outcome {
         self.changes.push(KeyChange::Put(value.clone()));
-        self.set_expiry(expiry.clamped(self.wall_ms));
+        if expiry != Expiry::Keep {
+            self.set_expiry(expiry.clamped(self.wall_ms));
+        }
         Outcome::Stored
     }
 

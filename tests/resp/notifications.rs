@@ -15,7 +15,9 @@ const COMMANDS: &str = "SET s 1; SET s 2 EX 999; SET s 3 NX; INCR s; INCRBYFLOAT
     ZADD z 1 a 2 b 3 c; ZADD z 1 a; ZINCRBY z 1 a; ZRANGESTORE w z 0 0; ZUNIONSTORE w 1 z; ZPOPMAX z; ZREM z a; \
     ZREMRANGEBYSCORE z 0 9; RPUSH l 1 2 3 4; LPUSH l 0; LSET l 0 5; LINSERT l AFTER 5 6; LREM l 1 6; LTRIM l 1 -1; RPOP l; \
     LMOVE l m LEFT RIGHT; LPOP l 9; XADD e 1 f v; XADD e MAXLEN 1 2 f v; XGROUP CREATE e g 0; XREADGROUP GROUP g c STREAMS e >; \
-    XACK e g 2; XDEL e 2; XGROUP DESTROY e g; MULTI; INCR n; DEL n; EXEC; EVAL redis.call('SADD','q',1) 0; SET end 1";
+    XACK e g 2; XDEL e 2; XGROUP DESTROY e g; MULTI; INCR n; DEL n; EXEC; EVAL redis.call('SADD','q',1) 0; \
+    SET k 1 EX 999; SET k 2 KEEPTTL; COPY k q REPLACE; LTRIM m 0 -1; LTRIM none 0 -1; BITFIELD f SET u8 0 0; \
+    BITFIELD f SET u8 0 0; BITFIELD f SET u8 0 1 SET u8 0 0; BITFIELD f SET u8 800 1 INCRBY u8 0 1; SET end 1";
 
 /// The payloads and channels of the messages up to the one with this payload.
 async fn messages_until(subscriber: &mut Redis, last: &str) -> Vec<String> {
@@ -38,6 +40,7 @@ async fn the_events_are_those_of_redis() {
         let configuration = [
             ("CONFIG SET notify-keyspace-events KEA", "+OK"),
             ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events AKE]"),
+            ("CONFIG SET notify-keyspace-events KEAn", "+OK"),
             ("SELECT 3", "+OK"),
         ];
         assert_replies(&mut client, &configuration).await;

@@ -20,6 +20,11 @@ impl Event {
         Event { class: Class::Generic, name }
     }
 
+    /// True for COPY and RESTORE, which report a key that they replace as new. The commands that store a result do not.
+    pub(super) fn recreates_key(self) -> bool {
+        self.class == Class::Generic
+    }
+
     /// The event of elements that return to their key.
     pub(super) fn of_return(popped: &Popped) -> Event {
         match popped {

@@ -165,6 +165,11 @@ impl Workspace {
         self.event.name = name;
     }
 
+    /// Reports the command's event for a key, even if the command has not changed it.
+    pub(crate) fn report_event(&mut self, key: &Bytes) {
+        self.notify(self.event, &key.slice_ref(key_name(key)));
+    }
+
     /// Requires: the change fits the key, as [`Workspace::item`] has returned it.
     pub(crate) fn change(&mut self, key: &Bytes, change: KeyChange) {
         let name = key.slice_ref(key_name(key));
@@ -212,7 +217,7 @@ impl Workspace {
         for change in (!is_new).then_some(KeyChange::Delete).into_iter().chain(changes) {
             self.apply(Effect::Key(name.clone(), change));
         }
-        if is_new {
+        if is_new || self.event.recreates_key() {
             self.notify(Event::NEW, &name);
         }
         self.notify(self.event, &name);

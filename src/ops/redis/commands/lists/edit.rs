@@ -91,6 +91,9 @@ pub fn ltrim(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let len = length(workspace, &args[1])?;
 
     let kept = clamped_range(first, last, len);
+    if len > 0 && kept.len() == len {
+        workspace.report_event(&args[1]);
+    }
     for removed in [kept.end..len, 0..kept.start].into_iter().filter(|range| !range.is_empty()) {
         workspace.change(&args[1], KeyChange::Remove { index: removed.start, count: removed.len() });
     }
