@@ -224,6 +224,12 @@ impl RequestError {
 }
 
 impl StepWrite {
+    /// True if the write only changes or clears its key's expiry. One that has passed at `wall_ms` would delete the key instead.
+    pub(crate) fn sets_future_expiry(&self, wall_ms: u64) -> bool {
+        let StepWrite::Edit(Edit { change: Change::Expire, expiry }) = self else { return false };
+        *expiry != Expiry::Keep && !expiry.resolve(None, wall_ms).has_passed(wall_ms)
+    }
+
     fn bytes(&self) -> usize {
         match self {
             StepWrite::Operation(operation) => operation.bytes(MEMBER_OVERHEAD),

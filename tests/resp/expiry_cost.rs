@@ -50,3 +50,13 @@ async fn a_large_string_is_not_rewritten() {
     let setup = [format!("SET s {}", "x".repeat(500_000))];
     assert_log_stays_small("resp-expiry-cost-string", &setup, &["EXPIRE s 900"], ":1").await;
 }
+
+#[tokio::test]
+async fn a_block_that_sets_a_ttl_after_each_addition_logs_each_field_once() {
+    let fields = |part: usize| String::from_iter((0..5).map(|field| format!(" {part}-{field} {:x<100}", "")));
+    let pairs = (0..60).flat_map(|part| [format!("HSET h{}", fields(part)), format!("EXPIREAT h {}", 4_000_000_100 - part)]);
+    let pairs = Vec::from_iter(pairs).join("; ");
+
+    let round = format!("MULTI; {pairs}; EXEC; MULTI; HLEN h; EXPIRETIME h; EXEC");
+    assert_log_stays_small("resp-expiry-cost-pairs", &[], &Vec::from_iter(round.split("; ")), "[:300 :4000000041]").await;
+}

@@ -7,12 +7,12 @@ use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::selection::select_step;
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::message::operation::{Operation, OperationError};
+use crate::message::operation::{Action, Operation, OperationError};
 use crate::message::{Attempt, Found, PlainReply, RequestError, TransactionRequest, TransactionResult};
 use crate::ring::MemberId;
 use crate::vclock::{
-    Actor, CheckedTime, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Outline,
-    Path, Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
+    Actor, CheckedTime, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Newest,
+    Outline, Path, Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
 };
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -71,8 +71,10 @@ impl DryRun {
     /// Evaluates an operation, but leaves its edit to the caller. `None` for a key that was not copied.
     pub fn evaluate(&self, key: &[u8], operation: &Operation) -> Option<Result<Evaluation, OperationError>> {
         let part = self.indexed.get(key).map(|indexed| {
-            let mut selection = Selection::default();
-            evaluate::select(operation, &mut selection);
+            let mut selection = Selection::summary();
+            if !only_changes_expiry(operation) {
+                evaluate::select(operation, &mut selection);
+            }
             part_of(indexed, Some(&selection).filter(|selection| !selection.is_whole())).entry
         });
 
@@ -89,11 +91,22 @@ impl DryRun {
         self.keys.get(key).map(|merged| Size::measure(merged.entry.live())).unwrap_or_default()
     }
 
+    /// Indexes a key that writes have made large.
+    pub fn index_if_grown(&mut self, key: &Bytes) {
+        if !self.indexed.contains_key(key)
+            && let Some(merged) = self.keys.get(key)
+            && let Some(indexed) = index(&merged.entry)
+        {
+            self.indexed.insert(key.clone(), indexed);
+        }
+    }
+
     /// Evaluates a transaction, whose writes later calls see.
     pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let mut parts = Vec::new();
         for (key, indexed) in self.indexed.iter().filter(|(key, _)| transaction.keys().any(|named| named == *key)) {
-            let part = part_of(indexed, selection_of(key, transaction).as_ref());
+            let part = part_for_deadline(indexed, transaction, self.wall_ms)
+                .unwrap_or_else(|| part_of(indexed, selection_of(key, transaction).as_ref()));
             parts.push((key.clone(), part.entry.clone()));
             *self.keys.get_mut(key).expect("it was copied") = part;
         }
@@ -154,6 +167,29 @@ fn part_of(indexed: &IndexedEntry, selection: Option<&Selection>) -> MergedKey {
         None => (indexed.to_entry(DotSet::new()), Size::default()),
     };
     MergedKey::new(entry, None, omitted)
+}
+
+/// True for EXPIRE and its relatives. Their outcome depends on the key's expiry, but not on its members.
+fn only_changes_expiry(operation: &Operation) -> bool {
+    match operation {
+        Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist => true,
+        Operation::If(conditional) => matches!(conditional.action, Action::Expire(_)) && !conditional.needs_string,
+        _ => false,
+    }
+}
+
+/// A sample of the key, if the transaction only sets its expiry, and a deadline for that sample governs all other members too.
+fn part_for_deadline(indexed: &IndexedEntry, transaction: &TransactionRequest, wall_ms: u64) -> Option<MergedKey> {
+    let [step] = &transaction.steps[..] else { return None };
+    let lifetimes = &indexed.totals().lifetimes;
+    let reads_key = step.wants_value || !step.conditions.is_empty();
+    if reads_key || !step.write.as_ref()?.sets_future_expiry(wall_ms) || !lifetimes.is_regular() {
+        return None;
+    }
+
+    let sample = part_of(indexed, Some(&Selection::summary()));
+    let has_latest_life = sample.entry.live().iter().any(|version| Newest::of(version).born >= lifetimes.newest().born);
+    has_latest_life.then_some(sample)
 }
 
 /// `None` if the transaction needs the whole key.

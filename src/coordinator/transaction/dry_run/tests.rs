@@ -111,3 +111,33 @@ fn members_are_written_as_their_merge_patch_would_write_them() {
         assert_eq!(intent_of(edit.change), intent_of(patch.change));
     }
 }
+
+#[test]
+fn an_expiry_that_is_set_on_a_sample_holds_for_all_members() {
+    let rng = &mut ChaCha8Rng::seed_from_u64(3);
+    let mut sampled_expiries = 0;
+    for _ in 0..40 {
+        let json = pick(rng, &["\"1\"", "1E-0", r#"{"x":1}"#]);
+        let mut whole = copy_of(INDEXED_LEAVES_MIN + 2, json);
+        let mut sampled = copy_of(INDEXED_LEAVES_MIN + 2, json);
+
+        for _ in 0..12 {
+            let operation = random_operation(rng);
+            let edit_on = |copy: &DryRun| copy.evaluate(&KEY, &operation).unwrap().ok().and_then(|evaluation| evaluation.edit);
+            let other = edit_on(&whole);
+            assert_eq!(edit_on(&sampled), other, "{operation:?}");
+
+            let expiry = if rng.random_ratio(1, 4) { Expiry::Never } else { Expiry::At(NOW_MS + rng.random_range(0..20)) };
+
+            for edit in other.into_iter().chain([Edit { change: Change::Expire, expiry }]) {
+                let transaction = TransactionRequest::new([KeyStep::writing(KEY).then(edit)]).with_detail(Detail::Values);
+                sampled.index_if_grown(&KEY);
+                whole.run(&transaction).unwrap();
+                sampled.run(&transaction).unwrap();
+                assert_eq!(state_of(&sampled), state_of(&whole), "{transaction:?}");
+            }
+            sampled_expiries += usize::from(sampled.keys.get(&KEY).unwrap().omitted.leaves > 0);
+        }
+    }
+    assert!(sampled_expiries > 200, "{sampled_expiries}");
+}

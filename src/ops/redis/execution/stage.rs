@@ -195,6 +195,7 @@ impl Stage {
     pub(super) fn take_writes(&self) -> Vec<(Bytes, StepWrite)> {
         let mut writes = self.writes.take();
         writes.sort_by(|left, right| left.0.cmp(&right.0));
+        drop_replaced_expiries(&mut writes, self.wall_ms);
         writes.dedup_by(|next, last| next.0 == last.0 && absorb(&mut last.1, &next.1));
 
         for (_, write) in &mut writes {
@@ -249,6 +250,7 @@ impl Stage {
 
     /// Evaluates an operation, and commits its edit to the copy. Also returns the previous value, if the reply needs it.
     pub(super) fn run(&self, key: &Bytes, operation: &Operation) -> Result<(Outcome, Option<Found>), OperationError> {
+        self.copy.borrow_mut().index_if_grown(key);
         let Evaluation { edit, outcome } = self.copy.borrow().evaluate(key, operation).ok_or_else(unexpected_reply)??;
         let previous = self.previous_value(key, operation)?;
 
@@ -353,6 +355,34 @@ fn removes_members(change: &Change) -> bool {
 
 fn puts_string(write: &StepWrite) -> bool {
     matches!(write, StepWrite::Edit(Edit { change: Change::Put(Body::Bytes(_)), .. }))
+}
+
+/// Drops each change of expiry that a later one replaces, with only additions of members between them. The proposer would visit
+/// the whole key for each, and could not merge the additions. Requires: the writes are sorted by key.
+fn drop_replaced_expiries(writes: &mut Vec<(Bytes, StepWrite)>, wall_ms: u64) {
+    let mut key_with_later_expiry = None;
+    writes.reverse();
+    writes.retain(|(key, write)| {
+        if write.sets_future_expiry(wall_ms) {
+            let is_replaced = key_with_later_expiry.as_ref() == Some(key);
+            key_with_later_expiry = Some(key.clone());
+            return !is_replaced;
+        }
+        if !only_adds_members(write) {
+            key_with_later_expiry = None;
+        }
+        true
+    });
+    writes.reverse();
+}
+
+fn only_adds_members(write: &StepWrite) -> bool {
+    match write {
+        StepWrite::Edit(Edit { change: Change::Members(_), expiry: Expiry::Keep }) => true,
+        StepWrite::Edit(Edit { change: Change::Elements { remove, .. }, expiry: Expiry::Keep }) => remove.is_empty(),
+        StepWrite::Operation(operation) => matches!(operation, Operation::AddToField(..)),
+        _ => false,
+    }
 }
 
 /// Makes `last` also have the effect of `next`, if one write can.
