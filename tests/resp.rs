@@ -4,6 +4,7 @@ mod atomic;
 mod bitfield_cost;
 mod blocked;
 mod channels;
+mod client_info;
 mod collections;
 mod connections;
 mod counters;

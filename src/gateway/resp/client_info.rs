@@ -9,6 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use tokio::time::Instant;
 
+/// Redis's fields for what henge does not track by connection. Client libraries require them, as numbers.
+const UNTRACKED_FIELDS: &str = "ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0";
+
 pub(super) struct ClientInfo {
     pub(super) id: i64,
     /// The client's `HOST:PORT`; `local` is the server's.
@@ -104,8 +107,9 @@ impl ClientInfo {
         let Details { name, library, library_version, protocol, database, channels, patterns, last_command, last_at, .. } =
             &*details;
         format!(
-            "id={id} addr={address} laddr={local} name={name} age={} idle={} flags={flags} db={database} sub={channels} \
-             psub={patterns} cmd={last_command} user={} lib-name={library} lib-ver={library_version} resp={}\n",
+            "id={id} addr={address} laddr={local} fd=-1 name={name} age={} idle={} flags={flags} db={database} sub={channels} \
+             psub={patterns} {UNTRACKED_FIELDS} events=r cmd={last_command} user={} redir=-1 lib-name={library} \
+             lib-ver={library_version} resp={}\n",
             since.elapsed().as_secs(),
             last_at.elapsed().as_secs(),
             details.user_name(),
