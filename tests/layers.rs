@@ -229,6 +229,32 @@ fn only_the_clock_check_issues_the_time_by_which_data_is_deleted() {
 }
 
 #[test]
+fn commands_judge_no_expiry_by_the_clock_of_their_machine() {
+    // Each of these files may read the local wall clock once.
+    let exceptions = [
+        ("src/cli/backup/offline.rs", "the date of a backup"),
+        ("src/cli/backup/online.rs", "the date of a backup"),
+        ("src/cli/check.rs", "it runs on the peer's machine"),
+        ("src/cli/clock.rs", "older peers cannot tell their time"),
+        ("src/cli/status.rs", "the days that a certificate has left"),
+        ("src/cli/status/render.rs", "the days that a certificate has left"),
+        ("src/cli/tls/authority.rs", "certificates precede their cluster"),
+        ("src/cli/token.rs", "the date of a token that never expires"),
+        ("src/cli/top/render.rs", "the age of a slow command"),
+    ];
+
+    let sources =
+        ["src/cli", "src/client", "src/backup", "src/rdb", "src/ops"].map(Path::new).into_iter().flat_map(production_sources);
+    for (file, code) in sources.filter(|(file, _)| !file.starts_with("src/ops/redis") && !file.starts_with("src/ops/s3")) {
+        // A version's timestamp has a method of the same name.
+        let code = code.replace(".time.wall_ms()", "");
+        let readings: usize = ["wall_ms()", "SystemTime::now", "UNIX_EPOCH"].iter().map(|call| code.matches(call).count()).sum();
+        let allowed = exceptions.iter().filter(|(name, _)| file == Path::new(name)).count();
+        assert!(readings <= allowed, "{} reads the local wall clock; use `RemoteClock`", file.display());
+    }
+}
+
+#[test]
 fn the_core_imports_no_released_request_type() {
     let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
     let others = ["Transaction", "KeyOperation", "Mutation", "TransactionReply", "Failure"];

@@ -87,13 +87,35 @@ impl<D: Disk> Copies<D> {
     /// # Errors
     /// `Disk`.
     pub fn read(&mut self, key: &Bytes, wall_ms: u64) -> Result<(KeySnapshot, bool), CopiesError> {
+        let (merged, is_damaged) = self.merge(key)?;
+        Ok((KeySnapshot::of(&merged, wall_ms), is_damaged))
+    }
+
+    /// Like [`Copies::read`], for a clock that may be wrong. It reads the key as of its last write, and so leaves it to the cluster
+    /// that restores it to tell what has expired since.
+    #[cfg(feature = "cli")]
+    pub(crate) fn read_as_written(&mut self, key: &Bytes, unchecked_ms: u64) -> Result<(KeySnapshot, bool), CopiesError> {
+        use crate::limits::CLOCK_AHEAD_MS_MAX;
+        use crate::vclock::Kind;
+
+        let (merged, is_damaged) = self.merge(key)?;
+        let values = merged.live().iter().filter(|version| version.kind != Kind::Term);
+        let written_ms = values.map(|version| version.time.wall_ms()).max().unwrap_or(0);
+
+        // A timestamp follows the fastest clock of the cluster, so the write may have been earlier.
+        let wall_ms = unchecked_ms.clamp(written_ms.saturating_sub(CLOCK_AHEAD_MS_MAX), written_ms);
+        Ok((KeySnapshot::of(&merged, wall_ms), is_damaged))
+    }
+
+    /// The versions of a key in all copies, and whether one may be missing because a record is corrupt.
+    fn merge(&mut self, key: &Bytes) -> Result<(Entry, bool), CopiesError> {
         let replicas: Vec<StoredKey> = self.replicas(key).collect::<Result<_, _>>()?;
         let has_twin =
             |corrupt: &StoredKey| replicas.iter().any(|other| !other.is_corrupt && other.hash == corrupt.hash && other.hash != 0);
         let is_damaged = replicas.iter().any(|replica| replica.is_corrupt && !has_twin(replica));
         let mut merged = Entry::default();
         replicas.iter().for_each(|replica| merged.merge_with(&replica.entry));
-        Ok((KeySnapshot::of(&merged, wall_ms), is_damaged))
+        Ok((merged, is_damaged))
     }
 
     /// An object's chunk at `offset`, if any copy has it. Chunks are immutable, so one that a later copy has deleted will do.

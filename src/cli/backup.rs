@@ -89,6 +89,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         output::eprint_line(format!("henge: warning: the backup is partial: {losses}"));
     }
 
+    if !global.json {
+        args.filter.explain_if_empty(summary.totals.keys);
+    }
     if is_stdout {
         output::eprint_line(line);
     } else {

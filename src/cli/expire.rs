@@ -1,12 +1,12 @@
 //! `henge expire`: sets or clears a key's TTL.
 
+use super::clock::RemoteClock;
 use super::key_path::{Database, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
 use crate::message::{Expiry, database_suffix};
 use crate::ops::{Change, Write, WriteOptions, Written};
-use crate::system::wall_ms;
 use bytes::Bytes;
 
 /// The flags of `henge expire`.
@@ -51,8 +51,12 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
-    let options =
-        WriteOptions { expiry: args.ttl.0.map_or(Expiry::Never, |ms| Expiry::At(wall_ms() + ms)), ..flags.options(None)? };
+    let expiry = match args.ttl.0 {
+        // A plain write can only carry a point in time.
+        Some(ttl_ms) => Expiry::At(RemoteClock::of_cluster(client).await?.latest_ms().saturating_add(ttl_ms)),
+        None => Expiry::Never,
+    };
+    let options = WriteOptions { expiry, ..flags.options(None)? };
 
     match (Write { key: key.clone(), change: Change::Expire, options }).send(client).await? {
         Written::Missing if json => {

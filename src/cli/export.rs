@@ -137,6 +137,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         }
     }
 
+    if !global.json {
+        args.filter.explain_if_empty(summary.keys);
+    }
     let report = if global.json { summary.json(started.elapsed()).to_string() } else { summary.print_findings(started.elapsed()) };
     if is_stdout {
         output::eprint_line(report)

@@ -1,19 +1,23 @@
 //! Prints clap's help, wrapped to the output width, and its usage errors.
 
 use super::layout::{WIDTH, wrap};
-use super::output;
+use super::{output, passwords};
 use crate::wire::needs_escape;
 use clap::builder::StyledStr;
 use clap::error::{ContextValue, ErrorKind};
 
 /// Prints a usage error, or the help or version text that clap returns as an error. Ignores a closed pipe.
 pub(super) fn print(error: &clap::Error) {
+    let text = error.render().to_string();
+    let safe_text = passwords::hide(text.clone());
     match error.kind() {
         // Printing through clap strips the styles unless the terminal supports them.
         ErrorKind::DisplayHelp => drop(clap::Command::new("henge").override_help(wrapped(&error.render())).print_help()),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => output::eprint_lines(wrapped(&error.render())),
         // clap would pass an argument's control characters to the terminal along with its own styles.
-        _ if quotes_control_characters(error) => output::eprint_line(error.render().to_string().replace("\n\n", "; ").trim_end()),
+        _ if quotes_control_characters(error) || safe_text != text => {
+            output::eprint_line(safe_text.replace("\n\n", "; ").trim_end())
+        }
         _ => drop(error.print()),
     }
 }

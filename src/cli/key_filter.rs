@@ -1,11 +1,12 @@
 //! The flags that limit a backup, a restore or an export to some keys.
 
-use super::Exit;
+use super::{Exit, output};
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{DatabaseId, key_name, prefix_covers};
 use crate::ops::{Page, Scan};
 use crate::serial::Dataset;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 #[derive(clap::Args, Clone, Debug)]
@@ -33,6 +34,28 @@ impl KeyFilterFlags {
             length => Err(Exit::new(Exit::USAGE, format!("a prefix must be at most {KEY_BYTES_MAX} bytes, got {length}"))),
         }
     }
+
+    /// Names the databases whose keys were passed over for lack of `--db`. That is an error if no key at all was selected.
+    pub(super) fn report_other_databases(&self, databases: &BTreeSet<DatabaseId>, selected_keys: u64) -> Result<(), Exit> {
+        if self.db.is_some() || databases.is_empty() {
+            return Ok(());
+        }
+
+        let names = Vec::from_iter(databases.iter().map(|database| format!("database {database}"))).join(", ");
+        let message = format!("--prefix covers only database 0, but there are such keys in {names}; select one with --db");
+        if selected_keys == 0 {
+            return Err(Exit::new(Exit::REFUSED, message));
+        }
+        output::eprint_line(format!("note: {message}"));
+        Ok(())
+    }
+
+    /// Explains an empty result of a command that has not looked into the other databases.
+    pub(super) fn explain_if_empty(&self, selected_keys: u64) {
+        if selected_keys == 0 && self.db.is_none() && !self.prefix.is_empty() {
+            output::eprint_line("note: --prefix covers only database 0; select another with --db");
+        }
+    }
 }
 
 impl KeyFilter {
@@ -55,6 +78,14 @@ impl KeyFilter {
         match self {
             KeyFilter::AllDatabases => true,
             KeyFilter::Prefix(prefix) => prefix_covers(prefix, key),
+        }
+    }
+
+    /// True if a key's name has the prefix, but its database is not selected.
+    pub(super) fn misses_only_database(&self, database: DatabaseId, name: &[u8]) -> bool {
+        match self {
+            KeyFilter::AllDatabases => false,
+            KeyFilter::Prefix(prefix) => database != DatabaseId::of(prefix) && name.starts_with(key_name(prefix)),
         }
     }
 

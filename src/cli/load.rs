@@ -8,6 +8,7 @@ mod source;
 mod verify;
 mod write;
 
+use super::clock::RemoteClock;
 use super::compatibility::Compatibility;
 use super::load_input::{self, Record};
 use super::request_flags::parse_quorum;
@@ -16,7 +17,6 @@ use crate::client::Client;
 use crate::hedging::round_trip::window_factor;
 use crate::message::Quorum;
 use crate::rdb;
-use crate::system::wall_ms;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use source::Source;
 use std::future::Future;
@@ -70,33 +70,37 @@ pub struct Args {
 
 /// Connects, and loads or verifies.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    if let Some(url) = args.file.to_str().filter(|text| redis::is_url(text)) {
+    if let Some(url) = args.file.to_str().filter(|text| redis::is_url(text) && !args.file.exists()) {
         return redis::load_server(url, &args, global).await;
     }
 
     let Input { reader: input, length, is_snapshot } = open(&args.file)?;
     if args.redis.needs_server() {
-        return Err(Exit::new(Exit::USAGE, "--follow and the --redis-tls flags need a running server, such as redis://HOST:6379"));
+        return Err(Exit::new(
+            Exit::USAGE,
+            "--follow, --one-node and the --redis-tls flags need a running server, such as redis://HOST:6379",
+        ));
     }
     if is_snapshot || args.redis.serial || args.redis.dry_run {
         return redis::load_snapshot(input, length, &args, global).await;
     }
 
     let client = global.connect().await?;
+    let clock = RemoteClock::of_cluster(&client).await?;
     let workers = requests_in_flight(&client, &args, global).await;
 
     let started = Instant::now();
     let bar = progress_bar(length);
     let source = Source::start(input, args.input, bar.clone());
     if args.verify {
-        let verify = Arc::new(Verify::new(client, source, args.r, args.paths as usize));
+        let verify = Arc::new(Verify::new(client, clock, source, args.r, args.paths as usize));
         run_workers(workers, |_| verify_records(verify.clone())).await?;
         run_workers(workers, |nth| verify_paths(verify.clone(), nth, workers)).await?;
         bar.finish_and_clear();
         report::verification(&verify, started.elapsed(), global.json)
     } else {
         let retry_timeout = Duration::from_secs(args.patience.into());
-        let load = Arc::new(Load::new(client, Compatibility::of_cluster(global).await, source, args.w, retry_timeout));
+        let load = Arc::new(Load::new(client, clock, Compatibility::of_cluster(global).await, source, args.w, retry_timeout));
         run_workers(workers, |_| load_records(load.clone())).await?;
         bar.finish_and_clear();
         report::load(&load, started.elapsed(), global.json)
@@ -150,10 +154,8 @@ fn open(path: &Path) -> Result<Input, Exit> {
         return Err(Exit::new(Exit::USAGE, format!("{} is a directory; expected a file of records", path.display())));
     }
 
-    if metadata.is_file() && redis::is_damaged_snapshot(&file).map_err(unreadable)? {
-        let message = "the snapshot is damaged or truncated, or it is an append-only file; nothing was loaded. To load as much as \
-            can be read, pipe it to `henge load -`";
-        return Err(Exit::new(Exit::REFUSED, message));
+    if metadata.is_file() {
+        redis::check_snapshot(&file)?;
     }
     Input::of(file, metadata.is_file().then_some(metadata.len())).map_err(unreadable)
 }
@@ -181,8 +183,8 @@ fn progress_bar(bytes: Option<u64>) -> ProgressBar {
 }
 
 /// True if the record's expiry has passed. Writing it would delete whatever the key holds now.
-fn is_expired(record: &Record) -> bool {
-    record.expiry_ms != 0 && wall_ms() >= record.expiry_ms
+fn is_expired(record: &Record, clock: &RemoteClock) -> bool {
+    record.expiry_ms != 0 && clock.earliest_ms() >= record.expiry_ms
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

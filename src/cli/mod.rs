@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod cgroup;
 mod check;
+mod clock;
 mod cluster;
 mod compat;
 mod compatibility;
@@ -36,6 +37,7 @@ mod logging;
 mod options;
 mod output;
 mod output_file;
+mod passwords;
 mod patch;
 mod patience;
 mod private_file;
@@ -179,7 +181,7 @@ pub fn main() -> u8 {
         Ok(()) => 0,
         Err(exit) => {
             if let Some(message) = exit.message {
-                output::eprint_line(format!("henge: {message}"));
+                output::eprint_line(format!("henge: {}", passwords::hide(message)));
             }
             exit.code
         }

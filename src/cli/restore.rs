@@ -8,6 +8,7 @@ mod parts;
 mod tally;
 
 use super::backup::summary::{self, Summary, quoted};
+use super::clock::RemoteClock;
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
 use super::output;
@@ -46,7 +47,8 @@ const BATCH_DEADLINE_MS: u32 = 20_000;
 #[command(
     after_help = "After an interruption, run it again: keys that already match the backup are not written twice. Keys that are \
                   not in the backup are never changed. Exit code 2: the backup is unreadable; 3: the cluster stayed unavailable; \
-                  4: some keys were rejected; 6: the backup is unfinished, damaged or partial; 7: some keys exist with other \
+                  4: some keys were rejected, or only other databases have the prefix; \
+                  6: the backup is unfinished, damaged or partial; 7: some keys exist with other \
                   contents and were kept."
 )]
 pub struct Args {
@@ -69,6 +71,7 @@ pub struct Args {
 #[derive(Clone)]
 struct Target {
     client: Client,
+    clock: RemoteClock,
     mode: RestoreMode,
     patience: Patience,
     /// [`BATCH_LATENCY_TARGET`] plus the time between the sites.
@@ -102,14 +105,15 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let client = global.connect().await?;
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
-    let destination = Destination { partitions, compatibility: Compatibility::of_cluster(global).await };
+    let clock = RemoteClock::of_cluster(&client).await?;
+    let destination = Destination { partitions, clock, compatibility: Compatibility::of_cluster(global).await };
 
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
     let round_trip_ms = round_trips::longest_ms(&client, &global.peer).await;
     let latency_target = BATCH_LATENCY_TARGET + Duration::from_millis(round_trip_ms.saturating_mul(BATCH_ROUND_TRIPS));
-    let target = Target { client, mode, latency_target, patience: Patience::new(args.patience, &progress) };
+    let target = Target { client, clock, mode, latency_target, patience: Patience::new(args.patience, &progress) };
 
     let cursor =
         if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };
@@ -125,6 +129,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
     tally.print(ended.as_ref().ok(), started.elapsed(), global.json)?;
     check_whole(&name, &ended?)?;
+    args.filter.report_other_databases(&tally.other_databases, tally.keys())?;
     tally.check()
 }
 
@@ -159,6 +164,7 @@ impl Target {
                     },
                     Item::Serial(database, dataset) => self.restore_serial(database, &dataset, tally).await?,
                     Item::Skipped(key, result) => tally.add(&key, result),
+                    Item::OtherDatabases(databases) => tally.other_databases = databases,
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),
                 },
@@ -172,7 +178,7 @@ impl Target {
         if self.mode == RestoreMode::Replace {
             target.reset_if_damaged().await?;
         }
-        target.write(source, self.mode, |name, result| tally.add(&database.key(name), Ok(result))).await
+        target.write(source, self.mode, self.clock, |name, result| tally.add(&database.key(name), Ok(result))).await
     }
 
     /// Restores a batch. If it is rejected, it is split until the keys at fault are alone.

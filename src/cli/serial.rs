@@ -1,5 +1,6 @@
 //! Reads and writes the serial databases of a running cluster, for `backup`, `export` and `restore`.
 
+use super::clock::RemoteClock;
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilter;
 use super::patience::Patience;
@@ -85,13 +86,14 @@ impl<'a> SerialTarget<'a> {
         &mut self,
         source: &Dataset,
         mode: RestoreMode,
+        clock: RemoteClock,
         mut report: impl FnMut(&Bytes, Restored),
     ) -> Result<(), Failure> {
         let mut backoff = self.patience.backoff();
         let mut done = 0;
 
         while done < source.keys().len() {
-            match self.journal.restore(&mut self.copy, source, done, mode).await {
+            match self.journal.restore(&mut self.copy, source, done, mode, clock.earliest_ms()).await {
                 Ok(results) => {
                     backoff = self.patience.backoff();
                     for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {

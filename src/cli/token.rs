@@ -1,5 +1,6 @@
 //! `henge token`: creates, lists and revokes tokens.
 
+use super::clock::RemoteClock;
 use super::layout::{self, plural};
 use super::private_file::NewFile;
 use super::request_flags::parse_ttl;
@@ -8,7 +9,6 @@ use crate::auth::{AccessReply, AccessRequest, Grant, PROTOCOL_TOKEN_EXPIRY, Righ
 use crate::client::{Admin, ClientError};
 use crate::gateway::json::KeyJson;
 use crate::message::{DatabaseId, PROTOCOL_ATTRIBUTES, database_suffix, key_name};
-use crate::system::wall_ms;
 use bytes::Bytes;
 use serde_json::json;
 use std::collections::HashMap;
@@ -78,13 +78,16 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Command::Create { name, rights, prefixes, databases, output, s3, ttl_ms } => {
             let grant = Grant { rights, prefixes: granted_prefixes(&prefixes, &databases) };
             let mut token = NewToken::generate(name, grant, s3)?;
-            token.expires_ms = ttl_ms.map(|ttl_ms| token.record.created_ms + ttl_ms);
+            if let Some(ttl_ms) = ttl_ms {
+                token.record.created_ms = RemoteClock::of_cluster(&global.connect().await?).await?.latest_ms();
+                token.expires_ms = Some(token.record.created_ms.saturating_add(ttl_ms));
+            }
 
             let (created, spread) = token.create(&admin, output.as_deref()).await?;
             warn_of_open_listeners(&admin).await;
             show_created(&created, output.is_none(), &spread, global.json)
         }
-        Command::List => list(&admin, global.json).await,
+        Command::List => list(&admin, global).await,
         Command::Revoke { name } => revoke(&admin, &name, global.json).await,
     }
 }
@@ -92,7 +95,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 impl NewToken {
     pub(super) fn generate(name: String, grant: Grant, for_s3: bool) -> Result<NewToken, Exit> {
         let token = Token::generate(rand::random());
-        let record = TokenRecord { name, hash: token.hash(), grant, created_ms: wall_ms() };
+        let record = TokenRecord { name, hash: token.hash(), grant, created_ms: crate::system::wall_ms() };
         record.validate().map_err(|reason| Exit::new(Exit::USAGE, reason))?;
         Ok(NewToken { token, record, s3_secret: for_s3.then(|| S3Secret::generate(rand::random())), expires_ms: None })
     }
@@ -182,7 +185,7 @@ fn show_created(created: &NewToken, shows_credentials: bool, spread: &Spread, js
     spread.report("accept it")
 }
 
-async fn list(admin: &Admin, json: bool) -> Result<(), Exit> {
+async fn list(admin: &Admin, global: &GlobalArgs) -> Result<(), Exit> {
     let mut records = match admin.access(AccessRequest::List).await? {
         AccessReply::Tokens(records) => records,
         other => return Err(unexpected(other)),
@@ -191,19 +194,20 @@ async fn list(admin: &Admin, json: bool) -> Result<(), Exit> {
     let s3 = s3_access_keys(admin).await?;
     let expiries = expiries(admin).await?;
 
-    if json {
+    if global.json {
         let line = |record: &TokenRecord| record_json(record, s3.contains(&record.name), expiries.get(&record.hash).copied());
         return records.iter().try_for_each(|record| output::print_line(line(record)));
     }
 
+    let now_ms = RemoteClock::of_cluster(&global.connect().await?).await?.earliest_ms();
     let mut table = layout::table();
     table.set_header(["name", "rights", "prefixes", "age", "s3", "expires"]);
     for TokenRecord { name, hash, grant, created_ms } in records {
         let prefixes: Vec<String> = grant.prefixes.iter().map(|prefix| prefix_text(prefix)).collect();
         let prefixes = if prefixes.is_empty() { "all keys".to_string() } else { prefixes.join(" ") };
-        let age = output::duration_text(wall_ms().saturating_sub(created_ms));
+        let age = output::duration_text(now_ms.saturating_sub(created_ms));
         let s3 = if s3.contains(&name) { "yes" } else { "" };
-        let expiry = match expiries.get(&hash).map(|expires_ms| expires_ms.saturating_sub(wall_ms())) {
+        let expiry = match expiries.get(&hash).map(|expires_ms| expires_ms.saturating_sub(now_ms)) {
             Some(0) => "expired".to_string(),
             Some(ms) => format!("in {}", output::duration_text(ms)),
             None => "never".to_string(),

@@ -157,6 +157,12 @@ impl Client {
         &self.inner.connector.options
     }
 
+    /// The addresses that were passed to `connect`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn seed_addresses(&self) -> Vec<String> {
+        self.inner.seeds.iter().map(|seed| seed.address().to_string()).collect()
+    }
+
     pub(crate) fn connector(&self) -> &Connector {
         &self.inner.connector
     }

@@ -32,11 +32,14 @@ pub const PROTOCOL: u16 = 8;
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
 /// The protocol version that introduced [`AdminRequest::RoundTrips`].
 pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
-/// The protocol version that introduced [`AdminRequest::Options`] and the requests after it.
+/// The protocol version that introduced [`AdminRequest::Options`] and the three requests after it.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_OPERATOR_REQUESTS: u16 = 7;
 /// The first protocol version whose [`RingReport`] says what impairs the peer.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_IMPAIRMENTS: u16 = 8;
+/// The protocol version that introduced [`AdminRequest::Time`].
+#[cfg(feature = "cli")]
+pub(crate) const PROTOCOL_TIME: u16 = 8;
 /// The protocol version that introduced changes of N.
 pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

@@ -3,10 +3,9 @@
 use super::Error;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read};
 
 const BUFFER_BYTES: usize = 64 << 10;
-const CHECKSUM_BYTES: u64 = 8;
 /// A server ends a snapshot that it streams with a random mark, which `redis-cli --rdb -` passes on.
 const END_MARK_BYTES: u64 = 40;
 /// The checksum of a server with `rdbchecksum no`.
@@ -180,37 +179,19 @@ impl<R: Read> Input<R> {
         Ok(items)
     }
 
-    /// Verifies the checksum, and that at most an end mark follows it.
-    pub fn finish(&mut self) -> Result<(), Error> {
+    /// Verifies the checksum, and that at most an end mark follows it. Returns false if there is no checksum.
+    pub fn finish(&mut self) -> Result<bool, Error> {
         let computed = self.checksum.finalize();
-        if ![computed, NO_CHECKSUM].contains(&u64::from_le_bytes(self.array()?)) {
+        let stated = u64::from_le_bytes(self.array()?);
+        if ![computed, NO_CHECKSUM].contains(&stated) {
             return Err(Error::Checksum);
         }
 
         let mut rest = Vec::new();
         self.source.by_ref().take(END_MARK_BYTES + 1).read_to_end(&mut rest).map_err(Error::Io)?;
         let is_end_mark = rest.len() as u64 == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
-        if rest.is_empty() || is_end_mark { Ok(()) } else { Err(Error::TrailingData) }
+        if rest.is_empty() || is_end_mark { Ok(stated == computed) } else { Err(Error::TrailingData) }
     }
-}
-
-/// Checks a whole snapshot, much faster than reading its keys would, and rewinds it.
-pub(crate) fn has_valid_checksum(mut source: impl Read + Seek) -> io::Result<bool> {
-    let length = source.seek(SeekFrom::End(0))?;
-    source.rewind()?;
-
-    for trailer_bytes in [CHECKSUM_BYTES, CHECKSUM_BYTES + END_MARK_BYTES] {
-        let mut input = Input::new(&mut source, 0);
-        let result = input.skip(length.saturating_sub(trailer_bytes)).and_then(|()| input.finish());
-        source.rewind()?;
-
-        match result {
-            Ok(()) => return Ok(true),
-            Err(Error::Io(error)) => return Err(error),
-            Err(_) => {}
-        }
-    }
-    Ok(false)
 }
 
 /// Decodes LZF, which is a series of literal runs and of references to earlier output. `None` unless the result has this length.

@@ -16,7 +16,6 @@ mod stream;
 mod tests;
 mod value;
 
-pub(crate) use input::has_valid_checksum;
 pub(crate) use value::{Contents, Unsupported};
 
 use bytes::Bytes;
@@ -63,6 +62,11 @@ pub(crate) enum Error {
     UnknownType { key: String, code: u8 },
     #[error("it goes on after its end, as an append-only file does; use the file that BGSAVE writes")]
     TrailingData,
+    #[error(
+        "it is only the base of an append-only log, and lacks all later writes. Load from the server's URL instead, if need be \
+         after starting `redis-server --appendonly yes --dir DIR` on a copy of its directory"
+    )]
+    AppendOnlyBase,
     #[error(transparent)]
     Io(io::Error),
 }
@@ -90,8 +94,8 @@ pub(crate) enum Note {
     Functions,
     #[error("the snapshot has data of modules besides their keys, such as search indexes, which is left out")]
     ModuleData,
-    #[error("this is only the base of an append-only file, without the later writes; BGSAVE writes a current snapshot")]
-    AppendOnlyBase,
+    #[error("the snapshot has no checksum, so damage to its values cannot be detected")]
+    NoChecksum,
 }
 
 pub(crate) struct Reader<R> {
@@ -99,6 +103,9 @@ pub(crate) struct Reader<R> {
     dialect: Dialect,
     database: u64,
     is_finished: bool,
+    is_append_only_base: bool,
+    /// When the server began to save the snapshot, in Unix milliseconds; 0 unless the part that has been read says so.
+    pub saved_ms: u64,
     /// Each once, in the order of the file.
     pub notes: Vec<Note>,
 }
@@ -106,6 +113,16 @@ pub(crate) struct Reader<R> {
 /// True if a file that starts with these bytes is a snapshot.
 pub(crate) fn is_snapshot(head: &[u8]) -> bool {
     dialect_of(head).is_some()
+}
+
+/// Reads a snapshot to its end. The last bytes alone prove nothing, since zeros there also mean that it has no checksum.
+pub(crate) fn check(source: impl Read) -> Result<(), Error> {
+    /// Enough for a property, and for the name of a key in an error. Larger values are passed over without being decoded.
+    const VALUE_BYTES_MAX: u64 = 512;
+
+    let mut reader = Reader::open(source, VALUE_BYTES_MAX)?;
+    while reader.read()?.is_some() {}
+    Ok(())
 }
 
 fn dialect_of(head: &[u8]) -> Option<Dialect> {
@@ -126,7 +143,7 @@ impl<R: Read> Reader<R> {
         };
 
         let dialect = dialect_of(&header).ok_or(Error::NotASnapshot)?;
-        Ok(Reader { input, dialect, database: 0, is_finished: false, notes: Vec::new() })
+        Ok(Reader { input, dialect, database: 0, is_finished: false, is_append_only_base: false, saved_ms: 0, notes: Vec::new() })
     }
 
     /// The next key, or `None` once the checksum has been verified. Do not call it again after an error.
@@ -135,10 +152,7 @@ impl<R: Read> Reader<R> {
         while !self.is_finished {
             self.input.renew_budget();
             match self.input.byte()? {
-                opcode::END => {
-                    self.input.finish()?;
-                    self.is_finished = true;
-                }
+                opcode::END => self.finish()?,
                 opcode::SELECT => self.database = self.input.number()?,
                 opcode::EXPIRY_MS => expiry_ms = Some(self.input.time_ms()?),
                 opcode::FREQUENCY => self.input.skip(1)?,
@@ -168,6 +182,16 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
+    fn finish(&mut self) -> Result<(), Error> {
+        let has_checksum = self.input.finish()?;
+        if !has_checksum {
+            self.note(Note::NoChecksum);
+        }
+
+        self.is_finished = true;
+        if self.is_append_only_base { Err(Error::AppendOnlyBase) } else { Ok(()) }
+    }
+
     fn read_key(&mut self, code: u8, expiry_ms: Option<u64>) -> Result<Entry, Error> {
         let name = self.input.string()?;
         let Some(contents) = value::read(&mut self.input, code, self.dialect)? else {
@@ -182,8 +206,11 @@ impl<R: Read> Reader<R> {
     fn read_property(&mut self) -> Result<(), Error> {
         let name = self.input.string()?;
         let value = self.input.string()?;
-        if name == "aof-base" && value == "1" {
-            self.note(Note::AppendOnlyBase);
+        let number: Option<u64> = str::from_utf8(&value).ok().and_then(|digits| digits.parse().ok());
+        match (&name[..], number) {
+            (b"aof-base", Some(1)) => self.is_append_only_base = true,
+            (b"ctime", Some(seconds)) => self.saved_ms = seconds.saturating_mul(1_000),
+            _ => {}
         }
         Ok(())
     }

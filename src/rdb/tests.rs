@@ -22,15 +22,19 @@ fn a_truncated_or_changed_snapshot_is_refused() {
         let mut changed = SNAPSHOT.to_vec();
         changed[index] ^= 0x10;
 
-        for invalid in [&SNAPSHOT[..index], &changed] {
+        // Zeros in place of the checksum alone are valid.
+        let mut zeroed = SNAPSHOT.to_vec();
+        zeroed[index.min(SNAPSHOT.len() - 9)..].fill(0);
+
+        for invalid in [&SNAPSHOT[..index], &changed, &zeroed] {
+            assert!(check(invalid).is_err(), "byte {index}");
             assert!(read_all(invalid, 1 << 20).is_err(), "byte {index}");
         }
-        assert!(!has_valid_checksum(io::Cursor::new(changed)).unwrap());
     }
 
     for valid in [SNAPSHOT.to_vec(), [SNAPSHOT, &[b'e'; 40]].concat()] {
         assert_eq!(read_all(&valid, 1 << 20).unwrap().len(), 26);
-        assert!(has_valid_checksum(io::Cursor::new(valid)).unwrap());
+        check(&valid[..]).unwrap();
     }
     assert!(matches!(read_all(&[SNAPSHOT, b"*1\r\n"].concat(), 1 << 20), Err(Error::TrailingData)));
 }

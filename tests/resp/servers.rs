@@ -3,6 +3,7 @@
 use crate::harness::process::{self, CommandOutput, PROGRAM};
 use crate::harness::{Cluster, Frontend, free_ports, tools, until};
 use crate::resp_client::Redis;
+use std::path::Path;
 use std::process::Stdio;
 use tokio::net::TcpStream;
 
@@ -26,6 +27,17 @@ pub struct Servers {
     _redis_server: tokio::process::Child,
 }
 
+/// Starts a Redis, and returns its port. It ends when the process is dropped.
+pub async fn start_redis(folder: &Path, flags: &[&str]) -> (u16, tokio::process::Child) {
+    let port = free_ports(1);
+    let mut command = tokio::process::Command::new("redis-server");
+    command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--enable-debug-command", "yes"]).args(flags);
+    let server = command.current_dir(folder).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+
+    until("redis-server listens", async || TcpStream::connect(("127.0.0.1", port)).await.ok()).await;
+    (port, server)
+}
+
 impl Servers {
     /// Returns `None` if Redis 7.0 is not installed.
     pub async fn start(name: &str) -> Option<Servers> {
@@ -41,14 +53,8 @@ impl Servers {
             Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&[&["--resp-allow", "flush"], flags].concat());
         let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await;
 
-        let port = free_ports(1);
-        let mut command = tokio::process::Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--enable-debug-command", "yes"]);
-        let _redis_server = command.current_dir(cluster.folder.path()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-
-        let address = format!("127.0.0.1:{port}");
-        until("redis-server listens", async || TcpStream::connect(&address).await.ok()).await;
-        Some(Servers { cluster, redis: Redis::connect(&address).await, port, _redis_server })
+        let (port, _redis_server) = start_redis(cluster.folder.path(), &[]).await;
+        Some(Servers { cluster, redis: Redis::connect(&format!("127.0.0.1:{port}")).await, port, _redis_server })
     }
 
     /// Runs a script in the cluster's folder, where `henge` and `redis` are clients, `$URL` is that of Redis, and `$F` is the

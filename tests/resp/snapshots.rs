@@ -99,7 +99,7 @@ async fn nothing_is_left_out_silently() {
     assert_replies(&mut serial, &[("XAUTOCLAIM released g other 60000 0", "[0-0 [[1-1 [f v]]] []]"), ("FLUSHALL", "+OK")]).await;
 
     let damaged = servers.shell("head -c 3000 $F/redis-8.8.rdb >short.rdb; henge load short.rdb --serial", 4).await;
-    assert_contains(&damaged.stderr, &["damaged or truncated", "nothing was loaded"]);
+    assert_contains(&damaged.stderr, &["truncated at byte 3000", "nothing was loaded"]);
     assert_eq!(serial.call("DBSIZE").await, ":0");
     for flags in ["", "--serial", "--dry-run"] {
         assert_contains(&servers.shell(&format!("henge load - {flags} <short.rdb"), 4).await.stderr, &["truncated at byte 3000"]);

@@ -68,8 +68,10 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
     for partition in copies.partitions() {
         let others = copies.keys(partition, &prefix).into_iter().filter(|key| !is_bucket_key(key) && filter.contains(key));
         for key in buckets.drain(..).chain(others) {
-            let (snapshot, is_corrupt) = copies.read(&key, started_ms)?;
+            let (snapshot, is_corrupt) = copies.read_as_written(&key, started_ms)?;
             let damage = match write_key(&mut copies, &key, snapshot, &mut sink).await? {
+                // The data of an object that has expired may have been collected.
+                false if !is_corrupt && copies.read(&key, started_ms)?.0.objects().next().is_none() => continue,
                 false => "no directory has all the data of its large object",
                 true if is_corrupt => "its record is corrupt, and no other directory has the same version",
                 true => continue,

@@ -6,6 +6,7 @@ use super::key_set::{KEYS_MAX, KeySet};
 use super::sample::{PathSample, SampledPath};
 use super::source::{Job, Source};
 use super::{is_expired, lock};
+use crate::cli::clock::RemoteClock;
 use crate::cli::output::key_label;
 use crate::cli::transfer::download_whole;
 use crate::client::Client;
@@ -23,6 +24,7 @@ use std::sync::{Arc, Mutex};
 /// State shared by the verification workers.
 pub(super) struct Verify {
     pub(super) client: Client,
+    clock: RemoteClock,
     pub(super) source: Arc<Source>,
     pub(super) r: Quorum,
     pub(super) equal: AtomicU64,
@@ -48,12 +50,12 @@ struct Difference {
 const ATTEMPTS_MAX: u32 = 20;
 
 impl Verify {
-    pub(super) fn new(client: Client, source: Arc<Source>, r: Quorum, paths: usize) -> Verify {
+    pub(super) fn new(client: Client, clock: RemoteClock, source: Arc<Source>, r: Quorum, paths: usize) -> Verify {
         let differences = Mutex::new(Differences { tally: Tally::default(), keys: KeySet::new(KEYS_MAX / 2) });
         let equal = AtomicU64::new(0);
         let expired = AtomicU64::new(0);
         let sample = Mutex::new(PathSample::new(paths));
-        Verify { client, source, r, equal, expired, differences, sample }
+        Verify { client, clock, source, r, equal, expired, differences, sample }
     }
 
     /// Worker loop: verifies records until the input ends.
@@ -88,7 +90,7 @@ impl Verify {
 
     async fn check_record(&self, Job { record, is_repeat }: &Job) {
         let Record { key, content, expiry_ms, .. } = record;
-        if is_expired(record) {
+        if is_expired(record, &self.clock) {
             self.expired.fetch_add(1, Ordering::Relaxed);
             return;
         }

@@ -4,6 +4,7 @@ use super::super::load_input::{Content, Record};
 use super::super::tally::Tally;
 use super::source::Source;
 use super::{is_expired, lock};
+use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
 use crate::client::Client;
 use crate::client::upload::UploadError;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 /// State shared by the load workers.
 pub(super) struct Load {
     pub(super) client: Client,
+    clock: RemoteClock,
     compatibility: Compatibility,
     pub(super) source: Arc<Source>,
     pub(super) w: Quorum,
@@ -57,6 +59,7 @@ pub(super) struct RejectedRecord {
 impl Load {
     pub(super) fn new(
         client: Client,
+        clock: RemoteClock,
         compatibility: Compatibility,
         source: Arc<Source>,
         w: Quorum,
@@ -64,6 +67,7 @@ impl Load {
     ) -> Load {
         Load {
             client,
+            clock,
             compatibility,
             source,
             w,
@@ -98,7 +102,7 @@ impl Load {
     }
 
     async fn write(&self, record: &Record) {
-        if is_expired(record) {
+        if is_expired(record, &self.clock) {
             return increment(&self.counts.expired);
         }
 

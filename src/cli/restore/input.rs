@@ -4,15 +4,16 @@ use super::bookmark::{Bookmark, FileCursor};
 use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
+use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::message::journal_key::needs_upgrade;
-use crate::message::{DatabaseId, Failure, KeySnapshot, Restored};
+use crate::message::{DatabaseId, Failure, KeySnapshot, Restored, key_name};
 use crate::ring::partition_of;
 use crate::serial::Dataset;
-use crate::system::wall_ms;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -34,6 +35,7 @@ pub(super) type Batch = Vec<(Bytes, Bytes)>;
 /// The cluster that is written to.
 pub(super) struct Destination {
     pub partitions: u16,
+    pub clock: RemoteClock,
     pub compatibility: Compatibility,
 }
 
@@ -50,6 +52,8 @@ pub(super) enum Item {
     Data(Bytes),
     /// See [`Record::Cancel`].
     Cancel,
+    /// The databases that are not selected, but have keys with the prefix.
+    OtherDatabases(BTreeSet<DatabaseId>),
     /// The last item.
     End(Result<Summary, ReadError>),
 }
@@ -84,10 +88,11 @@ impl Input {
         source: impl Read + Send + 'static,
         cursor: Option<FileCursor>,
         filter: KeyFilter,
-        Destination { partitions, compatibility }: Destination,
+        Destination { partitions, clock, compatibility }: Destination,
     ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
-        let mut batcher = Batcher { sender, compatibility, batches: vec![PendingBatch::default(); partitions.into()], bytes: 0 };
+        let mut batcher =
+            Batcher { sender, clock, compatibility, batches: vec![PendingBatch::default(); partitions.into()], bytes: 0 };
 
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             let read = batcher.read_all(source, cursor, &filter);
@@ -176,6 +181,7 @@ impl AsyncRead for ObjectData<'_> {
 
 struct Batcher {
     sender: mpsc::Sender<Item>,
+    clock: RemoteClock,
     compatibility: Compatibility,
     /// Indexed by partition.
     batches: Vec<PendingBatch>,
@@ -195,10 +201,14 @@ impl Batcher {
     fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, filter: &KeyFilter) -> Result<Summary, ReadError> {
         let mut reader = Reader::open(source)?;
         let mut is_selected = false;
+        let mut other_databases = BTreeSet::new();
         loop {
             let record = reader.read()?;
             if let Record::Key { key, snapshot, .. } = &record {
                 is_selected = filter.contains(key) && self.admit(key, snapshot)?;
+                if filter.misses_only_database(DatabaseId::of(key), key_name(key)) {
+                    other_databases.insert(DatabaseId::of(key));
+                }
             }
 
             match record {
@@ -217,6 +227,12 @@ impl Batcher {
                     {
                         self.send_serial(database, filter.extract(dataset.clone()))?;
                     }
+                    for (database, dataset) in reader.serial_databases() {
+                        if dataset.keys().iter().any(|(name, _)| filter.misses_only_database(database, name)) {
+                            other_databases.insert(database);
+                        }
+                    }
+                    self.send(Item::OtherDatabases(other_databases))?;
                     return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
                 }
             }
@@ -227,7 +243,7 @@ impl Batcher {
     fn admit(&self, key: &Bytes, snapshot: &KeySnapshot) -> io::Result<bool> {
         let Err(failure) = self.compatibility.check_snapshot(key, snapshot) else { return Ok(true) };
 
-        let has_expired = KeySnapshot::of(snapshot.entry(), wall_ms()).is_empty();
+        let has_expired = KeySnapshot::of(snapshot.entry(), self.clock.earliest_ms()).is_empty();
         self.send(Item::Skipped(key.clone(), if has_expired { Ok(Restored::Expired) } else { Err(failure) }))?;
         Ok(false)
     }

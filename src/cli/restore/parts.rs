@@ -10,7 +10,6 @@ use crate::cli::backup::summary::quoted;
 use crate::client::upload::{INTERRUPTIONS_MAX, UploadError};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
 use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
-use crate::system::wall_ms;
 use bytes::Bytes;
 
 /// A key that is being restored part by part.
@@ -34,7 +33,7 @@ struct Probe {
 pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input) -> Result<Option<Restored>, Failure> {
     let LargeKey { key, snapshot, bookmark } = large;
     let mut state = KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), bookmark: bookmark.as_ref(), written: None };
-    let is_expired = KeySnapshot::of(snapshot.entry(), wall_ms()).is_empty();
+    let is_expired = KeySnapshot::of(snapshot.entry(), target.clock.earliest_ms()).is_empty();
     let restored = if is_expired { Ok(Some(Restored::Expired)) } else { state.write_all(input).await };
     if restored.as_ref().is_err_and(|failure| !super::is_rejection(failure)) {
         // This ends the whole restore, so the rest of the key's data need not be read.
@@ -178,7 +177,7 @@ impl KeyInParts<'_> {
     /// The key's digest, as of now, after each number of parts from none to all.
     fn digests(&self) -> Vec<u128> {
         let mut sum = 0u128;
-        let now_ms = wall_ms();
+        let now_ms = self.target.clock.earliest_ms();
         let sums = self.parts.iter().map(|part| {
             sum = sum.wrapping_add(KeySnapshot::of(part.entry(), now_ms).digest());
             sum

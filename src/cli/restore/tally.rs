@@ -6,6 +6,7 @@ use crate::cli::{Exit, output};
 use crate::message::{DatabaseId, Failure, Restored};
 use indicatif::ProgressBar;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(super) struct Tally {
@@ -15,11 +16,20 @@ pub(super) struct Tally {
     rejected: u64,
     first_conflicts: Vec<Vec<u8>>,
     first_rejected: Vec<(Vec<u8>, Failure)>,
+    /// The databases that are not selected, but have keys with the prefix.
+    pub other_databases: BTreeSet<DatabaseId>,
 }
 
 impl Tally {
     pub fn new(progress: &ProgressBar) -> Tally {
-        Tally { progress: progress.clone(), counts: [0; 5], rejected: 0, first_conflicts: Vec::new(), first_rejected: Vec::new() }
+        Tally {
+            progress: progress.clone(),
+            counts: [0; 5],
+            rejected: 0,
+            first_conflicts: Vec::new(),
+            first_rejected: Vec::new(),
+            other_databases: BTreeSet::new(),
+        }
     }
 
     pub fn add(&mut self, key: &[u8], result: Result<Restored, Failure>) {
@@ -87,7 +97,7 @@ impl Tally {
         }
     }
 
-    fn keys(&self) -> u64 {
+    pub fn keys(&self) -> u64 {
         self.counts.iter().sum::<u64>() + self.rejected
     }
 }

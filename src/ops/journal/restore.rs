@@ -4,7 +4,7 @@ use super::Journal;
 use super::catch_up::CatchUpError;
 use crate::message::journal_key::JournalKey;
 use crate::message::{FailureKind, RequestError, RestoreMode, Restored};
-use crate::ops::{Backend, Runtime};
+use crate::ops::Backend;
 use crate::serial::{Catalog, Dataset, Effect, Head, Item, KeyChange, Record, Replay, Snapshot};
 
 /// A record ends with the key that takes it over this size. Most then fit one entry, for which no other writer has to wait.
@@ -13,20 +13,20 @@ const PAUSE_ATTEMPTS_MAX: usize = 100;
 
 impl<B: Backend> Journal<'_, B> {
     /// Restores some of the keys of `source`, from the one with index `first`, and returns the result for each. `copy` is kept
-    /// between calls. A call that fails can be repeated.
+    /// between calls. A call that fails can be repeated. `wall_ms` is the time of the cluster.
     pub(crate) async fn restore(
         &self,
         copy: &mut Replay,
         source: &Dataset,
         first: usize,
         mode: RestoreMode,
+        wall_ms: u64,
     ) -> Result<Vec<Restored>, RequestError> {
         self.catch_up(copy, &mut |_, _| {}).await?;
         if copy.is_inside_record() && self.yield_to_writer(copy.head).await? {
             return Ok(Vec::new());
         }
 
-        let wall_ms = self.backend.runtime().wall_ms();
         let mut record = Record { time_ms: copy.dataset.time_ms, effects: Vec::new() };
         let mut bytes = 0;
         let mut results = Vec::new();

@@ -5,6 +5,7 @@ use super::serial::SerialPort;
 use super::server::Server;
 use super::summary::Summary;
 use super::{Args, Batch, Exit, GlobalArgs, KeyName, Sink};
+use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
 use crate::cli::layout::plural;
 use crate::cli::load::requests_in_flight;
@@ -14,18 +15,18 @@ use crate::cli::size::format_size;
 use crate::message::journal_key::needs_upgrade;
 use crate::message::{DatabaseId, Failure};
 use crate::rdb::Entry;
-use crate::system::wall_ms;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
 pub(super) struct Destination {
     port: Port,
+    clock: RemoteClock,
     progress: ProgressBar,
     pub summary: Summary,
     /// If set, a key that is missing or has expired is deleted, since henge may have an earlier version.
     pub deletes: bool,
     /// How far an expiry may be from that of the source, in milliseconds.
-    pub expiry_slack_ms: u64,
+    expiry_slack_ms: u64,
     /// The `--serial-memory` of the peers, if this writes to serial databases and a peer has reported it.
     memory_bytes_max: Option<u64>,
 }
@@ -45,26 +46,42 @@ impl Port {
 }
 
 impl Destination {
-    pub async fn connect(args: &Args, global: &GlobalArgs, progress: &ProgressBar) -> Result<Destination, Exit> {
+    /// Connects to the cluster. If the keys come from a `server`, that will give their expiries in the time of the cluster.
+    pub async fn connect(
+        args: &Args,
+        global: &GlobalArgs,
+        progress: &ProgressBar,
+        server: Option<&mut Server>,
+    ) -> Result<Destination, Exit> {
         let client = global.connect().await?;
         let compatibility = Compatibility::of_cluster(global).await;
         let patience = Patience::new(args.patience, progress);
         let mut summary = Summary::new(args.verify);
         let mut memory_bytes_max = None;
 
+        let mut clock = RemoteClock::of_cluster(&client).await?;
+        let mut expiry_slack_ms = 0;
+        if let Some(server) = server {
+            if clock.is_local {
+                clock = server.clock;
+            }
+            summary.notes.extend(server.adapt_expiries(&clock));
+            expiry_slack_ms = server.expiry_slack_ms();
+        }
+
         let port = if !args.redis.serial {
             let in_flight = requests_in_flight(&client, args, global).await;
-            Port::First(FirstPort { client, compatibility, patience, in_flight, r: args.r, w: args.w })
+            Port::First(FirstPort { client, clock, compatibility, patience, in_flight, r: args.r, w: args.w })
         } else if compatibility.may_have_serial_databases() {
             summary.serial_memory_bytes = Some(0);
             if !args.verify {
                 memory_bytes_max = shared_options::serial_memory_bytes(&client).await;
             }
-            Port::Serial(Box::new(SerialPort::new(client, patience)))
+            Port::Serial(Box::new(SerialPort::new(client, clock, patience)))
         } else {
             return Err(Failure::from(needs_upgrade()).into());
         };
-        Ok(Destination { port, progress: progress.clone(), summary, deletes: false, expiry_slack_ms: 0, memory_bytes_max })
+        Ok(Destination { port, clock, progress: progress.clone(), summary, deletes: false, expiry_slack_ms, memory_bytes_max })
     }
 
     /// Reports the keys that henge has and the server lacks.
@@ -107,7 +124,7 @@ impl Sink for Destination {
             summary.begin(&key);
         }
 
-        let now_ms = wall_ms();
+        let now_ms = self.clock.earliest_ms();
         missing.extend(entries.extract_if(.., |entry| entry.has_expired(now_ms)).map(|entry| KeyName::of(&entry)));
         if !self.deletes {
             summary.expired += missing.drain(..).len() as u64;

@@ -8,7 +8,6 @@ use crate::cli::layout::{plural, table};
 use crate::cli::output::{bytes_text, print_line};
 use crate::ops::redis::INDEX_BYTES_PER_KEY;
 use crate::rdb::{Contents, Entry};
-use crate::system::wall_ms;
 use crate::wire::escaped;
 use serde::Serialize;
 use serde_json::json;
@@ -47,12 +46,11 @@ struct Fit {
 
 impl Sink for Survey {
     async fn take(&mut self, batch: Batch) -> Result<(), Exit> {
-        let now_ms = wall_ms();
         for entry in batch.entries {
-            if entry.has_expired(now_ms) {
+            if entry.has_expired(batch.source_ms) {
                 self.expired += 1;
             } else {
-                self.add(entry, now_ms);
+                self.add(entry, batch.source_ms);
             }
         }
         Ok(())

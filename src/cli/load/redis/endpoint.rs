@@ -32,8 +32,13 @@ pub(super) struct Url {
     pub database: Option<u64>,
 }
 
+/// True for a URL of any scheme. As the name of a missing file, it would be printed with its password.
 pub(in crate::cli::load) fn is_url(text: &str) -> bool {
-    strip_scheme(text).is_some()
+    text.contains("://")
+}
+
+pub(super) fn sentinel_refusal() -> Exit {
+    Exit::new(Exit::USAGE, "that is a sentinel: give redis:// and the address that SENTINEL GET-MASTER-ADDR-BY-NAME returns")
 }
 
 /// The rest of a URL, and whether it has TLS.
@@ -74,6 +79,10 @@ impl Url {
 
 impl Endpoint {
     pub fn parse(text: &str, options: &Options, timeout: Duration) -> Result<Endpoint, Exit> {
+        if text.split_once("://").is_some_and(|(scheme, _)| scheme.to_lowercase().contains("sentinel")) {
+            return Err(sentinel_refusal());
+        }
+
         // The text may have a password.
         let invalid = || Exit::new(Exit::USAGE, "the URL is invalid: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]");
         let mut url = Url::parse(text).ok_or_else(invalid)?;

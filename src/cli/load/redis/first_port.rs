@@ -5,8 +5,9 @@ use super::record::{DISTANT_EXPIRY_MS, first_port_record};
 use super::summary::Summary;
 use super::{Exit, KeyName};
 use crate::auth::BucketKey;
+use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
-use crate::cli::load::{is_expired, verify, write};
+use crate::cli::load::{verify, write};
 use crate::cli::load_input::Record;
 use crate::cli::patience::Patience;
 use crate::client::Client;
@@ -14,13 +15,13 @@ use crate::message::{DatabaseId, Failure, Quorum, RequestError, key_name};
 use crate::ops::s3::bucket_exists;
 use crate::ops::{Change, Scan, Write, WriteOptions, is_transient};
 use crate::rdb::Entry;
-use crate::system::wall_ms;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 
 pub(super) struct FirstPort {
     pub client: Client,
+    pub clock: RemoteClock,
     pub compatibility: Compatibility,
     pub patience: Patience,
     pub in_flight: usize,
@@ -34,8 +35,7 @@ enum Update {
 }
 
 /// The records of the keys that fit.
-fn convert(entries: Vec<Entry>, summary: &mut Summary) -> Vec<(KeyName, Record)> {
-    let now_ms = wall_ms();
+fn convert(entries: Vec<Entry>, now_ms: u64, summary: &mut Summary) -> Vec<(KeyName, Record)> {
     let mut records = Vec::with_capacity(entries.len());
     for entry in entries {
         match first_port_record(&entry, now_ms) {
@@ -51,7 +51,8 @@ fn convert(entries: Vec<Entry>, summary: &mut Summary) -> Vec<(KeyName, Record)>
 
 impl FirstPort {
     pub async fn write(&self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
-        let puts = convert(entries, summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
+        let puts =
+            convert(entries, self.clock.earliest_ms(), summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
         let deletes = missing.into_iter().filter_map(|name| name.first_port_key().ok().map(|key| (name, Update::Delete(key))));
 
         let send = async |(name, update): (KeyName, Update)| {
@@ -86,13 +87,14 @@ impl FirstPort {
             let result = verify::compare(&self.client, self.r, &record.key, "", &verify::expected_value(&record.content)).await;
             (name, record, result)
         };
-        let mut results = stream::iter(convert(entries, summary)).map(read).buffer_unordered(self.in_flight);
+        let mut results =
+            stream::iter(convert(entries, self.clock.earliest_ms(), summary)).map(read).buffer_unordered(self.in_flight);
 
         let expiry = |at_ms: u64| (at_ms != 0).then_some(at_ms);
         while let Some((name, record, result)) = results.next().await {
             match result.and_then(|found_ms| compare_expiries(expiry(record.expiry_ms), expiry(found_ms), slack_ms)) {
                 Ok(()) => summary.matching += 1,
-                Err(_) if is_expired(&record) => summary.expired += 1,
+                Err(_) if record.expiry_ms != 0 && record.expiry_ms <= self.clock.latest_ms() => summary.expired += 1,
                 Err(difference) => summary.mismatched.add(&name, &difference),
             }
         }

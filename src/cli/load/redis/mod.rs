@@ -14,6 +14,7 @@ mod dry_run;
 mod endpoint;
 mod first_port;
 mod follow;
+mod pipelines;
 mod record;
 pub(crate) mod reply;
 mod serial;
@@ -22,7 +23,7 @@ mod snapshot;
 mod summary;
 
 pub(super) use endpoint::is_url;
-pub(super) use snapshot::is_damaged as is_damaged_snapshot;
+pub(super) use snapshot::check as check_snapshot;
 
 use super::{Args, Exit, GlobalArgs, progress_bar};
 use crate::ops::redis::FIRST_PORT_VALUE_BYTES_MAX;
@@ -56,6 +57,9 @@ pub(super) struct Options {
     /// Go on copying the keys that change. Ctrl-C catches up, and ends with exit code 0 once the writers have stopped
     #[arg(long, conflicts_with_all = ["verify", "dry_run"], help_heading = "Redis")]
     follow: bool,
+    /// Read only this node of a Redis Cluster; repeat the command for each of its masters
+    #[arg(long, help_heading = "Redis")]
+    one_node: bool,
     /// With rediss://, trust the CAs in this PEM file [default: those of the system]
     #[arg(long, value_name = "FILE", help_heading = "Redis")]
     redis_tls_ca: Option<PathBuf>,
@@ -81,6 +85,8 @@ struct Batch {
     /// The keys that a server no longer has.
     missing: Vec<KeyName>,
     bytes: usize,
+    /// The time of the source when it had these keys, in Unix milliseconds.
+    source_ms: u64,
 }
 
 /// Takes batches, one after the other.
@@ -90,7 +96,7 @@ trait Sink {
 
 impl Options {
     pub fn needs_server(&self) -> bool {
-        self.follow || self.has_tls_files()
+        self.follow || self.one_node || self.has_tls_files()
     }
 
     fn has_tls_files(&self) -> bool {
@@ -163,7 +169,7 @@ pub(super) async fn load_snapshot(
         return survey.report(&end.notes, global.json);
     }
 
-    let mut destination = Destination::connect(args, global, &progress).await?;
+    let mut destination = Destination::connect(args, global, &progress, None).await?;
     let end = pump(read, &mut destination).await?;
     progress.finish_and_clear();
 
@@ -176,18 +182,21 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
     check_flags(args)?;
     let endpoint = Endpoint::parse(url, &args.redis, Duration::from_secs(args.patience.into()))?;
     let mut server = Server::connect(&endpoint, args.redis.value_bytes_max()).await?;
-    let notes = server.notes().await?;
+    if !args.redis.one_node {
+        server.require_all_slots().await?;
+    }
+    let mut notes = server.notes().await?;
     let progress = progress_bar(Some(server.count_keys().await?));
 
     if args.redis.dry_run {
         let mut survey = Survey::of_commands(commands::served(&mut server).await?);
         pump(async |sender| server.read_all(sender, &progress).await, &mut survey).await?;
         progress.finish_and_clear();
+        notes.extend(server.final_notes().await?);
         return survey.report(&notes, global.json);
     }
 
-    let mut destination = Destination::connect(args, global, &progress).await?;
-    destination.expiry_slack_ms = server.expiry_slack_ms();
+    let mut destination = Destination::connect(args, global, &progress, Some(&mut server)).await?;
     let result = if args.redis.follow {
         follow::run(&endpoint, &mut server, &mut destination, &progress, global.json).await
     } else {
@@ -195,6 +204,10 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
     };
     progress.finish_and_clear();
 
+    // A copy that has failed may have left replies unread, and one that is whole no longer needs the server.
+    if result.is_ok() {
+        notes.extend(server.final_notes().await.unwrap_or_default());
+    }
     destination.summary.print(&notes, None, global.json)?;
     result?;
     destination.summary.check()

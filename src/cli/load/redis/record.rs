@@ -60,7 +60,8 @@ pub(super) fn first_port_record(entry: &Entry, wall_ms: u64) -> Result<Record, S
         Err(unsupported) => Err(unsupported.to_string()),
     }?;
 
-    let expiry_ms = entry.expiry_ms.map_or(0, |at_ms| if at_ms > wall_ms + TTL_MS_MAX { DISTANT_EXPIRY_MS } else { at_ms });
+    let expiry_ms =
+        entry.expiry_ms.map_or(0, |at_ms| if at_ms > wall_ms.saturating_add(TTL_MS_MAX) { DISTANT_EXPIRY_MS } else { at_ms });
     Ok(Record { line: 0, key, content, expiry_ms })
 }
 

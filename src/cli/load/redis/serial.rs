@@ -4,6 +4,7 @@ use super::destination::compare_expiries;
 use super::record::serial_item;
 use super::summary::Summary;
 use super::{Exit, KeyName};
+use crate::cli::clock::RemoteClock;
 use crate::cli::patience::Patience;
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
@@ -12,11 +13,11 @@ use crate::ops::journal::{Journal, RECORD_BYTES};
 use crate::rdb::Entry;
 use crate::serial::stream::{Group, Stream};
 use crate::serial::{Dataset, Effect, Head, Item, KeyChange, Value};
-use crate::system::wall_ms;
 use bytes::Bytes;
 
 pub(super) struct SerialPort {
     client: Client,
+    clock: RemoteClock,
     patience: Patience,
     /// Where each journal ended after the last write.
     heads: [Head; DatabaseId::COUNT],
@@ -65,8 +66,8 @@ fn is_same(found: &Value, expected: &Value) -> bool {
 }
 
 impl SerialPort {
-    pub fn new(client: Client, patience: Patience) -> SerialPort {
-        SerialPort { client, patience, heads: Default::default(), copy: None }
+    pub fn new(client: Client, clock: RemoteClock, patience: Patience) -> SerialPort {
+        SerialPort { client, clock, patience, heads: Default::default(), copy: None }
     }
 
     pub async fn write(&mut self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
@@ -113,7 +114,7 @@ impl SerialPort {
 
             match result {
                 Ok(()) => summary.matching += 1,
-                Err(_) if item.has_expired(wall_ms()) => summary.expired += 1,
+                Err(_) if item.has_expired(self.clock.latest_ms()) => summary.expired += 1,
                 Err(difference) => summary.mismatched.add(&key, &difference),
             }
         }
@@ -126,13 +127,14 @@ impl SerialPort {
         database: DatabaseId,
         mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>,
     ) -> Result<bool, Exit> {
+        let clock = self.clock;
         let keys = match self.read(database).await {
             Err(failure) if failure.is_permission_denied() => return Ok(false),
             dataset => dataset?.keys(),
         };
 
         for first in (0..keys.len()).step_by(SCAN_PAGE_KEYS_MAX) {
-            let now_ms = wall_ms();
+            let now_ms = clock.latest_ms();
             let page = keys.range(first..keys.len()).take(SCAN_PAGE_KEYS_MAX);
             visit(page.filter(|(_, item)| !item.has_expired(now_ms)).map(|(name, _)| name.clone()).collect()).await?;
         }

@@ -1,31 +1,34 @@
 //! Reads the keys of a running server with SCAN and DUMP, which need no fork and no rights of an administrator.
 
 use super::connection::{Command, Connection, command, number_in};
-use super::endpoint::{Endpoint, Url};
+use super::endpoint::{Endpoint, Url, sentinel_refusal};
+use super::pipelines::Pipelines;
 use super::reply::Reply;
 use super::{Batch, Exit, KeyName};
+use crate::cli::clock::RemoteClock;
 use crate::rdb::{Entry, payload};
+use crate::wire::escaped;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use std::collections::{BTreeMap, HashSet};
+use std::time::Instant;
 use tokio::sync::mpsc;
 
-/// The server builds all replies of a pipeline in its memory, so the number of keys follows the size of their values.
-const PIPELINE_BYTES: usize = 1 << 20;
-/// A full cache evicts keys to make room for replies, unless they fit the buffer that every connection has.
-const FULL_SERVER_PIPELINE_BYTES: usize = 8 << 10;
-const PIPELINE_KEYS_MAX: usize = 1_000;
+/// If the clocks of the server and the cluster differ by no more, expiries are copied exactly.
+const CLOCK_TOLERANCE_MS: u64 = 2_000;
 /// Before Redis 7, an expiry is the sum of two replies.
 const RELATIVE_EXPIRY_SLACK_MS: u64 = 1_000;
 
 pub(super) struct Server {
     pub connection: Connection,
     pub url: Url,
+    pub clock: RemoteClock,
+    /// How far the clock of the cluster is ahead of the server's.
+    cluster_lead_ms: i64,
     value_bytes_max: u64,
     /// True if it has PEXPIRETIME.
     has_absolute_expiries: bool,
-    pipeline_bytes: usize,
-    pipeline_keys: usize,
+    pipelines: Pipelines,
 }
 
 /// A field of a value such as `keys=1,expires=0`.
@@ -41,11 +44,10 @@ impl Server {
     pub async fn connect(endpoint: &Endpoint, value_bytes_max: u64) -> Result<Server, Exit> {
         let mut connection = Connection::open(endpoint).await?;
         if connection.info("server").await?.iter().any(|(name, value)| name.ends_with("_mode") && value == "sentinel") {
-            return Err(Exit::new(
-                Exit::USAGE,
-                "that is a sentinel: give the address that SENTINEL GET-MASTER-ADDR-BY-NAME returns",
-            ));
+            return Err(sentinel_refusal());
         }
+
+        let pipelines = Pipelines::new(&mut connection).await?;
 
         // From Redis 7.2 on, the reads then leave the order of evictions alone.
         connection.try_call("CLIENT NO-TOUCH ON").await?;
@@ -54,18 +56,53 @@ impl Server {
         // Without this, a replica in a Redis Cluster refers every read to its master.
         connection.try_call("READONLY").await?;
 
-        let memory = connection.info("memory").await?;
-        let limit = number_in(&memory, "maxmemory").filter(|limit| *limit > 0);
-        let is_full =
-            limit.zip(number_in(&memory, "used_memory")).is_some_and(|(limit, used)| used + 4 * PIPELINE_BYTES as u64 > limit);
-        let pipeline_bytes = if is_full { FULL_SERVER_PIPELINE_BYTES } else { PIPELINE_BYTES };
+        let asked = Instant::now();
+        let time = connection.call("TIME").await?;
+        let clock = RemoteClock::new(time_ms(&time).ok_or_else(|| connection.remote.refused("TIME", &time))?, asked);
 
         let url = endpoint.url.clone();
-        Ok(Server { connection, url, value_bytes_max, has_absolute_expiries, pipeline_bytes, pipeline_keys: 1 })
+        Ok(Server { connection, url, clock, cluster_lead_ms: 0, value_bytes_max, has_absolute_expiries, pipelines })
     }
 
+    /// Fails if the server has only a part of the keys of a Redis Cluster.
+    pub async fn require_all_slots(&mut self) -> Result<(), Exit> {
+        if number_in(&self.connection.info("cluster").await?, "cluster_enabled") != Some(1) {
+            return Ok(());
+        }
+
+        // The user may lack the right to this command, and the message then names no masters.
+        let nodes = self.connection.try_call("CLUSTER NODES").await?;
+        let masters = Vec::from_iter(nodes.text().unwrap_or_default().lines().filter_map(slot_owner));
+        if let [(_, true)] = masters[..] {
+            return Ok(());
+        }
+
+        let addresses = Vec::from_iter(masters.iter().map(|(address, _)| escaped(address).to_string())).join(", ");
+        let addresses = if masters.is_empty() { "CLUSTER NODES lists them" } else { &addresses };
+        let problem = "that is one node of a Redis Cluster, and has only a part of its keys; nothing was read";
+        Err(Exit::new(Exit::REFUSED, format!("{problem}. Run this command with --one-node for each master: {addresses}")))
+    }
+
+    /// Lets each key keep the time that it has left by the server's clock. Returns a note if that moves the expiries.
+    pub fn adapt_expiries(&mut self, cluster: &RemoteClock) -> Option<String> {
+        self.cluster_lead_ms = cluster.lead_ms(&self.clock);
+        if self.expiry_shift_ms() == 0 {
+            return None;
+        }
+
+        let seconds = self.cluster_lead_ms.unsigned_abs().div_ceil(1_000);
+        let direction = if self.cluster_lead_ms > 0 { "behind" } else { "ahead of" };
+        Some(format!("the server's clock is {seconds} s {direction} that of henge, so expiries are moved to keep each key's TTL"))
+    }
+
+    fn expiry_shift_ms(&self) -> i64 {
+        if self.cluster_lead_ms.unsigned_abs() > CLOCK_TOLERANCE_MS { self.cluster_lead_ms } else { 0 }
+    }
+
+    /// How far an expiry may be from the one that an earlier load has read, which compared the clocks for itself.
     pub fn expiry_slack_ms(&self) -> u64 {
-        if self.has_absolute_expiries { 0 } else { RELATIVE_EXPIRY_SLACK_MS }
+        let of_clocks = 2 * self.cluster_lead_ms.unsigned_abs().min(CLOCK_TOLERANCE_MS);
+        if self.has_absolute_expiries { of_clocks } else { of_clocks + RELATIVE_EXPIRY_SLACK_MS }
     }
 
     /// The number of keys in each database that has any.
@@ -85,14 +122,8 @@ impl Server {
         if self.databases().await?.into_keys().any(|database| !self.url.covers(database)) {
             notes.push("the server has keys in other databases than that of the URL, which are left out".into());
         }
-        if self.connection.info("cluster").await?.get("cluster_enabled").is_some_and(|flag| flag == "1") {
-            notes.push("this is one node of a Redis Cluster; load each of the other masters too".into());
-        }
         if self.connection.info("replication").await?.get("master_link_status").is_some_and(|status| status != "up") {
             notes.push("the server is a replica that has lost its master, and may lack recent writes".into());
-        }
-        if self.pipeline_bytes == FULL_SERVER_PIPELINE_BYTES {
-            notes.push("the server is near its maxmemory, so it was read slowly, and may have evicted some keys meanwhile".into());
         }
         if !self.connection.try_call("FUNCTION LIST").await?.elements().is_empty() {
             notes.push("the server has Redis functions, which henge does not run".into());
@@ -105,6 +136,11 @@ impl Server {
             ));
         }
         Ok(notes)
+    }
+
+    /// How the reading has gone.
+    pub async fn final_notes(&mut self) -> Result<Vec<String>, Exit> {
+        self.pipelines.notes(&mut self.connection).await
     }
 
     /// Reads at least the keys that exist throughout.
@@ -124,13 +160,14 @@ impl Server {
         let mut cursor = 0;
 
         loop {
-            let reply = self.connection.call(&format!("SCAN {cursor} COUNT {PIPELINE_KEYS_MAX}")).await?;
+            let page_keys = self.pipelines.next_page(&mut self.connection).await?;
+            let reply = self.connection.call(&format!("SCAN {cursor} COUNT {page_keys}")).await?;
             let [next, names] = reply.elements() else { return Err(self.connection.remote.refused("SCAN", &reply)) };
             let next: Option<u64> = next.text().and_then(|digits| digits.parse().ok());
             cursor = next.ok_or_else(|| self.connection.remote.refused("SCAN", &reply))?;
 
             // A scan can return a key twice, and two concurrent writes of it would conflict.
-            if batched_names.len() > batch.entries.len() + batch.missing.len() + PIPELINE_KEYS_MAX {
+            if batched_names.len() > batch.entries.len() + batch.missing.len() + page_keys {
                 batched_names = batch.entries.iter().map(|entry| entry.name.clone()).collect();
             }
             let names = names.elements().iter().filter_map(Reply::bytes).filter(|name| batched_names.insert(Bytes::clone(name)));
@@ -147,54 +184,53 @@ impl Server {
     /// Reads distinct keys, which are sorted by database.
     pub async fn read_named(&mut self, keys: Vec<KeyName>, sender: mpsc::Sender<Batch>) -> Result<(), Exit> {
         let mut batch = Batch::default();
-        for keys in keys.chunk_by(|key, next| key.database == next.database) {
+        for mut keys in keys.chunk_by(|key, next| key.database == next.database) {
             let database = keys[0].database;
             self.connection.call(&format!("SELECT {database}")).await?;
-            self.read_keys(database, &Vec::from_iter(keys.iter().map(|key| key.name.clone())), &mut batch, &sender).await?;
+
+            while !keys.is_empty() {
+                let page_keys = self.pipelines.next_page(&mut self.connection).await?;
+                let names = Vec::from_iter(keys.iter().take(page_keys).map(|key| key.name.clone()));
+                self.read_keys(database, &names, &mut batch, &sender).await?;
+                keys = &keys[names.len()..];
+            }
         }
         forward(&mut batch, &sender).await
     }
 
-    /// Adds keys of the selected database to a batch, which is sent whenever it is full.
+    /// Adds a page of keys of the selected database to a batch, which is sent whenever it is full.
     async fn read_keys(
         &mut self,
         database: u64,
-        mut names: &[Bytes],
+        names: &[Bytes],
         batch: &mut Batch,
         sender: &mpsc::Sender<Batch>,
     ) -> Result<(), Exit> {
-        while !names.is_empty() {
-            let (part, rest) = names.split_at(names.len().min(self.pipeline_keys));
-            let bytes = self.fetch(database, part, batch).await?;
-            self.pipeline_keys =
-                (part.len() * self.pipeline_bytes / bytes.max(1)).clamp(1, PIPELINE_KEYS_MAX.min(2 * self.pipeline_keys));
-
+        for names in self.pipelines.divide(&mut self.connection, names).await? {
+            self.fetch(database, names, batch).await?;
             if batch.is_full() {
                 forward(batch, sender).await?;
             }
-            names = rest;
         }
         Ok(())
     }
 
-    /// Returns the size of the payloads.
-    async fn fetch(&mut self, database: u64, names: &[Bytes], batch: &mut Batch) -> Result<usize, Exit> {
+    async fn fetch(&mut self, database: u64, names: &[Bytes], batch: &mut Batch) -> Result<(), Exit> {
         let expiry_command = if self.has_absolute_expiries { "PEXPIRETIME" } else { "PTTL" };
         let commands = [command("TIME")].into_iter().chain(on_each(expiry_command, names)).chain(on_each("DUMP", names));
         let replies = self.connection.pipeline(commands).await?;
         let (expiries, payloads) = replies[1..].split_at(names.len());
 
         let remote = &self.connection.remote;
-        let base_ms = if self.has_absolute_expiries { Some(0) } else { time_ms(&replies[0]) };
-        let base_ms = base_ms.ok_or_else(|| remote.refused("TIME", &replies[0]))?;
+        batch.source_ms = time_ms(&replies[0]).ok_or_else(|| remote.refused("TIME", &replies[0]))?;
+        let base_ms = if self.has_absolute_expiries { 0 } else { batch.source_ms };
+        let in_cluster_time = |ms: u64| ms.saturating_add(base_ms).saturating_add_signed(self.expiry_shift_ms());
 
-        let mut bytes = 0;
         for ((name, expiry), dumped) in names.iter().cloned().zip(expiries).zip(payloads) {
             match (expiry, dumped) {
                 (Reply::Integer(-2), _) | (Reply::Integer(_), Reply::Null) => batch.push_missing(KeyName { database, name }),
                 (Reply::Integer(expiry), Reply::Bytes(encoded)) => {
-                    let expiry_ms = u64::try_from(*expiry).ok().map(|ms| ms.saturating_add(base_ms));
-                    bytes += encoded.len();
+                    let expiry_ms = u64::try_from(*expiry).ok().map(in_cluster_time);
                     batch.push(Entry { database, name, expiry_ms, contents: payload::decode(encoded, self.value_bytes_max) });
                 }
                 (Reply::Integer(_), other) => return Err(remote.refused("DUMP", other)),
@@ -203,7 +239,7 @@ impl Server {
                 }
             }
         }
-        Ok(bytes)
+        Ok(())
     }
 
     /// Those of the names that a database lacks.
@@ -225,6 +261,13 @@ impl Server {
         }
         Ok(missing)
     }
+}
+
+/// The address in a line of CLUSTER NODES, and whether it is that of the server itself. `None` for a node without slots.
+fn slot_owner(line: &str) -> Option<(&str, bool)> {
+    let fields = Vec::from_iter(line.split(' '));
+    let [_id, addresses, flags, _master, _ping, _pong, _epoch, _link, _slots, ..] = fields[..] else { return None };
+    Some((addresses.split('@').next()?, flags.contains("myself")))
 }
 
 /// The reply of TIME in Unix milliseconds.

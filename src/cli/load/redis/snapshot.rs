@@ -3,7 +3,7 @@
 use super::{Batch, Exit};
 use crate::rdb;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{Read, Seek};
 use std::os::unix::fs::FileExt;
 use tokio::sync::{mpsc, oneshot};
 
@@ -13,10 +13,15 @@ pub(super) struct End {
     pub error: Option<rdb::Error>,
 }
 
-/// Reads a snapshot once beforehand, so that a damaged one changes nothing. False for any other file.
-pub(in crate::cli::load) fn is_damaged(file: &File) -> io::Result<bool> {
+/// Reads a snapshot once beforehand, so that one that is not whole changes nothing. Any other file passes.
+pub(in crate::cli::load) fn check(mut file: &File) -> Result<(), Exit> {
     let mut head = [0; rdb::HEADER_BYTES];
-    Ok(file.read_exact_at(&mut head, 0).is_ok() && rdb::is_snapshot(&head) && !rdb::has_valid_checksum(file)?)
+    if file.read_exact_at(&mut head, 0).is_err() || !rdb::is_snapshot(&head) {
+        return Ok(());
+    }
+
+    let result = rdb::check(file).and_then(|()| file.rewind().map_err(rdb::Error::Io));
+    result.map_err(|error| unreadable(&error, "nothing was loaded. To load as much as can be read, pipe it to `henge load -`"))
 }
 
 pub(super) fn open<R: Read>(input: R, value_bytes_max: u64) -> Result<rdb::Reader<R>, Exit> {
@@ -42,6 +47,7 @@ fn send_full_batches(
     sender: &mpsc::Sender<Batch>,
 ) -> Result<(), rdb::Error> {
     while let Some(entry) = reader.read()? {
+        batch.source_ms = reader.saved_ms;
         batch.push(entry);
         if batch.is_full() && sender.blocking_send(std::mem::take(batch)).is_err() {
             break;

@@ -1,0 +1,115 @@
+//! The time by which a command sets and judges expiries.
+//!
+//! Peers check each other's clocks, but nothing checks that of an operator's machine. So a command asks the cluster or Redis for
+//! the time, and advances it by the monotonic clock. `tests/layers.rs` keeps the local wall clock out of the commands.
+
+use super::{Exit, output};
+use crate::client::{Admin, Client, Connector};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_TIME};
+use futures_util::stream::{self, StreamExt};
+use std::sync::Once;
+use std::time::Instant;
+
+/// Several peers are asked at once, so that a frozen one delays nothing.
+const REQUESTS_IN_FLIGHT: usize = 3;
+
+/// The wall clock of another machine, which was read at some point between a request and its reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RemoteClock {
+    reading_ms: u64,
+    asked: Instant,
+    answered: Instant,
+    /// True if the peers are too old to tell their time, so that the reading is this machine's own.
+    pub is_local: bool,
+}
+
+enum Answer {
+    Confirmed(RemoteClock),
+    Unconfirmed(RemoteClock),
+    OlderRelease,
+}
+
+impl RemoteClock {
+    /// A clock whose reading, in Unix milliseconds, has just arrived.
+    pub fn new(reading_ms: u64, asked: Instant) -> RemoteClock {
+        RemoteClock { reading_ms, asked, answered: Instant::now(), is_local: false }
+    }
+
+    /// The first clock that other members confirm. If there is none, it takes the earliest, by which the fewest keys have expired.
+    pub async fn of_cluster(client: &Client) -> Result<RemoteClock, Exit> {
+        let mut addresses = client.seed_addresses();
+        for member in client.known_ring().iter().flat_map(|ring| &ring.members) {
+            if !addresses.contains(&member.address) {
+                addresses.push(member.address.clone());
+            }
+        }
+
+        let requests = Vec::from_iter(addresses.iter().map(|address| ask(address, client.connector())));
+        let mut answers = stream::iter(requests).buffer_unordered(REQUESTS_IN_FLIGHT);
+
+        let mut unconfirmed = Vec::new();
+        let mut has_older_release = false;
+        let mut last_failure = Exit::new(Exit::USAGE, "no peer was named; give --peer");
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(Answer::Confirmed(clock)) => return Ok(clock),
+                Ok(Answer::Unconfirmed(clock)) => unconfirmed.push(clock),
+                Ok(Answer::OlderRelease) => has_older_release = true,
+                Err(failure) => last_failure = failure,
+            }
+        }
+
+        match unconfirmed.into_iter().min_by_key(RemoteClock::earliest_ms) {
+            Some(clock) => Ok(clock),
+            None if has_older_release => {
+                Ok(RemoteClock { is_local: true, ..RemoteClock::new(crate::system::wall_ms(), Instant::now()) })
+            }
+            None => Err(last_failure),
+        }
+    }
+
+    /// The earliest time that the clock may show now, in Unix milliseconds. Only an expiry before this has surely passed.
+    pub fn earliest_ms(&self) -> u64 {
+        self.advanced_since(self.answered)
+    }
+
+    /// The latest time that the clock may show now, in Unix milliseconds. A TTL that counts from this is not shortened.
+    pub fn latest_ms(&self) -> u64 {
+        self.advanced_since(self.asked)
+    }
+
+    /// The milliseconds by which this clock is surely ahead of another. The result is negative if it is surely behind.
+    pub fn lead_ms(&self, other: &RemoteClock) -> i64 {
+        let lead = |first: &RemoteClock, second: &RemoteClock| {
+            i64::try_from(first.earliest_ms().saturating_sub(second.latest_ms())).unwrap_or(i64::MAX)
+        };
+        lead(self, other) - lead(other, self)
+    }
+
+    fn advanced_since(&self, instant: Instant) -> u64 {
+        static WARNING: Once = Once::new();
+        if self.is_local {
+            WARNING.call_once(|| {
+                output::eprint_line(
+                    "henge: warning: the peers are too old to tell their time, so this machine's clock judges expiries",
+                );
+            });
+        }
+        self.reading_ms.saturating_add(instant.elapsed().as_millis() as u64)
+    }
+}
+
+async fn ask(address: &str, connector: &Connector) -> Result<Answer, Exit> {
+    let admin = Admin::connect_with(address, connector).await?;
+    if admin.protocol() < PROTOCOL_TIME {
+        return Ok(Answer::OlderRelease);
+    }
+
+    let asked = Instant::now();
+    match admin.request(AdminRequest::Time).await? {
+        AdminReply::Time(reading_ms, true) => Ok(Answer::Confirmed(RemoteClock::new(reading_ms, asked))),
+        AdminReply::Time(reading_ms, false) => Ok(Answer::Unconfirmed(RemoteClock::new(reading_ms, asked))),
+        AdminReply::Refused(reason) => Err(Exit::new(Exit::UNAVAILABLE, format!("cannot learn the time from {address}: {reason}"))),
+        _ => Err(Exit::new(Exit::REFUSED, format!("{address} has sent an unexpected reply to a request for its time"))),
+    }
+}
