@@ -29,6 +29,7 @@ mod metered;
 mod modes;
 mod multi;
 mod near_limit;
+mod newer_servers;
 mod notifications;
 mod objects;
 mod operator_clock;

@@ -10,6 +10,19 @@ use bytes::{BufMut, Bytes};
 /// Redis's default for a node of a stream.
 const NODE_ENTRIES: usize = 100;
 const LISTPACK_HEADER_BYTES: usize = 6;
+/// The type and the length before a long string in a listpack.
+const LONG_STRING_PREFIX_BYTES: usize = 5;
+
+/// A stream has a string that no listpack can hold for both old and new servers.
+///
+/// Each element ends with its size, in groups of seven bits. For the greatest size that fits two or more groups, older servers
+/// expect one group more than Redis 8.8 and Valkey 9.1. Either kind restores the other's form, and aborts when it reads it.
+#[derive(PartialEq, Debug, thiserror::Error)]
+#[error("entry {id} has a field or value of {bytes} bytes, which old and new versions of Redis encode differently")]
+pub(crate) struct AmbiguousLength {
+    id: StreamId,
+    bytes: usize,
+}
 
 struct Output(Vec<u8>);
 
@@ -20,7 +33,7 @@ struct Listpack {
 }
 
 /// The code of its type, and the value.
-pub(super) fn encode(value: &Value) -> Vec<u8> {
+pub(super) fn encode(value: &Value) -> Result<Vec<u8>, AmbiguousLength> {
     let mut output = Output(Vec::new());
     match value {
         Value::String(bytes) => {
@@ -46,9 +59,22 @@ pub(super) fn encode(value: &Value) -> Vec<u8> {
                 output.0.put_f64_le(score.get());
             }
         }
-        Value::Stream(stream) => output.stream(stream),
+        Value::Stream(stream) => {
+            check_lengths(stream)?;
+            output.stream(stream);
+        }
     }
-    output.0
+    Ok(output.0)
+}
+
+fn check_lengths(stream: &Stream) -> Result<(), AmbiguousLength> {
+    let is_ambiguous = |bytes: &usize| (2..=4).any(|groups| LONG_STRING_PREFIX_BYTES + bytes == (1usize << (7 * groups)) - 1);
+    for (id, fields) in stream.entries.iter() {
+        if let Some(bytes) = fields.iter().map(|field| field.len()).find(is_ambiguous) {
+            return Err(AmbiguousLength { id: *id, bytes });
+        }
+    }
+    Ok(())
 }
 
 impl Output {
@@ -168,9 +194,9 @@ impl Listpack {
         self.elements.put_slice(data);
         self.count += 1;
 
-        // The size follows in groups of seven bits. Beyond one group, Redis takes another for the greatest size of each width.
+        // The size follows in groups of seven bits.
         let size = prefix.len() + data.len();
-        let groups = if size < 0x80 { 1 } else { (size + 1).ilog2() / 7 + 1 };
+        let groups = size.ilog2() / 7 + 1;
         for group in (0..groups).rev() {
             let continuation = if group + 1 == groups { 0 } else { 0x80 };
             self.elements.put_u8(continuation | ((size >> (7 * group)) & 0x7f) as u8);

@@ -98,7 +98,7 @@ impl Cursor {
             _ => return None,
         };
 
-        // The element's size follows in groups of seven bits. For the greatest size of each width, Redis adds a leading zero.
+        // The element's size follows in groups of seven bits. For the greatest size of each width, older servers add a leading zero.
         let groups = (before - self.0.len()).ilog2() as usize / 7 + 1;
         let has_leading_zero = *self.0.first()? == 0;
         self.take(groups + usize::from(has_leading_zero))?;

@@ -14,12 +14,12 @@ const VERSION_OF_REDIS_5: u16 = 9;
 const VERSION_OF_REDIS_7: u16 = 10;
 const VERSION_OF_VALKEY_9: u16 = 80;
 
-pub(crate) fn encode(value: &Value) -> Vec<u8> {
-    let mut payload = output::encode(value);
+pub(crate) fn encode(value: &Value) -> Result<Vec<u8>, output::AmbiguousLength> {
+    let mut payload = output::encode(value)?;
     let version = if let Value::Stream(_) = value { VERSION_OF_REDIS_7 } else { VERSION_OF_REDIS_5 };
     payload.extend(version.to_le_bytes());
     payload.extend(checksum(CrcAlgorithm::Crc64Redis, &payload).to_le_bytes());
-    payload
+    Ok(payload)
 }
 
 /// A value that would take more than `value_bytes_max` of memory is too large.
@@ -47,5 +47,5 @@ pub(crate) fn decode(payload: &[u8], value_bytes_max: u64) -> Result<Contents, U
 pub fn survives_dump(unsigned_payload: &[u8], value_bytes_max: u64) -> Option<bool> {
     let payload = [unsigned_payload, &checksum(CrcAlgorithm::Crc64Redis, unsigned_payload).to_le_bytes()].concat();
     let item = decode(&payload, value_bytes_max).ok()?.into_item(None).ok()?;
-    Some(decode(&encode(&item.value), u64::MAX).and_then(|contents| contents.into_item(None)) == Ok(item))
+    Some(decode(&encode(&item.value).ok()?, u64::MAX).and_then(|contents| contents.into_item(None)) == Ok(item))
 }

@@ -127,6 +127,8 @@ pub struct Usage {
     pub keys: u64,
     /// How many of `keys` have an expiry time.
     pub expiring_keys: u64,
+    /// True if the peer syncs each write before it acknowledges it.
+    pub(crate) syncs_writes: bool,
     /// See `Peer::evicted_keys`.
     pub(crate) evicted_keys: Option<u64>,
     pub(crate) databases: [DatabaseSize; DatabaseId::COUNT],

@@ -69,7 +69,8 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE; `json.rs` tests those of the RedisJSON module.
-const NEWER: [&str; 5] = ["delex", "delifeq", "json.del", "json.get", "json.set"];
+/// `newer_servers.rs` tests WAITAOF.
+const NEWER: [&str; 6] = ["delex", "delifeq", "json.del", "json.get", "json.set", "waitaof"];
 /// A command of Redis Sentinel, and those with several replies. `sentinel.rs` and `channels.rs` test them.
 const SENTINEL: [&str; 5] = ["psubscribe", "punsubscribe", "sentinel", "subscribe", "unsubscribe"];
 /// Commands that Redis runs only in a cluster. `quorums.rs` tests them.
@@ -329,6 +330,9 @@ impl Pair {
                     || INTENDED.iter().any(|(_, _, theirs, ours)| redis.starts_with(theirs) && henge.starts_with(ours))
             }
             name if UNORDERED.split(' ').any(|listed| listed == name) => unordered(&redis) == unordered(&henge),
+            "xinfo" if self.history.iter().any(|earlier| serial::upsets_lag(earlier)) => {
+                serial::without_lag(&redis) == serial::without_lag(&henge)
+            }
             "ttl" => are_close(&redis, &henge, started.elapsed().as_secs() + 1),
             "pttl" => are_close(&redis, &henge, slack_ms(started)),
             name if ["hello", "memory", "wait"].contains(&name) || ["TIME", "CLIENT ID", "COMMAND COUNT"].contains(&command) => {

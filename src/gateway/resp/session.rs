@@ -122,6 +122,11 @@ impl Connection for Session {
             Local::Subscribe => return self.subscribe(Kind::Channel, &args),
             Local::Time => Ok(server_info::time()),
             Local::Unsubscribe => return self.unsubscribe(Kind::Channel, &args),
+            Local::Waitaof => {
+                let client = self.local_client().clone();
+                let syncs_writes = async move { client.usage().await.is_some_and(|usage| usage.syncs_writes) };
+                return self.commands.waitaof(&args, syncs_writes).unwrap_or_else(Step::Response);
+            }
             Local::Wait => return self.commands.wait(&args).unwrap_or_else(Step::Response),
         };
         Step::Response(result.unwrap_or_else(|error| error))

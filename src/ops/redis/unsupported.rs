@@ -52,9 +52,6 @@ pub(super) const MONITOR: &str = "not supported: no peer sees the commands of al
 pub(super) const MOVE: &str = "keys cannot move between databases: DUMP the key, and RESTORE it in the other one";
 /// LCS.
 pub(super) const LCS: &str = "LCS is not supported: GET both values, and compare them in the client";
-/// WAITAOF.
-pub(super) const WAITAOF: &str =
-    "WAITAOF is not supported: by default, a majority of the replicas has synced each write before its reply";
 /// Geospatial indexes.
 pub(super) const GEO: &str = "geospatial commands are not supported: keep geohashes in a sorted set, and query it by score";
 /// MIGRATE.

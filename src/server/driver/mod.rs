@@ -358,6 +358,7 @@ impl Driver {
             resident_bytes,
             keys: store.keys(),
             expiring_keys: store.expiring_keys(),
+            syncs_writes: store.sync_mode() == crate::message::SyncMode::Always,
             evicted_keys: self.peer.evicted_keys(),
             databases: store.database_sizes(),
         }

@@ -35,6 +35,7 @@ pub const REWORDED: [&str; 3] = ["xgroup", "xreadgroup", "xinfo"];
 
 const SERIAL_SCRIPTS: &[&str] = &[
     "RPUSH a 1 2 3 4 5 6 7; BLPOP x a 0; BRPOP a 0; BLMPOP 0 2 x a RIGHT COUNT 2; BLMOVE a a LEFT RIGHT 0; BRPOPLPUSH a {g}h 0",
+    "XADD a 1 f v; XADD a 2 f v; XGROUP CREATE a g 0; XINFO GROUPS a; XREADGROUP GROUP g c COUNT 1 STREAMS a >; XINFO GROUPS a",
     "SET a value; SUBSTR a 1 2; PTTL a",
     "ZADD a 1 b 2 c 3 d 4 e; BZPOPMIN x a 0; BZPOPMAX a 0; BZMPOP 0 1 a MIN COUNT 5; BZMPOP 0.01 1 a MAX",
     "MULTI; BLPOP a 0; BLMOVE a a LEFT LEFT 0; BZPOPMIN a 0; XREAD BLOCK 0 STREAMS a 0; EXEC; XREAD BLOCK 5 STREAMS a $",
@@ -46,6 +47,18 @@ const SERIAL_SCRIPTS: &[&str] = &[
     "MSETNX a v {g}h v; WATCH a {g}i; MULTI; RENAME a d@e/f; DEL {g}h; EXEC; WATCH a; SET a v; DEL a; MULTI; PING; EXEC",
     "SET '' v; GET ''; KEYS *; DEL ''; HSET a x#5000 x#1100000; HSTRLEN a x#5000; GET a; ZADD {g}h 1 x#5000; ZRANK {g}h x#5000",
 ];
+
+/// True if Redis 7.0 may miscount a group's entries after this command. `newer_servers.rs` has the counts of later servers.
+pub fn upsets_lag(command: &str) -> bool {
+    command.split(' ').any(|word| ["XDEL", "MAXLEN", "MINID", "XSETID", "ENTRIESREAD"].contains(&word))
+}
+
+/// The words of a reply of XINFO GROUPS, except for those counts.
+pub fn without_lag(reply: &str) -> Vec<&str> {
+    let words = Vec::from_iter(reply.split([' ', '=']));
+    let is_count = |index: usize| index > 0 && ["entries-read", "lag"].contains(&words[index - 1]);
+    (0..words.len()).filter(|index| !is_count(*index)).map(|index| words[index]).collect()
+}
 
 #[tokio::test]
 async fn every_command_of_the_serial_port_behaves_as_in_redis() {

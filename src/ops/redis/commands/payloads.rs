@@ -44,7 +44,10 @@ pub(crate) fn to_item(value: &message::Value, expiry_ms: Option<u64>) -> Item {
 
 /// `DUMP key`.
 pub(crate) async fn dump(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let reply = |item: &Item| bounded(Response::Bulk(payload::encode(&item.value).into()));
+    let reply = |item: &Item| match payload::encode(&item.value) {
+        Ok(payload) => bounded(Response::Bulk(payload.into())),
+        Err(reason) => Err(Response::error(format!("cannot dump the stream: {reason}. Use `henge export --serial --format resp`"))),
+    };
     if let Some(mut workspace) = db.workspace() {
         return workspace.item(&args[1]).map_or(Ok(Response::Null), reply);
     }

@@ -146,6 +146,7 @@ pub enum Local {
     Time,
     Unsubscribe,
     Wait,
+    Waitaof,
 }
 
 /// The keys that `EVAL script numkeys key … arg …` declares.

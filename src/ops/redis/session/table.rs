@@ -513,7 +513,7 @@ impl<B: RedisBackend> Command<B> {
         local("unsubscribe", PubSub, -1, Local::Unsubscribe, "Ends subscriptions to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("unwatch", Transactions, 1, Keys::None, Transaction(Control::Unwatch), "Forgets the watched keys."),
         local("wait", Server, 3, Local::Wait, "Counts the other replicas that are known to have the earlier writes."),
-        refuse("waitaof", unsupported::WAITAOF),
+        local("waitaof", Server, 4, Local::Waitaof, "Counts the replicas that are known to have synced the earlier writes."),
         command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
             .flags(&[NotQueued]),
         serial("xack", Streams, -4, First, Write(on_copy!(streams::xack)), "Acknowledges entries for a group."),

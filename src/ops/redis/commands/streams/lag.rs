@@ -9,13 +9,22 @@ impl Stream {
 
     /// The cursor of a group once it has read the next entry.
     pub(super) fn advance(&self, cursor: Cursor, next: StreamId) -> Cursor {
-        let counted = cursor.entries_read.filter(|_| !self.has_gap_from(next)).map(|read| read.saturating_add(1));
+        let counted = self.valid_count(cursor).map(|read| read.saturating_add(1));
         Cursor { last_id: next, entries_read: counted.or_else(|| self.entries_up_to(next)) }
     }
 
     pub(super) fn lag(&self, cursor: Cursor) -> Option<u64> {
-        let counted = cursor.entries_read.filter(|_| !self.has_gap_from(cursor.last_id));
-        Some(self.history.entries_added.saturating_sub(counted.or_else(|| self.entries_up_to(cursor.last_id))?))
+        if self.entries.is_empty() {
+            return Some(0);
+        }
+        let read = self.valid_count(cursor).or_else(|| self.entries_up_to(cursor.last_id))?;
+        Some(self.history.entries_added.saturating_sub(read))
+    }
+
+    /// A group's count of entries, unless XTRIM or XDEL may have removed some that it has yet to count.
+    fn valid_count(&self, cursor: Cursor) -> Option<u64> {
+        let may_skip_entries = cursor.last_id < self.first_id() || self.has_gap_from(cursor.last_id);
+        if may_skip_entries { None } else { cursor.entries_read }
     }
 
     /// True if XDEL has removed an entry that is neither before this id nor before the first entry.

@@ -1,0 +1,63 @@
+//! Behaviour that the comparison with Redis 7.0 cannot judge, since it has come or changed with later servers.
+
+use super::servers::Servers;
+use super::{assert_replies, last_reply};
+use crate::harness::{Cluster, Frontend, assert_contains};
+use crate::resp_client::Redis;
+
+#[tokio::test]
+async fn waitaof_counts_only_synced_copies() {
+    let cluster = Cluster::new("waitaof", 3).serving(&[Frontend::Resp, Frontend::Serial]).form().await;
+    for port in [Frontend::Resp, Frontend::Serial] {
+        let mut redis = Redis::connect(cluster.peers[0].address_of(port)).await;
+        assert_replies(&mut redis, &[("WAITAOF 0 0 0", "[:1 :1]"), ("SET a 1", "+OK"), ("WAITAOF 1 1 100", "[:1 :1]")]).await;
+        assert_eq!(last_reply(&mut redis, "MULTI; WAITAOF 0 0 0; EXEC").await, "[[:1 :1]]");
+        for invalid in ["2 0 0", "0 -1 0", "0 0 -1", "0 0 x", "0 0"] {
+            assert_contains(&redis.call(&format!("WAITAOF {invalid}")).await, &["-ERR"]);
+        }
+    }
+
+    let unsynced = Cluster::new("waitaof-unsynced", 1).serving(&[Frontend::Resp]).flags(&["--sync", "never"]).form().await;
+    let mut redis = Redis::connect(unsynced.peers[0].resp()).await;
+    assert_eq!(redis.call("WAITAOF 0 0 0").await, "[:0 :0]");
+    assert_contains(&redis.call("WAITAOF 1 0 0").await, &["-ERR", "--sync always"]);
+}
+
+/// The expected numbers are those of Redis 8.8.
+#[tokio::test]
+async fn the_lag_of_a_group_leaves_out_removed_entries() {
+    let Some(servers) = Servers::start("stream-lag").await else { return };
+    let mut henge = servers.connect(Frontend::Serial).await;
+    let fill = "DEL s; XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g c COUNT 1 STREAMS s >";
+
+    for (removal, before, after) in [
+        ("XTRIM s MAXLEN 1", "entries-read :1 lag :1", "entries-read :3 lag :0"),
+        ("XTRIM s MAXLEN 0", "entries-read :1 lag :0", "entries-read :1 lag :0"),
+        ("XDEL s 1", "entries-read :1 lag :2", "entries-read :3 lag :0"),
+        ("XDEL s 2", "entries-read :1 lag nil", "entries-read :3 lag :0"),
+    ] {
+        assert_contains(&last_reply(&mut henge, &format!("{fill}; {removal}; XINFO GROUPS s")).await, &[before]);
+        assert_contains(&last_reply(&mut henge, "XREADGROUP GROUP g c STREAMS s >; XINFO GROUPS s").await, &[after]);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_is_not_dumped_if_some_servers_would_abort_on_it() {
+    let Some(mut servers) = Servers::start("stream-dump").await else { return };
+    let mut henge = servers.connect(Frontend::Serial).await;
+    let entry = |bytes: usize| format!("{bytes} f {}", "x".repeat(bytes));
+
+    for bytes in [122, 123, 16_377, 16_379] {
+        henge.call(&format!("XADD s {}", entry(bytes))).await;
+    }
+    let address = servers.cluster.peers[0].address_of(Frontend::Serial);
+    servers.shell(&format!("redis-cli -u redis://{address} DUMP s | head -c -1 | redis -e -x RESTORE s 0"), 0).await;
+    assert_eq!(servers.redis.call("XREVRANGE s + -").await, henge.call("XREVRANGE s + -").await);
+
+    for bytes in [2_097_146, 16_378] {
+        let refusal = last_reply(&mut henge, &format!("DEL s; XADD s {}; DUMP s", entry(bytes))).await;
+        assert_contains(&refusal, &["-ERR", &format!("entry {bytes}-0"), "henge export --serial --format resp"]);
+    }
+    servers.shell("henge export --serial --format resp | redis --pipe", 0).await;
+    assert_eq!(servers.redis.call("XRANGE s - +").await, henge.call("XRANGE s - +").await);
+}
