@@ -16,7 +16,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
 /// A count. Anything else gets the same error.
 pub(super) fn parse_at_least(least: usize, arg: &[u8], error: &'static str) -> Result<usize, Response> {
     let count = evaluate::parse_integer(arg).and_then(|number| usize::try_from(number).ok());
-    count.filter(|count| *count >= least).ok_or_else(|| Response::error(error))
+    count.filter(|count| *count >= least).ok_or_else(|| Response::invalid(error))
 }
 
 pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {

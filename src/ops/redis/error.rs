@@ -20,6 +20,8 @@ pub struct ErrorReply {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ErrorCode {
     Generic,
+    /// Redis refuses the same command. Clients see it as `Generic`.
+    Invalid,
     /// A size limit was exceeded. Clients see it as `Generic`.
     TooLarge,
     BusyGroup,
@@ -59,7 +61,7 @@ impl ErrorCode {
 
     fn prefix(self) -> &'static str {
         match self {
-            ErrorCode::Generic | ErrorCode::TooLarge => "ERR ",
+            ErrorCode::Generic | ErrorCode::Invalid | ErrorCode::TooLarge => "ERR ",
             ErrorCode::BusyGroup => "BUSYGROUP ",
             ErrorCode::BusyKey => "BUSYKEY ",
             ErrorCode::CrossSlot => "CROSSSLOT ",
@@ -92,7 +94,12 @@ impl fmt::Display for ErrorReply {
 }
 
 impl Response {
-    /// An error with the code `ERR`.
+    /// An `ERR` for a command that Redis refuses too. A block or script that meets it keeps its other writes, as in Redis.
+    pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Response {
+        ErrorCode::Invalid.reply(message)
+    }
+
+    /// Any other `ERR`. It undoes a block or script that meets it.
     pub(crate) fn error(message: impl Into<Cow<'static, str>>) -> Response {
         ErrorCode::Generic.reply(message)
     }
@@ -141,7 +148,10 @@ impl From<OperationError> for Response {
     fn from(error: OperationError) -> Response {
         match error {
             OperationError::WrongType => ErrorCode::WrongType.reply(error.to_string()),
-            other => RequestError::from(other).into(),
+            OperationError::Failed(_) | OperationError::NeedsTransaction | OperationError::OlderProposer => {
+                RequestError::from(error).into()
+            }
+            other => Response::invalid(other.to_string()),
         }
     }
 }

@@ -160,11 +160,11 @@ impl From<Outcome> for Response {
 
 /// Redis's error for invalid or conflicting options.
 pub(crate) fn syntax_error() -> Response {
-    Response::error("syntax error")
+    Response::invalid("syntax error")
 }
 
 pub(super) fn wrong_arity(command: &str) -> Response {
-    Response::error(format!("wrong number of arguments for '{command}' command"))
+    Response::invalid(format!("wrong number of arguments for '{command}' command"))
 }
 
 pub(super) fn wrong_type() -> Response {

@@ -96,7 +96,7 @@ impl<'a> Query<'a> {
         let counted = &args[if output == Output::Store { 2 } else { 1 }..];
         if parse_integer(&counted[0])? < 1 {
             let name = String::from_utf8_lossy(&args[0]).to_lowercase();
-            return Err(Response::error(format!("at least 1 input key is needed for '{name}' command")));
+            return Err(Response::invalid(format!("at least 1 input key is needed for '{name}' command")));
         }
 
         let keys = popped_keys(counted)?;
@@ -110,7 +110,7 @@ impl<'a> Query<'a> {
             match &option.to_ascii_uppercase()[..] {
                 b"WEIGHTS" if combines_scores => {
                     for (text, (_, weight)) in take(self.inputs.len())?.iter().zip(&mut self.inputs) {
-                        *weight = parse_score(text).map_err(|_| Response::error("weight value is not a float"))?.get();
+                        *weight = parse_score(text).map_err(|_| Response::invalid("weight value is not a float"))?.get();
                     }
                 }
                 b"AGGREGATE" if combines_scores => {
@@ -298,7 +298,7 @@ pub(crate) async fn zdiffstore(db: &Database<impl RedisBackend>, args: &[Bytes])
 /// `SINTERCARD numkeys key … [LIMIT limit]`.
 pub(crate) async fn sintercard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let count = parse_at_least(1, &args[1], "numkeys should be greater than 0")?;
-    let too_many = || Response::error("Number of keys can't be greater than number of args");
+    let too_many = || Response::invalid("Number of keys can't be greater than number of args");
     let (keys, options) = args[2..].split_at_checked(count).ok_or_else(too_many)?;
     Query::of_sets(Operator::Intersection, keys).with_options(Output::Count, options)?.count(db).await
 }

@@ -103,7 +103,7 @@ pub(crate) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
         _ => Err(wrong_arity("delex")),
     };
     if result.as_ref().is_err_and(|error| error.error_code() == Some(ErrorCode::WrongType)) {
-        return Err(Response::error("Key should be of string type if conditions are specified"));
+        return Err(Response::invalid("Key should be of string type if conditions are specified"));
     }
     result
 }
@@ -117,7 +117,7 @@ async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, optio
             // Redis reports an unknown option only if the key holds a string.
             let found = db.get(key).await?;
             require_string(found.as_ref())?;
-            found.map_or(Ok(Response::Integer(0)), |_| Err(Response::error("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")))
+            found.map_or(Ok(Response::Integer(0)), |_| Err(Response::invalid("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")))
         }
     }
 }

@@ -52,7 +52,7 @@ pub(crate) async fn bitfield(db: &Database<impl RedisBackend>, args: &[Bytes]) -
 pub(crate) async fn bitfield_ro(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let steps = parse_steps(&args[2..])?;
     if steps.iter().any(|step| step.action != Action::Get) {
-        return Err(Response::error("BITFIELD_RO only supports the GET subcommand"));
+        return Err(Response::invalid("BITFIELD_RO only supports the GET subcommand"));
     }
     run(db, &args[1], &steps).await
 }
@@ -100,7 +100,7 @@ impl Overflow {
             b"WRAP" => Ok(Overflow::Wrap),
             b"SAT" => Ok(Overflow::Saturate),
             b"FAIL" => Ok(Overflow::Fail),
-            _ => Err(Response::error("Invalid OVERFLOW type specified")),
+            _ => Err(Response::invalid("Invalid OVERFLOW type specified")),
         }
     }
 }
@@ -111,14 +111,14 @@ impl Field {
         let (is_signed, width) = match kind.split_first().map(|(sign, digits)| (sign, parse_integer(digits))) {
             Some((b'i', Ok(width @ 1..=64))) => (true, width as usize),
             Some((b'u', Ok(width @ 1..=63))) => (false, width as usize),
-            _ => return Err(Response::error("Invalid bitfield type. Use i1 to i64, or u1 to u63")),
+            _ => return Err(Response::invalid("Invalid bitfield type. Use i1 to i64, or u1 to u63")),
         };
 
         let (digits, unit) = offset.strip_prefix(b"#").map_or((offset, 1), |digits| (digits, width));
         let offset = parse_integer(digits).ok().and_then(|number| usize::try_from(number).ok()?.checked_mul(unit));
         match offset {
             Some(offset) if offset <= 8 * RESP_COMMAND_BYTES_MAX - width => Ok(Field { offset, width, is_signed }),
-            _ => Err(Response::error("bit offset is not an integer or out of range")),
+            _ => Err(Response::invalid("bit offset is not an integer or out of range")),
         }
     }
 

@@ -42,7 +42,7 @@ impl Span {
 /// The index of a bit's byte, and its mask.
 fn parse_offset(arg: &[u8]) -> Result<(usize, u8), Response> {
     let offset = parse_integer(arg).ok().and_then(|number| u32::try_from(number).ok());
-    let offset = offset.ok_or_else(|| Response::error("bit offset is not an integer or out of range"))?;
+    let offset = offset.ok_or_else(|| Response::invalid("bit offset is not an integer or out of range"))?;
     Ok((offset as usize / 8, 0x80 >> (offset % 8)))
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn setbit(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
     let bit = match &args[3][..] {
         b"0" => 0,
         b"1" => mask,
-        _ => return Err(Response::error("bit is not an integer or out of range")),
+        _ => return Err(Response::invalid("bit is not an integer or out of range")),
     };
 
     let stored = read_string(db, &args[1]).await?.unwrap_or_default();
@@ -95,7 +95,7 @@ pub(crate) async fn bitcount(db: &Database<impl RedisBackend>, args: &[Bytes]) -
 pub(crate) async fn bitpos(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let seeks_zero = match parse_integer(&args[2])? {
         bit @ (0 | 1) => bit == 0,
-        _ => return Err(Response::error("The bit argument must be 1 or 0.")),
+        _ => return Err(Response::invalid("The bit argument must be 1 or 0.")),
     };
     let span = Span::parse(&args[3..])?;
     let Some(stored) = read_string(db, &args[1]).await? else { return Ok(Response::Integer(if seeks_zero { 0 } else { -1 })) };
@@ -117,7 +117,7 @@ pub(crate) async fn bitop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
         b"OR" => |left, right| left | right,
         b"XOR" => |left, right| left ^ right,
         b"NOT" if args.len() == 4 => |_, right| !right,
-        b"NOT" => return Err(Response::error("BITOP NOT must be called with a single source key.")),
+        b"NOT" => return Err(Response::invalid("BITOP NOT must be called with a single source key.")),
         _ => return Err(syntax_error()),
     };
 

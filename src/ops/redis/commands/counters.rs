@@ -28,7 +28,7 @@ pub(crate) fn incrby(args: &[Bytes]) -> Result<Operation, Response> {
 
 /// `DECRBY key amount`.
 pub(crate) fn decrby(args: &[Bytes]) -> Result<Operation, Response> {
-    parse_integer(&args[2])?.checked_neg().map(Operation::Add).ok_or_else(|| Response::error("decrement would overflow"))
+    parse_integer(&args[2])?.checked_neg().map(Operation::Add).ok_or_else(|| Response::invalid("decrement would overflow"))
 }
 
 /// `INCRBYFLOAT key amount`.

@@ -23,13 +23,16 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
         Ok(Expiry::At(ms))
     } else if ms <= TTL_MS_MAX {
         Ok(Expiry::After(ms))
-    } else {
+    } else if ms > i64::MAX.unsigned_abs() - TTL_MS_MAX {
+        // Redis's sum of the TTL and the current time overflows.
         Err(invalid(command))
+    } else {
+        Err(Response::error(format!("invalid expire time in '{command}' command")))
     }
 }
 
 fn invalid(command: &str) -> Response {
-    Response::error(format!("invalid expire time in '{command}' command"))
+    Response::invalid(format!("invalid expire time in '{command}' command"))
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`.
@@ -96,15 +99,15 @@ impl ExpireOptions {
                 b"XX" => options.xx = true,
                 b"GT" => options.gt = true,
                 b"LT" => options.lt = true,
-                _ => return Err(Response::error(format!("Unsupported option {}", option.escape_ascii()))),
+                _ => return Err(Response::invalid(format!("Unsupported option {}", option.escape_ascii()))),
             }
         }
 
         if options.nx && (options.xx || options.gt || options.lt) {
-            return Err(Response::error("NX and XX, GT or LT options at the same time are not compatible"));
+            return Err(Response::invalid("NX and XX, GT or LT options at the same time are not compatible"));
         }
         if options.gt && options.lt {
-            return Err(Response::error("GT and LT options at the same time are not compatible"));
+            return Err(Response::invalid("GT and LT options at the same time are not compatible"));
         }
         Ok(options)
     }

@@ -48,7 +48,7 @@ pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         let json = match json.map(to_text) {
             json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
             Some(json) => json,
-            None => return Err(Response::error(format!("Path '{text}' does not exist"))),
+            None => return Err(Response::invalid(format!("Path '{text}' does not exist"))),
         };
         if paths.len() == 1 {
             return Ok(Response::Bulk(json.into()));

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 /// `SETRANGE key offset value`.
 pub(crate) async fn setrange(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let offset = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::error("offset is out of range"))?;
+    let offset = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::invalid("offset is out of range"))?;
     let stored = read_string(db, &args[1]).await?.unwrap_or_default();
     if args[3].is_empty() {
         return Ok(Response::count(stored.len()));

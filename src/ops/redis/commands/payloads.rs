@@ -74,7 +74,7 @@ pub(crate) async fn restore(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     }
 
     let expiry = match parse_integer(&args[2])? {
-        ..0 => return Err(Response::error("Invalid TTL value, must be >= 0")),
+        ..0 => return Err(Response::invalid("Invalid TTL value, must be >= 0")),
         0 => Expiry::Never,
         at_ms if is_absolute => Expiry::At(at_ms.unsigned_abs()),
         ttl_ms => Expiry::After(ttl_ms.unsigned_abs().min(TTL_MS_MAX)),
@@ -101,8 +101,8 @@ async fn decode(db: &Database<impl RedisBackend>, encoded: &[u8]) -> Result<Cont
             Err(Response::error(format!("string exceeds maximum allowed size ({RESP_COMMAND_BYTES_MAX} bytes)")))
         }
         Ok(contents) => Ok(contents),
-        Err(Unsupported::Checksum) => Err(Response::error("DUMP payload version or checksum are wrong")),
-        Err(Unsupported::Damaged) => Err(Response::error("Bad data format")),
+        Err(Unsupported::Checksum) => Err(Response::invalid("DUMP payload version or checksum are wrong")),
+        Err(Unsupported::Damaged) => Err(Response::invalid("Bad data format")),
         Err(unsupported) => Err(Response::error(format!("the value cannot be restored: {unsupported}"))),
     }
 }

@@ -40,12 +40,12 @@ pub(super) fn parse_pop_count(arg: &[u8]) -> Result<usize, Response> {
 /// The wait of a blocking pop, from its timeout in seconds. 0 stands for forever.
 pub(super) fn parse_wait(timeout: &[u8], awaited: Awaited) -> Result<Wait, Response> {
     let seconds = str::from_utf8(timeout).ok().and_then(|text| text.parse::<f64>().ok()).filter(|seconds| !seconds.is_nan());
-    let ms = (seconds.ok_or_else(|| Response::error("timeout is not a float or out of range"))? * 1_000.0).ceil();
+    let ms = (seconds.ok_or_else(|| Response::invalid("timeout is not a float or out of range"))? * 1_000.0).ceil();
     if ms < 0.0 {
-        return Err(Response::error("timeout is negative"));
+        return Err(Response::invalid("timeout is negative"));
     }
     if ms >= i64::MAX as f64 {
-        return Err(Response::error("timeout is out of range"));
+        return Err(Response::invalid("timeout is out of range"));
     }
     Ok(Wait { timeout: (ms > 0.0).then(|| Duration::from_millis(ms as u64)), awaited: vec![awaited], resolved: Vec::new() })
 }

@@ -29,7 +29,7 @@ pub(crate) async fn copy(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let may_replace = parse_copy_options(options, DatabaseId::of(from))?;
     db.check_key(to)?;
     if from == to {
-        return Err(Response::error("source and destination objects are the same"));
+        return Err(Response::invalid("source and destination objects are the same"));
     }
 
     let Some((expiry, value)) = read_value(db, from).await? else { return Ok(Response::Integer(0)) };
@@ -65,7 +65,7 @@ fn parse_copy_options(mut options: &[Bytes], database: DatabaseId) -> Result<boo
 /// Returns true if the value has moved.
 async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
     db.check_key(to)?;
-    let (expiry, value) = read_value(db, from).await?.ok_or_else(|| Response::error("no such key"))?;
+    let (expiry, value) = read_value(db, from).await?.ok_or_else(|| Response::invalid("no such key"))?;
 
     let is_taken = db.get(to).await?.is_some();
     if from == to || (is_taken && !may_replace) {

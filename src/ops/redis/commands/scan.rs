@@ -73,7 +73,7 @@ pub(super) fn parse_count(arg: &[u8]) -> Result<usize, Response> {
 /// A cursor of SCAN, HSCAN or SSCAN. Unlike other integers it may have a sign or leading zeros, or be empty, as in Redis.
 pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
     let number = if arg.is_empty() { Some(0) } else { std::str::from_utf8(arg).ok().and_then(|text| text.parse::<i128>().ok()) };
-    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Response::error("invalid cursor"))
+    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Response::invalid("invalid cursor"))
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.

@@ -151,8 +151,8 @@ pub enum Local {
 
 /// The keys that `EVAL script numkeys key … arg …` declares.
 pub(super) fn declared_keys(args: &[Bytes]) -> Result<&[Bytes], Response> {
-    let count = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::error("Number of keys can't be negative"))?;
-    args[3..].get(..count).ok_or_else(|| Response::error("Number of keys can't be greater than number of args"))
+    let count = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::invalid("Number of keys can't be negative"))?;
+    args[3..].get(..count).ok_or_else(|| Response::invalid("Number of keys can't be greater than number of args"))
 }
 
 /// The first eight bytes of a name in lower case, as an integer with the same order.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 /// The argument of SELECT.
 pub(super) fn parse_database(arg: &[u8]) -> Result<DatabaseId, Response> {
-    DatabaseId::new(parse_integer(arg)?).ok_or_else(|| Response::error("DB index is out of range"))
+    DatabaseId::new(parse_integer(arg)?).ok_or_else(|| Response::invalid("DB index is out of range"))
 }
 
 /// Replaces the names among a command's arguments with their keys. Requires: its arity has been checked.

@@ -58,8 +58,8 @@ pub fn linsert(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 
 /// `LSET key index element`.
 pub fn lset(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
-    let list = workspace.get(&args[1], Value::as_list)?.ok_or_else(|| Response::error("no such key"))?;
-    let index = checked_index(parse_integer(&args[2])?, list.len()).ok_or_else(|| Response::error("index out of range"))?;
+    let list = workspace.get(&args[1], Value::as_list)?.ok_or_else(|| Response::invalid("no such key"))?;
+    let index = checked_index(parse_integer(&args[2])?, list.len()).ok_or_else(|| Response::invalid("index out of range"))?;
 
     // In this order, so that a list of one element keeps its expiry.
     workspace.change(&args[1], KeyChange::Insert { index: index + 1, elements: vec![args[3].clone()] });

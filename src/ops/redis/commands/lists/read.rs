@@ -51,7 +51,7 @@ impl Search {
             }
 
             if search.rank == 0 {
-                return Err(Response::error("RANK can't be zero: use 1 for the first match, or -1 for the last"));
+                return Err(Response::invalid("RANK can't be zero: use 1 for the first match, or -1 for the last"));
             }
         }
         if args.is_empty() { Ok(search) } else { Err(syntax_error()) }

@@ -28,13 +28,13 @@ impl ScoreOptions {
 
     fn check(self, members: usize) -> Result<(), Response> {
         if self.only_new && self.only_existing {
-            return Err(Response::error("XX and NX options at the same time are not compatible"));
+            return Err(Response::invalid("XX and NX options at the same time are not compatible"));
         }
         if u8::from(self.only_new) + u8::from(self.only_greater) + u8::from(self.only_less) > 1 {
-            return Err(Response::error("GT, LT, and/or NX options at the same time are not compatible"));
+            return Err(Response::invalid("GT, LT, and/or NX options at the same time are not compatible"));
         }
         if self.increments && members > 1 {
-            return Err(Response::error("INCR option supports a single increment-element pair"));
+            return Err(Response::invalid("INCR option supports a single increment-element pair"));
         }
         Ok(())
     }

@@ -52,9 +52,11 @@ impl RangeOptions {
         let is_reversed = self.is_reversed.unwrap_or(false);
         match self.by.unwrap_or(By::Rank) {
             By::Rank if self.limit.is_some() => {
-                Err(Response::error("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"))
+                Err(Response::invalid("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"))
             }
-            By::Name if self.has_scores => Err(Response::error("syntax error, WITHSCORES not supported in combination with BYLEX")),
+            By::Name if self.has_scores => {
+                Err(Response::invalid("syntax error, WITHSCORES not supported in combination with BYLEX"))
+            }
             By::Rank => Ok(RankQuery { is_reversed, ..RankQuery::of(By::Rank.parse_span(start, stop)?) }),
             by => {
                 let span = if is_reversed { by.parse_span(stop, start)? } else { by.parse_span(start, stop)? };

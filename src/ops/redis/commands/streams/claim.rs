@@ -95,7 +95,7 @@ pub fn xclaim(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
             b"FORCE" => claim.is_forced = true,
             b"JUSTID" => claim.omits_fields = true,
             b"LASTID" => last_id = parse_id(argument()?)?,
-            _ => return Err(Response::error(format!("Unrecognized XCLAIM option '{}'", excerpt(option)))),
+            _ => return Err(Response::invalid(format!("Unrecognized XCLAIM option '{}'", excerpt(option)))),
         }
     }
 

@@ -26,7 +26,7 @@ impl Options {
                 b"MKSTREAM" if allows_create => options.may_create = true,
                 b"ENTRIESREAD" => {
                     options.entries_read = match parse_integer(args.split_off_first().ok_or_else(syntax_error)?)? {
-                        ..-1 => return Err(Response::error("value for ENTRIESREAD must be positive or -1")),
+                        ..-1 => return Err(Response::invalid("value for ENTRIESREAD must be positive or -1")),
                         count => u64::try_from(count).ok(),
                     };
                 }
@@ -52,7 +52,7 @@ pub fn xgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     };
     let stream = workspace.get(key, Value::as_stream)?.cloned().or_else(|| options.may_create.then(Stream::default));
     let stream = stream.ok_or_else(|| {
-        Response::error("The XGROUP subcommand requires the key to exist. With MKSTREAM, CREATE makes an empty stream")
+        Response::invalid("The XGROUP subcommand requires the key to exist. With MKSTREAM, CREATE makes an empty stream")
     })?;
     let exists = stream.groups.get(name).is_some();
 

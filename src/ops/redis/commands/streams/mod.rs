@@ -58,7 +58,7 @@ fn change(workspace: &mut Workspace, key: &Bytes, change: StreamChange) {
 }
 
 fn existing<'a>(workspace: &'a mut Workspace, key: &Bytes) -> Result<&'a Stream, Response> {
-    workspace.get(key, Value::as_stream)?.ok_or_else(|| Response::error("no such key"))
+    workspace.get(key, Value::as_stream)?.ok_or_else(|| Response::invalid("no such key"))
 }
 
 fn excerpt(name: &[u8]) -> String {

@@ -75,7 +75,7 @@ impl ReadOptions<'_> {
         }
 
         if rest.is_empty() || !rest.len().is_multiple_of(2) {
-            return Err(Response::error("Unbalanced list of streams: each key needs an ID"));
+            return Err(Response::invalid("Unbalanced list of streams: each key needs an ID"));
         }
         Ok(ReadOptions { keys: args.len() - rest.len()..args.len() - rest.len() / 2, ..options })
     }
@@ -93,8 +93,8 @@ impl ReadOptions<'_> {
 }
 
 fn parse_wait(timeout_ms: &[u8]) -> Result<Wait, Response> {
-    let ms = parse_integer(timeout_ms).map_err(|_| Response::error("timeout is not an integer or out of range"))?;
-    let ms = u64::try_from(ms).map_err(|_| Response::error("timeout is negative"))?;
+    let ms = parse_integer(timeout_ms).map_err(|_| Response::invalid("timeout is not an integer or out of range"))?;
+    let ms = u64::try_from(ms).map_err(|_| Response::invalid("timeout is negative"))?;
     Ok(Wait { timeout: (ms > 0).then(|| Duration::from_millis(ms)), awaited: Vec::new(), resolved: Vec::new() })
 }
 
@@ -115,7 +115,7 @@ fn entries_after(stream: &Stream, id: StreamId) -> impl Iterator<Item = &(Stream
 pub fn xread(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut options = ReadOptions::parse(args)?;
     if options.group.is_some() || !options.needs_ack {
-        return Err(Response::error("GROUP and NOACK are options of XREADGROUP"));
+        return Err(Response::invalid("GROUP and NOACK are options of XREADGROUP"));
     }
 
     let mut found = Vec::new();
@@ -143,7 +143,7 @@ pub fn xread(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key … id …`.
 pub fn xreadgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut options = ReadOptions::parse(args)?;
-    let [name, consumer] = options.group.ok_or_else(|| Response::error("Missing GROUP option for XREADGROUP"))?;
+    let [name, consumer] = options.group.ok_or_else(|| Response::invalid("Missing GROUP option for XREADGROUP"))?;
     if let Some(wait) = &mut options.wait {
         wait.awaited.push(Awaited::EntryForGroup(Bytes::copy_from_slice(name)));
     }

@@ -40,7 +40,7 @@ impl Options {
         while let [option, rest @ ..] = *args {
             *args = match (&option.to_ascii_uppercase()[..], rest) {
                 (b"MAXLEN" | b"MINID", [_, ..]) if options.threshold.is_some() => {
-                    return Err(Response::error("syntax error, MAXLEN and MINID options at the same time are not compatible"));
+                    return Err(Response::invalid("syntax error, MAXLEN and MINID options at the same time are not compatible"));
                 }
                 (name @ (b"MAXLEN" | b"MINID"), [operator, value, rest @ ..]) if matches!(&operator[..], b"~" | b"=") => {
                     options.is_approximate = operator == "~";
@@ -64,7 +64,7 @@ impl Options {
         }
 
         if options.limit.is_some() && !options.is_approximate {
-            return Err(Response::error("syntax error, LIMIT cannot be used without the special ~ option"));
+            return Err(Response::invalid("syntax error, LIMIT cannot be used without the special ~ option"));
         }
         Ok(options)
     }
@@ -119,7 +119,7 @@ impl Threshold {
 }
 
 fn parse_size(option: &str, arg: &[u8]) -> Result<usize, Response> {
-    usize::try_from(parse_integer(arg)?).map_err(|_| Response::error(format!("The {option} argument must be >= 0.")))
+    usize::try_from(parse_integer(arg)?).map_err(|_| Response::invalid(format!("The {option} argument must be >= 0.")))
 }
 
 /// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value …`.
@@ -131,7 +131,7 @@ pub fn xadd(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
         return Err(wrong_arity("xadd"));
     }
     if let NewId::Exact(StreamId::MIN) = id {
-        return Err(Response::error("The ID specified in XADD must be greater than 0-0"));
+        return Err(Response::invalid("The ID specified in XADD must be greater than 0-0"));
     }
 
     let last = match workspace.get(&args[1], Value::as_stream)? {
@@ -179,7 +179,7 @@ pub fn xsetid(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
         match &option.to_ascii_uppercase()[..] {
             b"ENTRIESADDED" => entries_added = Some(parse_at_least(0, value, "entries_added must be positive")? as u64),
             b"MAXDELETEDID" if parse_id(value)? > last_id => {
-                return Err(Response::error("The ID specified in XSETID is smaller than the provided max_deleted_entry_id"));
+                return Err(Response::invalid("The ID specified in XSETID is smaller than the provided max_deleted_entry_id"));
             }
             // Zero leaves it unchanged.
             b"MAXDELETEDID" => max_deleted_id = Some(parse_id(value)?).filter(|id| *id != StreamId::MIN),
@@ -194,13 +194,13 @@ pub fn xsetid(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
         max_deleted_id: max_deleted_id.unwrap_or(stream.history.max_deleted_id),
     };
     if last_id < stream.history.max_deleted_id {
-        return Err(Response::error("The ID specified in XSETID is smaller than current max_deleted_entry_id"));
+        return Err(Response::invalid("The ID specified in XSETID is smaller than current max_deleted_entry_id"));
     }
     if stream.entries.iter().next_back().is_some_and(|(top, _)| last_id < *top) {
-        return Err(Response::error("The ID specified in XSETID is smaller than the target stream top item"));
+        return Err(Response::invalid("The ID specified in XSETID is smaller than the target stream top item"));
     }
     if history.entries_added < stream.entries.len() as u64 {
-        return Err(Response::error("The entries_added specified in XSETID is smaller than the target stream length"));
+        return Err(Response::invalid("The entries_added specified in XSETID is smaller than the target stream length"));
     }
 
     change(workspace, &args[1], StreamChange::SetHistory(history));

@@ -121,7 +121,7 @@ impl<B: RedisBackend> Multi<B> {
         let (Some(Control::Exec), Response::Error(reply)) = (command.and_then(Command::control), &error) else { return error };
         let reason = match reply.code {
             ErrorCode::NoAuth | ErrorCode::NoPerm => return error,
-            ErrorCode::Generic | ErrorCode::TooLarge => reply.message.to_string(),
+            ErrorCode::Generic | ErrorCode::Invalid | ErrorCode::TooLarge => reply.message.to_string(),
             _ => reply.to_string(),
         };
 
