@@ -753,6 +753,8 @@ rules! {
     MessageBroadcast("message_broadcast", "peer", Gate),
     /// A message that a later one has overtaken is still delivered.
     LateMessageDelivered("late_message_delivered", "peer", Gate),
+    /// The rest of a large message is sent on a new link, which hides the loss of its earlier parts.
+    PartsOutliveLink("parts_outlive_link", "peer", Gate),
     /// A new process applies an announcement that was sent to the one before it.
     EarlierProcessAnnouncementApplied("earlier_process_announcement_applied", "peer", Gate),
     /// A block that has set a TTL dates its later members by its own peer's clock.

@@ -9,6 +9,9 @@ use std::sync::Arc;
 
 /// The first protocol version with channels. An older peer has neither subscribers nor publishers.
 pub(crate) const PROTOCOL_CHANNELS: u16 = 6;
+/// The first protocol version with [`ChannelMessage::Part`], and so with messages above the size of an ordinary value.
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_LARGE_MESSAGES: u16 = 8;
 
 /// The subject of a subscription.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -112,6 +115,17 @@ pub enum ChannelMessage {
     },
     /// Acknowledges the messages up to this position.
     Received(u64),
+    /// A part of one message that is too large for `Publish`.
+    Part {
+        /// As in `Publish`, where each part counts as a message.
+        position: u64,
+        /// The message's channel, with the next bytes of its payload.
+        part: Published,
+        /// True if the message begins with this part.
+        is_first: bool,
+        /// True if it ends with this part.
+        is_last: bool,
+    },
 }
 
 /// Reports that the subscribers of a topic may have missed a message.

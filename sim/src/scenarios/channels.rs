@@ -5,6 +5,7 @@ use super::ring_changes::{begin_change, expect, start_ring};
 use super::transactions::{MOMENT, block_applies};
 use crate::node::Down;
 use crate::oracle::Violation;
+use crate::plan::Plan;
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::world::redis::{Connection, Frontend};
@@ -245,6 +246,32 @@ pub(super) fn message_is_lost_with_link(seed: u64, print_trace: bool) -> Vec<Vio
         world.stop_intercepting();
         expect_disconnected(&mut world, 0, true);
     }
+    world.violations
+}
+
+/// A large message arrives whole and in its place. If its first parts are lost with their link, its subscriber is told.
+pub(super) fn large_message_loses_part(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(Plan { is_upgraded: true, ..quiet_plan(seed, 3, 1) }, print_trace);
+    subscribe(&mut world, 0);
+    let large = "0123456789".repeat(150_000);
+    let exchange = |world: &mut World| {
+        for payload in ["a", &large, "b"] {
+            publish(world, 1, payload, 1);
+        }
+        wait(world, SECOND);
+        let is_whole = take_received(world, 0) == ["a", &large, "b"];
+        expect(world, "channels", is_whole, "a large message did not arrive whole and in order");
+    };
+    exchange(&mut world);
+
+    world.intercept_channels(|_, _, _| Action::Drop);
+    publish(&mut world, 1, &large, 1);
+    world.stop_intercepting();
+    world.break_link(0, 1, 1_000);
+    expect_disconnected(&mut world, 0, true);
+
+    subscribe(&mut world, 0);
+    exchange(&mut world);
     world.violations
 }
 

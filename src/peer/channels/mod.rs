@@ -110,7 +110,7 @@ impl Channels {
     }
 
     pub fn stats(&self) -> ChannelStats {
-        let waiting_bytes: u64 = self.members.values().map(|member| member.inbound.waiting_bytes()).sum();
+        let waiting_bytes: u64 = self.members.values().map(|member| member.inbound.memory_bytes()).sum();
         ChannelStats { memory_bytes: self.topics.memory_bytes() + waiting_bytes as usize, ..self.stats }
     }
 
@@ -254,7 +254,14 @@ impl Channels {
                 member.inbound.accept(position, messages);
                 self.wake_ms = Some(cx.now.monotonic_ms);
             }
-            ChannelMessage::Received(position) => member.outbound.on_acknowledged(position),
+            ChannelMessage::Part { position, part, is_first, is_last } => {
+                member.inbound.accept_part(position, part, is_first, is_last);
+                self.wake_ms = Some(cx.now.monotonic_ms);
+            }
+            ChannelMessage::Received(position) => {
+                member.outbound.on_acknowledged(position);
+                self.wake_ms = Some(cx.now.monotonic_ms);
+            }
         }
     }
 
@@ -291,7 +298,9 @@ impl Channels {
             || !self.unconfirmed.is_empty()
             || !self.early_queries.is_empty();
         for (id, member) in self.members.iter_mut().filter(|(id, _)| cluster.links().contains_key(id)) {
-            send(cx, *id, member.outbound.take_frame());
+            while let Some(frame) = member.outbound.take_frame() {
+                send(cx, *id, Some(frame));
+            }
             send(cx, *id, member.announcer.take_next(&self.topics, self.version, now_ms));
             // Repeats would pile up in the link to a frozen member.
             if !member.announcer.is_idle() && cx.health().meets(*id, Criterion::Responsive) {

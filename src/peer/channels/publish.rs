@@ -138,7 +138,7 @@ impl Channels {
             let Some(Recipient { topics, subscribers }) = recipients.get(id) else { continue };
             if is_linked && member.outbound.unacknowledged_bytes() < CHANNEL_UNACKNOWLEDGED_BYTES_MAX {
                 receivers += subscribers;
-                send(cx, *id, member.outbound.push(message.clone(), topics));
+                member.outbound.push(message.clone(), topics);
             } else {
                 self.stats.skipped += 1;
                 for topic in topics {

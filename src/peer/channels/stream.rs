@@ -1,16 +1,21 @@
 //! The published messages between two processes. A position counts their bytes, and serves both for order and for flow control.
 
 use crate::broken::mutant;
-use crate::limits::CHANNEL_WINDOW_BYTES;
+use crate::limits::{CHANNEL_WINDOW_BYTES, RESP_COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::channel::{ChannelMessage, Published, Topic};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 /// A frame takes no further message once it has this many bytes.
 const FRAME_BYTES: u64 = 64 << 10;
+/// The payload of one part of a large message. Parts wait for the window, so that they do not hold up heartbeats and writes.
+const PART_BYTES: usize = 256 << 10;
 
 #[derive(Default, Debug)]
 pub(super) struct Outbound {
+    /// The complete frames that have not been sent, each with its position.
+    frames: VecDeque<(u64, ChannelMessage)>,
+    /// The messages after those.
     unsent: Vec<Published>,
     /// The position after the unsent messages.
     end: u64,
@@ -27,6 +32,8 @@ pub(super) struct Inbound {
     /// The messages that are yet to be delivered. They are not acknowledged before that, so the sender's window bounds them.
     waiting: VecDeque<Published>,
     waiting_bytes: u64,
+    /// The payload of a large message, if all its parts so far have arrived.
+    partial: Option<Vec<u8>>,
     /// The latest positions that a frame has skipped.
     gap: Range<u64>,
     /// The end of the gap before that one.
@@ -38,21 +45,51 @@ impl Outbound {
         self.end - self.acknowledged
     }
 
-    /// Adds a message for these topics of the member. Returns a frame if one is full.
-    pub fn push(&mut self, message: Published, topics: &[&Topic]) -> Option<ChannelMessage> {
-        self.end += message.bytes() as u64;
-        self.unsent.push(message);
+    /// Adds a message for these topics of the member.
+    pub fn push(&mut self, message: Published, topics: &[&Topic]) {
+        if message.payload.len() > VALUE_BYTES_MAX {
+            self.push_parts(&message);
+        } else {
+            self.end += message.bytes() as u64;
+            self.unsent.push(message);
+        }
         for topic in topics {
             self.unacknowledged_topics.insert((*topic).clone(), self.end);
         }
 
-        if self.end - self.sent >= FRAME_BYTES { self.take_frame() } else { None }
+        let framed = self.frames.back().map_or(self.sent, |(position, _)| *position);
+        if self.end - framed >= FRAME_BYTES {
+            self.close_frame();
+        }
     }
 
+    fn push_parts(&mut self, Published { channel, payload }: &Published) {
+        self.close_frame();
+
+        let count = payload.len().div_ceil(PART_BYTES);
+        for (index, bytes) in payload.chunks(PART_BYTES).enumerate() {
+            let part = Published { channel: channel.clone(), payload: payload.slice_ref(bytes) };
+            self.end += part.bytes() as u64;
+            let frame = ChannelMessage::Part { position: self.end, part, is_first: index == 0, is_last: index + 1 == count };
+            self.frames.push_back((self.end, frame));
+        }
+    }
+
+    fn close_frame(&mut self) {
+        if !self.unsent.is_empty() {
+            let messages = std::mem::take(&mut self.unsent);
+            self.frames.push_back((self.end, ChannelMessage::Publish { position: self.end, messages }));
+        }
+    }
+
+    /// The next frame that may be sent now.
     pub fn take_frame(&mut self) -> Option<ChannelMessage> {
-        self.sent = self.end;
-        (!self.unsent.is_empty())
-            .then(|| ChannelMessage::Publish { position: self.end, messages: std::mem::take(&mut self.unsent) })
+        self.close_frame();
+
+        let has_room = self.sent - self.acknowledged < CHANNEL_WINDOW_BYTES;
+        let (position, frame) = self.frames.pop_front_if(|(_, frame)| has_room || !matches!(frame, ChannelMessage::Part { .. }))?;
+        self.sent = position;
+        Some(frame)
     }
 
     pub fn on_acknowledged(&mut self, position: u64) {
@@ -66,8 +103,17 @@ impl Outbound {
 
     /// Messages are never sent again, so those on the old link no longer count. Returns their topics, each with its last position.
     pub fn on_link_up(&mut self) -> BTreeMap<Topic, u64> {
+        self.drop_frames();
         self.acknowledged = self.sent;
         std::mem::take(&mut self.unacknowledged_topics)
+    }
+
+    /// The member takes the arrival of a topic's last position for that of all its messages, although a part may have been lost.
+    fn drop_frames(&mut self) {
+        mutant!(PartsOutliveLink, return);
+        self.frames.clear();
+        self.unsent.clear();
+        self.sent = self.end;
     }
 }
 
@@ -79,15 +125,46 @@ impl Inbound {
         }
 
         let bytes = messages.iter().map(Published::bytes).sum::<usize>() as u64;
+        self.advance(position, bytes);
+        self.waiting_bytes += bytes;
+        self.waiting.extend(messages);
+    }
+
+    /// Queues a large message with its last part, unless another part is missing.
+    pub fn accept_part(&mut self, position: u64, part: Published, is_first: bool, is_last: bool) {
+        if self.is_overtaken(position) {
+            return;
+        }
+
+        self.advance(position, part.bytes() as u64);
+        if is_first {
+            self.partial = Some(Vec::new());
+        }
+        let Some(mut payload) = self.partial.take() else { return };
+        payload.extend_from_slice(&part.payload);
+
+        if is_last {
+            let message = Published { channel: part.channel, payload: payload.into_boxed_slice().into() };
+            self.waiting_bytes += message.bytes() as u64;
+            self.waiting.push_back(message);
+        } else if payload.len() < RESP_COMMAND_BYTES_MAX {
+            self.partial = Some(payload);
+        }
+    }
+
+    /// Records a frame of this size that ends at this position.
+    fn advance(&mut self, position: u64, bytes: u64) {
         let start = position.saturating_sub(bytes);
         if start > self.received {
             self.earlier_gap_end = self.gap.end;
             self.gap = self.received..start;
+            self.partial = None;
         }
-
         self.received = self.received.max(position);
-        self.waiting_bytes += bytes;
-        self.waiting.extend(messages);
+    }
+
+    pub fn memory_bytes(&self) -> u64 {
+        self.waiting_bytes + self.partial.as_ref().map_or(0, Vec::capacity) as u64
     }
 
     fn is_overtaken(&self, position: u64) -> bool {

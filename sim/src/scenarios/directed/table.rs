@@ -807,6 +807,7 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "links break under publishers", run: channels::links_break_under_publishers, detects: &[] },
     Directed { name: "a message is overtaken", run: channels::message_is_overtaken, detects: &[Rule::LateMessageDelivered] },
+    Directed { name: "a large message loses a part", run: channels::large_message_loses_part, detects: &[Rule::PartsOutliveLink] },
     Directed {
         name: "a publisher restarts",
         run: channels::publisher_restarts,

@@ -2,8 +2,8 @@
 
 use crate::auth::Action;
 use crate::broken::mutant;
-use crate::limits::CHANNEL_BYTES_MAX;
-use crate::message::channel::{ChannelCall, Published, Topic};
+use crate::limits::{CHANNEL_BYTES_MAX, RESP_COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::channel::{ChannelCall, PROTOCOL_LARGE_MESSAGES, Published, Topic};
 use crate::message::is_reserved_name;
 use crate::message::reserved_channels::is_sentinel_channel;
 use crate::ops::redis::backend::RedisBackend;
@@ -26,6 +26,12 @@ pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     }
     if is_sentinel_channel(&args[1]) {
         return Err(Response::error(format!("only peers publish to {}, a channel of Sentinel", args[1].escape_ascii())));
+    }
+    if args[2].len() > RESP_COMMAND_BYTES_MAX {
+        return Err(Response::error(format!("a message must be at most {RESP_COMMAND_BYTES_MAX} bytes")));
+    }
+    if args[2].len() > VALUE_BYTES_MAX && db.backend.cluster_protocol() < Some(PROTOCOL_LARGE_MESSAGES) {
+        return Err(Response::error(format!("a message must be at most {VALUE_BYTES_MAX} bytes until `henge cluster upgrade`")));
     }
 
     // A slice would keep its whole input buffer alive for as long as a subscriber is behind.

@@ -411,7 +411,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("psync", unsupported::SERVER),
         command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
         command("publish", PubSub, 3, Keys::None, Channel(run!(channels::publish)), "Sends a message to a channel.")
-            .flags(&[Publishes]),
+            .flags(&[Publishes, LargeValue]),
         command("pubsub", PubSub, -2, Keys::None, Channel(run!(channels::pubsub)), "Lists or counts the cluster's subscriptions."),
         local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
             .flags(&[NoBlock, WhileSubscribed]),
