@@ -11,7 +11,7 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::members::Queried;
 use crate::ops::redis::execution::wait::Awaited;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error};
-use crate::serial::End;
+use crate::serial::{End, KeyChange};
 use crate::vclock::MemberQuery;
 use crate::vclock::sorted::{RankQuery, Scored, Span};
 use bytes::Bytes;
@@ -171,6 +171,16 @@ async fn remove_range(db: &Database<impl RedisBackend>, args: &[Bytes], by: By) 
 
 /// `ZREMRANGEBYRANK key start stop`.
 pub async fn zremrangebyrank(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    // A scheduler removes its due jobs in this way. The journal then needs their number, and not a copy of each.
+    if db.is_serial() && args[2] == "0" {
+        let count = read_ranks(db, &args[1], RankQuery::of(By::Rank.parse_span(&args[2], &args[3])?)).await?.members.len();
+        if count > 0
+            && let Some(mut workspace) = db.workspace()
+        {
+            workspace.change(&args[1], KeyChange::Pop { end: End::Left, count, hold: None });
+        }
+        return Ok(Response::count(count));
+    }
     remove_range(db, args, By::Rank).await
 }
 
