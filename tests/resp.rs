@@ -1,6 +1,8 @@
 //! Tests of the RESP frontend: Redis compatibility, unsupported commands and peer failures.
 
+mod aborts;
 mod atomic;
+mod backlogs;
 mod bitfield_cost;
 mod blocked;
 mod channels;
@@ -36,6 +38,7 @@ mod operator_clock;
 mod ordering;
 mod other_frontends;
 mod payloads;
+mod queues;
 mod quorums;
 mod races;
 mod random;

@@ -161,7 +161,7 @@ impl<'a> Action<'a> {
     pub fn of_admin_request(request: &AdminRequest) -> Action<'static> {
         match request {
             AdminRequest::Inspect | AdminRequest::RoundTrips | AdminRequest::Options | AdminRequest::Counters => Action::Status,
-            AdminRequest::Time => Action::Status,
+            AdminRequest::Time | AdminRequest::Warnings => Action::Status,
             AdminRequest::Activity(_) => Action::Supervise,
             AdminRequest::BackupCompleted => Action::Unlimited(Rights::Read),
             AdminRequest::Propose(_) => Action::Admin,

@@ -134,6 +134,14 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_SERIAL_MEMORY", value_name = "SIZE", value_parser = parse_size, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_size")]
     pub serial_memory: Option<u64>,
+    /// Processor time after which a Lua script or MULTI block is undone; use the same on all peers [default: 5s]
+    #[arg(long, env = "HENGE_SCRIPT_TIME", value_name = "DURATION", value_parser = parse_script_time, help_heading = "Frontends")]
+    #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_script_time")]
+    pub script_time: Option<u64>,
+    /// Memory that a script or block may always take; on the serial port it may also take what is free [default: 64MiB]
+    #[arg(long, env = "HENGE_SCRIPT_MEMORY", value_name = "SIZE", value_parser = parse_size, help_heading = "Frontends")]
+    #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_size")]
+    pub script_memory: Option<u64>,
     /// Address of the S3 listener; its clients need credentials from `henge token create --s3`, or --s3-access-key
     #[arg(long, env = "HENGE_S3", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub s3: Option<String>,
@@ -509,6 +517,16 @@ fn parse_lifetime(text: &str) -> Result<u64, String> {
 
 fn deserialize_lifetime<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     Option::<String>::deserialize(deserializer)?.map(|text| parse_lifetime(&text).map_err(D::Error::custom)).transpose()
+}
+
+/// Parses `--script-time` into milliseconds.
+pub(super) fn parse_script_time(text: &str) -> Result<u64, String> {
+    let time_ms = parse_ttl(text).ok().filter(|ms| (100..=600_000).contains(ms));
+    time_ms.ok_or_else(|| "expected a duration from 100ms to 10m, such as 20s".to_string())
+}
+
+fn deserialize_script_time<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Option::<String>::deserialize(deserializer)?.map(|text| parse_script_time(&text).map_err(D::Error::custom)).transpose()
 }
 
 /// Parses `--zone-delay` into milliseconds.

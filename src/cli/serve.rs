@@ -325,7 +325,7 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
     let linearizable = prefixes(&options.resp_linearizable);
     let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
-    let policy = resp::Policy { allowed, linearizable, quorums, is_serial: false };
+    let policy = resp::Policy { allowed, linearizable, quorums, is_serial: false, allowance: allowance(options)? };
     let serial = serial_gateway(options, token.clone())?;
     let discovery = discovery(options, "--resp-advertise", options.resp_advertise.as_ref())?;
     let resp =
@@ -335,6 +335,20 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let domains = items(&options.s3_domain).map(domain).collect::<Result<Vec<s3::Domain>, Exit>>()?;
     let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure, domains));
     Ok(http.into_iter().chain(resp).chain(serial).chain(s3).collect())
+}
+
+fn allowance(options: &PeerOptions) -> Result<resp::Allowance, Exit> {
+    let memory = options.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT);
+    let least = limits::RESP_SCRIPT_MEMORY_DEFAULT as u64;
+    if options.script_memory.is_some_and(|bytes| !(least..=memory).contains(&bytes)) {
+        let message = format!("--script-memory must be from {} to --memory, which is {}", format_size(least), format_size(memory));
+        return Err(Exit::new(Exit::USAGE, message));
+    }
+
+    Ok(resp::Allowance {
+        time: Duration::from_millis(options.script_time.unwrap_or(limits::RESP_SCRIPT_RUN_MS_DEFAULT)),
+        memory_bytes: usize::try_from(options.script_memory.unwrap_or(least)).unwrap_or(usize::MAX),
+    })
 }
 
 fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<Gateway>, Exit> {
@@ -349,7 +363,11 @@ fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<
     let insecure = options.insecure.unwrap_or_default();
     let discovery = discovery(options, "--resp-serial-advertise", options.resp_serial_advertise.as_ref())?;
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-    Ok(options.resp_serial.clone().map(|listen| resp::serial_gateway(listen, insecure, resp::Options { token }, discovery, bytes)))
+    let allowance = allowance(options)?;
+    Ok(options
+        .resp_serial
+        .clone()
+        .map(|listen| resp::serial_gateway(listen, insecure, resp::Options { token }, discovery, bytes, allowance)))
 }
 
 /// `advertise` is the value of `flag`.

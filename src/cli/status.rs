@@ -6,6 +6,7 @@ mod security;
 #[cfg(test)]
 mod tests;
 pub(super) mod verdict;
+mod warnings;
 mod zones;
 
 use super::cluster::survey::inspect;
@@ -45,6 +46,7 @@ struct Report {
     /// `None` if it is down or predates TLS.
     security: Option<SecurityReport>,
     round_trips: RoundTrips,
+    warnings: Vec<String>,
     options: SharedOptions,
     impairments: Impairments,
 }
@@ -59,6 +61,7 @@ impl Report {
             objects: None,
             security: None,
             round_trips: RoundTrips::new(),
+            warnings: Vec::new(),
             options: SharedOptions::new(),
             impairments: Impairments::default(),
         }
@@ -138,11 +141,12 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
 /// Queries one member. It is down if another peer responds at its address.
 async fn ask(client: Client, expected: Founder) -> Report {
     let Founder { member, name, address, .. } = expected.clone();
-    let (response, objects, security, round_trips, options, view) = tokio::join!(
+    let (response, objects, security, round_trips, warnings, options, view) = tokio::join!(
         client.status_at(&address),
         client.object_usage_at(&address),
         security::fetch(&client, &address),
         round_trips::fetch(&client, &address),
+        warnings::fetch(&client, &address),
         shared_options::fetch(&client, &address),
         inspect(&address, client.connector())
     );
@@ -155,7 +159,7 @@ async fn ask(client: Client, expected: Founder) -> Report {
         }
         response => {
             let impairments = view.map(|view| view.impairments()).unwrap_or_default();
-            Report { member, name, address, response, objects: objects.ok(), security, round_trips, options, impairments }
+            Report { member, name, address, response, objects: objects.ok(), security, round_trips, warnings, options, impairments }
         }
     }
 }
@@ -215,5 +219,6 @@ fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json
     line["security"] = json!(security.as_ref().map(security_json));
     line["objects"] = json!(objects);
     line["options"] = json!(options);
+    line["warnings"] = json!(report.warnings);
     line
 }

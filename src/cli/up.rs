@@ -10,7 +10,8 @@ mod zones;
 use super::form::parse_partitions;
 use super::layout::plural;
 use super::options::{
-    PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_sync, parse_zone_delay,
+    PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_script_time, parse_sync,
+    parse_zone_delay,
 };
 use super::request_flags::parse_quorum;
 use super::signals::{StopSignals, ignored, on_reload_signals};
@@ -109,6 +110,12 @@ pub struct Args {
     /// The part of --memory that the serial databases may fill, at most half [default: a quarter]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Network")]
     serial_memory: Option<u64>,
+    /// Processor time after which a Lua script or MULTI block is undone [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_script_time, help_heading = "Network")]
+    script_time: Option<u64>,
+    /// Memory that a script or block may always take; on the serial port it may also take what is free [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Network")]
+    script_memory: Option<u64>,
 }
 
 impl Args {
@@ -275,6 +282,8 @@ impl PeerSpec {
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
         arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
         arguments.extend(args.serial_memory.map(|bytes| format!("--serial-memory={}", format_size(bytes))));
+        arguments.extend(args.script_time.map(|ms| format!("--script-time={ms}ms")));
+        arguments.extend(args.script_memory.map(|bytes| format!("--script-memory={}", format_size(bytes))));
         arguments.extend(args.resp_r.map(|r| format!("--resp-r={}", quorum_text(r))));
         arguments.extend(args.resp_w.map(|w| format!("--resp-w={}", quorum_text(w))));
 

@@ -77,6 +77,12 @@ impl Health {
         self.warnings.extend(advise(texts, "see Certificates in docs/operate/security.md"));
     }
 
+    /// Adds the warnings that a member's frontends have reported.
+    pub(crate) fn add_warnings(&mut self, name: &str, warnings: &[String]) {
+        let texts = warnings.iter().map(|warning| format!("{name}: {warning}"));
+        self.warnings.extend(advise(texts, "read this peer's log, and see Errors and limits in docs/use/scripts.md"));
+    }
+
     /// Adds a warning for each option whose values differ. `peers` are names with their options.
     pub(crate) fn compare_options<'a>(&mut self, peers: impl Iterator<Item = (&'a str, &'a SharedOptions)>) {
         let mut by_option: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();

@@ -64,15 +64,15 @@ pub const RESP_DISCARD_ARGS_MAX: usize = 16 << 20;
 pub(crate) const RESP_SCRIPT_BYTES_MAX: usize = 128 << 10;
 /// Memory of a peer's cached scripts, in bytes.
 pub(crate) const RESP_SCRIPT_CACHE_BYTES_MAX: usize = 8 << 20;
-/// Memory of an interpreter, in bytes. A third may be garbage, which leaves room for the largest value.
-pub(crate) const RESP_SCRIPT_MEMORY_MAX: usize = 32 << 20;
-/// Memory of a script's arguments or result, or of one of its commands or their replies, in bytes.
-pub(crate) const RESP_SCRIPT_VALUE_BYTES_MAX: usize = 16 << 20;
-/// The processor time of one script, in milliseconds. It holds the locks of its keys meanwhile.
-pub(crate) const RESP_SCRIPT_RUN_MS_MAX: u64 = 300;
+/// The default and the least of `--script-memory`, in bytes.
+pub(crate) const RESP_SCRIPT_MEMORY_DEFAULT: usize = 64 << 20;
+/// Memory of the large objects that a block with scripts compares, in bytes.
+pub(crate) const RESP_SCRIPT_VALUE_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
+/// The default of `--script-time`, in milliseconds. Redis begins to refuse other clients after the same time.
+pub(crate) const RESP_SCRIPT_RUN_MS_DEFAULT: u64 = 5_000;
 /// The longest wait of scripts for a thread, in milliseconds.
 pub(crate) const RESP_SCRIPT_WAIT_MS_MAX: u64 = 2_000;
-/// Scripts are abandoned after this long on a thread, in milliseconds. With their wait, that is before their locks are lost.
+/// Scripts are abandoned after this long on a thread, in milliseconds. Heavy ones get three times `--script-time`, if that is more.
 pub(crate) const RESP_SCRIPT_STUCK_MS: u64 = 2_000;
 /// The most threads of the light lane, if the peer has the memory. The allocator keeps up to about 10 MiB for each.
 pub(crate) const RESP_LIGHT_SCRIPT_THREADS_MAX: usize = 8;
@@ -90,8 +90,8 @@ pub(crate) const RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN: usize = 4 << 10;
 pub(crate) const RESP_LIGHT_SCRIPT_BYTES_MAX: usize = 16 << 10;
 /// The steps of one pattern search in the light lane: a few milliseconds.
 pub(crate) const RESP_LIGHT_SCRIPT_PATTERN_STEPS_MAX: usize = 256 << 10;
-/// The steps of one pattern search, which is not interrupted. Enough to scan the largest value.
-pub(crate) const RESP_SCRIPT_PATTERN_STEPS_MAX: usize = 4 << 20;
+/// The steps of one pattern search for each millisecond of `--script-time`. A search cannot be interrupted.
+pub(crate) const RESP_SCRIPT_PATTERN_STEPS_PER_MS: usize = 14_000;
 /// The deepest nesting of a script's result.
 pub(crate) const RESP_SCRIPT_DEPTH_MAX: usize = 128;
 /// A script's error or status is cut to this many bytes.
@@ -121,6 +121,9 @@ pub(crate) const SUBSCRIPTIONS_BYTES_MAX: usize = 64 << 20;
 /// A subscriber is disconnected when this many bytes of messages wait for it. Redis's default hard limit is the same.
 pub(crate) const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
+/// The messages for all subscribers of a peer may take this many bytes, however small the peer. The largest message must fit.
+pub(crate) const MAILBOXES_BYTES_MIN: usize = RESP_COMMAND_BYTES_MAX + CHANNEL_WINDOW_BYTES as usize;
+
 /// A message of at least this many bytes is sent to its subscribers from one copy. That takes a system call of its own for each.
 pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
 
@@ -131,12 +134,12 @@ pub(crate) const CHANNEL_WINDOW_BYTES: u64 = 1 << 20;
 pub(crate) const CHANNEL_UNACKNOWLEDGED_BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum bytes of messages that wait for the commit of a block or script. They reach their subscribers all at once.
-pub(crate) const RESP_STAGED_MESSAGE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const RESP_STAGED_MESSAGE_BYTES_MAX: usize = SUBSCRIBER_BACKLOG_BYTES_MAX;
 
 /// The most data in one entry of a serial database's journal (bytes). A consensus round of this size delays others only briefly.
 pub(crate) const SERIAL_FRAGMENT_BYTES: usize = 256 << 10;
 
-/// Maximum size of the changes of one command, block or script in a serial database (bytes). They are committed under one lock.
+/// The changes of one command, block or script in a serial database may have this size (bytes), however little memory is free.
 pub(crate) const SERIAL_EFFECT_BYTES_MAX: usize = 64 << 20;
 
 /// A journal gets no snapshot for less than this many bytes of entries, which a peer replays in well under a second.

@@ -31,6 +31,9 @@ pub enum AdminRequest {
     /// Returns [`AdminReply::Time`]. Needs protocol 8.
     #[doc(hidden)]
     Time,
+    /// Returns [`AdminReply::Warnings`]. Needs protocol 8.
+    #[doc(hidden)]
+    Warnings,
 }
 
 /// The values of a peer's options that must be equal at all peers, by name. One that does not apply to the peer is left out.
@@ -89,6 +92,9 @@ pub enum AdminReply {
     /// The peer's wall clock in Unix milliseconds, and whether the clocks of the other members confirm it.
     #[doc(hidden)]
     Time(u64, bool),
+    /// Recent troubles of the peer's clients, such as aborted scripts, for `henge status`. They name no key.
+    #[doc(hidden)]
+    Warnings(Vec<String>),
 }
 
 impl AdminReply {

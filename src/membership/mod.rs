@@ -41,5 +41,8 @@ pub(crate) const PROTOCOL_IMPAIRMENTS: u16 = 8;
 /// The protocol version that introduced [`AdminRequest::Time`].
 #[cfg(feature = "cli")]
 pub(crate) const PROTOCOL_TIME: u16 = 8;
+/// The protocol version that introduced [`AdminRequest::Warnings`].
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_WARNINGS: u16 = 8;
 /// The protocol version that introduced changes of N.
 pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

@@ -25,7 +25,11 @@ impl Peer {
             AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
             AdminRequest::RoundTrips => self.ring.reply(from, AdminReply::RoundTrips(self.round_trips())),
             AdminRequest::Time => self.ring.reply(from, AdminReply::Time(now.wall_ms, self.checked_time(now).is_some())),
-            AdminRequest::Options | AdminRequest::BackupCompleted | AdminRequest::Activity(_) | AdminRequest::Counters => {
+            AdminRequest::Options
+            | AdminRequest::BackupCompleted
+            | AdminRequest::Activity(_)
+            | AdminRequest::Counters
+            | AdminRequest::Warnings => {
                 self.ring.reply(from, AdminReply::Refused("only `henge serve` answers this request".into()));
             }
             AdminRequest::Exchange(offered) => {

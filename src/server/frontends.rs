@@ -92,10 +92,10 @@ impl Frontends {
         self.template.serial_usage()
     }
 
-    /// The memory of the commands, replies and messages that the frontends hold.
+    /// The memory of the commands, replies, messages and scripts that the frontends hold.
     pub(super) fn buffered_bytes(&self) -> usize {
         let connections: usize = self.registered.iter().map(|client| client.buffered_bytes().load(Relaxed)).sum();
-        connections + self.mailboxes().bytes()
+        connections + self.mailboxes().bytes() + self.monitor().scripts.taken_bytes()
     }
 
     pub(super) fn access(&self) -> &Arc<Access> {

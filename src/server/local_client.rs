@@ -13,7 +13,7 @@ use super::readiness::{Ability, Obstacle, Readiness};
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
-use crate::limits::CHANNEL_WINDOW_BYTES;
+use crate::limits::{CHANNEL_WINDOW_BYTES, MAILBOXES_BYTES_MIN};
 use crate::membership::RingReport;
 use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
@@ -161,7 +161,7 @@ impl LocalClient {
     ) -> LocalClient {
         let lane = LaneId::DEFAULT;
         let open = Arc::default();
-        let mailboxes = Arc::new(Mailboxes::new(bytes_max));
+        let mailboxes = Arc::new(Mailboxes::new(bytes_max.max(MAILBOXES_BYTES_MIN)));
         let common = Arc::new(Common {
             monitor: Arc::default(),
             access,

@@ -100,6 +100,6 @@ async fn a_ttl_beyond_the_limit_is_refused_only_for_a_key_that_exists() {
         // The later time must not hide the error.
         let replies = redis.pipeline(&["SET k v", command, "EXPIRE k 5000"].map(String::from)).await;
         assert!(replies[1].starts_with("-ERR a TTL must be at most") && replies[2] == ":1", "{replies:?}");
-        assert_eq!(last_reply(&mut redis, &format!("MULTI; {command}; EXEC")).await, format!("[{}]", replies[1]));
+        assert_eq!(last_reply(&mut redis, &format!("MULTI; {command}; EXEC")).await, replies[1]);
     }
 }

@@ -10,7 +10,7 @@ use crate::resp_client::{Redis, encoded};
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
-const ARGUMENTS: &[&str] = &["--resp-allow", "scripts", "--sync", "never"];
+const ARGUMENTS: &[&str] = &["--resp-allow", "scripts", "--sync", "never", "--script-time", "300ms"];
 
 #[tokio::test]
 async fn racing_scripts_each_see_the_last_write() {
@@ -57,7 +57,7 @@ async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
         ("xpcall(function() while true do end end, function() while true do end end)", "ran for more than"),
         ("local function f() table.sort({1, 2}, f) end pcall(f)", "stack overflow"),
         ("local function f() return (('a'):gsub('a', f)) end pcall(f)", "stack overflow"),
-        ("cjson.decode(('['):rep(200) .. (']'):rep(200))", "nested"),
+        ("cmsgpack.unpack(('\\145'):rep(200) .. '1')", "nested"),
         ("redis.pcall('hset', KEYS[1], 'f', ('x'):rep(1.5e6))", "string above"),
         ("pcall(string.rep, ('x'):rep(1000), 1e6)", "bytes of memory"),
         ("local function f() return 1 + f() end pcall(f)", "stack overflow"),
@@ -94,7 +94,7 @@ async fn other_clients_are_served_while_a_script_loops() {
         served += 1;
         assert_eq!(other.call("EVAL return(redis.call('incr',KEYS[1])) 1 b").await, format!(":{served}"));
     }
-    assert!(served > 3 && looping.await.unwrap().unwrap().ends_with("the script wrote nothing"), "{served}");
+    assert!(served > 3 && looping.await.unwrap().unwrap().ends_with("nothing was written"), "{served}");
     cluster.check_events();
 }
 
@@ -181,7 +181,7 @@ async fn inputs_that_crash_or_hang_plain_lua_get_a_reply() {
         ("local t = {} t[1] = t return {cjson.encode(t)}", "excessive nesting"),
         ("local t = {} for i = 1, 7997 do t[i] = 'x' end redis.call(unpack(t))", "Unknown Redis command"),
         (&format!("table.remove({{{powers}}}, 1)"), "bytes of memory"),
-        (&format!("local function f({parameters}, ...) return 1 + f() end f()"), "the script wrote nothing"),
+        (&format!("local function f({parameters}, ...) return 1 + f() end f()"), "nothing was written"),
         (&format!("return {}", "(".repeat(100_000)), "too many syntax levels"),
         // The collector runs while the first token is read.
         (&format!("{} error", "a".repeat(120_000)), "user_script:1: '=' expected"),

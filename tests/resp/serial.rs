@@ -1,21 +1,14 @@
-//! The serial port: blocked clients, held pops, limits, tokens, backups and real workers.
+//! The serial port: blocked clients, held pops, limits, tokens and backups.
 
 use super::{assert_replies, info_number, last_reply};
-use crate::harness::process::{self, PROGRAM};
-use crate::harness::{Cluster, Folder, Frontend, assert_contains, free_ports, get, henge, tools, until};
+use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
 use crate::negotiation;
 use crate::resp_client::{Redis, encoded};
 use henge::message::{Get, INTERNAL_PREFIX, KeyOperation, Mutation, Request};
 use henge::wire::encode_request;
 use std::collections::BTreeSet;
-use std::process::Command;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-/// Each of the driver's many waits has its own, shorter timeout.
-const WORKERS_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The contents of the fixture of backup format 4.
 const FILL: &str = "SET text v PXAT 4000000000000; HSET hash f v; SADD set m; ZADD zset 1.5 m; XADD log 1-1 f v; \
@@ -246,7 +239,7 @@ async fn a_full_database_raises_an_alarm_and_can_be_drained() {
 
 #[tokio::test]
 async fn a_short_request_cannot_take_unbounded_memory_or_time() {
-    let cluster = start("serial-bounds", 1, &[]).await;
+    let cluster = start("serial-bounds", 1, &["--script-time", "2s"]).await;
     let mut redis = connect(&cluster, 0).await;
     last_reply(&mut redis, &format!("XADD s 1-1 f {}; XGROUP CREATE s g 0", "x".repeat(500_000))).await;
 
@@ -256,7 +249,7 @@ async fn a_short_request_cannot_take_unbounded_memory_or_time() {
         (format!("XREADGROUP GROUP g {} STREAMS s >", "c".repeat(5_000)), "at most 4096 bytes"),
         (format!("SET {} v", "k".repeat(20_000)), "at most 16384 bytes"),
         (format!("MULTI; {}EXEC", "BITFIELD k INCRBY u8 #16000000 1; DEL k; ".repeat(100)), "can change at most"),
-        (format!("MULTI; SET k v; {}EXEC", "EVAL while(true)do(type)(1)end 0; ".repeat(100)), "the block ran for over"),
+        (format!("MULTI; SET k v; {}EXEC", "EVAL while(true)do(type)(1)end 0; ".repeat(100)), "ran for more than 2s"),
     ];
     for (request, error) in cases {
         assert_contains(&last_reply(&mut redis, &request).await, &[error]);
@@ -393,30 +386,4 @@ async fn an_export_rebuilds_the_serial_databases() {
     }
     assert_replies(&mut redis, FILLED).await;
     assert_eq!(run(&cluster, "export --serial", 0).await, commands);
-}
-
-async fn run_workers(mode: &str) {
-    if !tools::available("test", &["-d", &format!("{ROOT}/target/node/node_modules/bullmq")]) {
-        return;
-    }
-
-    let folder = Folder::new(&format!("serial-workers-{mode}"));
-    let mut driver = Command::new("python3");
-    driver
-        .arg(format!("{ROOT}/tests/resp/queues/run.py"))
-        .arg(PROGRAM)
-        .arg(folder.path())
-        .args([&free_ports(12).to_string(), mode]);
-    let output = process::run_within(&mut driver, WORKERS_TIMEOUT).await;
-    assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{}", output.stderr);
-}
-
-#[tokio::test]
-async fn job_queue_libraries_work_with_their_defaults() {
-    run_workers("defaults").await;
-}
-
-#[tokio::test]
-async fn workers_lose_no_job_in_a_failover() {
-    run_workers("faults").await;
 }

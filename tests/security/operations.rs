@@ -294,6 +294,7 @@ fn native() -> Vec<Operation> {
         admin(Need::AnyToken, AdminRequest::Inspect),
         admin(Need::AnyToken, AdminRequest::RoundTrips),
         admin(Need::AnyToken, AdminRequest::Options),
+        admin(Need::AnyToken, AdminRequest::Warnings),
         admin(Need::AnyToken, AdminRequest::Counters),
         admin(Need::AnyToken, AdminRequest::Time),
         admin(Need::ReadAll, AdminRequest::BackupCompleted),

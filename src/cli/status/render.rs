@@ -14,7 +14,11 @@ use comfy_table::{ContentArrangement, Table};
 pub(super) fn render(reports: &[Report], ring: &Ring, wide: bool) -> String {
     let Ring { change, zones, .. } = ring;
     let responses = responses(reports);
-    let health = health_of(reports, ring);
+    let mut health = health_of(reports, ring);
+    // `cluster wait` leaves these out: the restart that raises a limit must not wait for the aborts to end.
+    for report in reports {
+        health.add_warnings(&report.name, &report.warnings);
+    }
     let now = (wall_ms() / 1_000) as i64;
 
     let verdict = format!("Health: {} ({})", health.level().to_uppercase(), health.summary());

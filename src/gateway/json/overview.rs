@@ -54,6 +54,9 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
     let mut health = Health::of(&responses, &survey.readiness, topology.as_ref());
     health.check_certificates(&names.name_of(report.me.member), &survey.security, (survey.wall_ms / 1_000) as i64);
     health.compare_options(members.iter().zip(&labels).filter_map(|(it, name)| Some((&**name, survey.options.get(&it.member)?))));
+    for (member, warnings) in &survey.warnings {
+        health.add_warnings(&names.name_of(*member), warnings);
+    }
     let latency = survey.latency.iter().map(|(bound, count)| json!([bound.is_finite().then_some(bound), count]));
     let change = RingChange::of(report);
 

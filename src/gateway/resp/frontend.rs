@@ -97,7 +97,7 @@ impl Shared {
         sentinel: Sentinel,
         serial: Option<Arc<redis::SerialDatabases>>,
     ) -> Arc<Shared> {
-        let commands = Arc::new(redis::Global::new(rand::random()));
+        let commands = Arc::new(redis::Global::new(rand::random(), client.monitor().scripts.clone()));
         let bytes_max = client.bytes_max();
         let budget = limits::UNSENT_BYTES_MAX.min(bytes_max);
         Arc::new(Shared {

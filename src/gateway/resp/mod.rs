@@ -33,8 +33,8 @@ use super::Token;
 use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
 use crate::limits::{RESP_REQUESTS_MAX, RESP_THREAD_REQUESTS_MIN};
+pub(crate) use crate::ops::redis::{Allowance, Policy, Quorums};
 pub use crate::ops::redis::{Feature, ParseFeatureError};
-pub(crate) use crate::ops::redis::{Policy, Quorums};
 use crate::ops::redis::{SerialDatabases, SerialSettings};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
@@ -84,9 +84,14 @@ pub(crate) fn serial_gateway(
     options: Options,
     discovery: Discovery,
     memory_bytes: usize,
+    allowance: Allowance,
 ) -> Gateway {
-    let databases = SerialDatabases::new(SerialSettings::with_memory(memory_bytes));
-    let serve = server(&listen, options, Policy::serial(), discovery, Some(databases));
+    let mut settings = SerialSettings::with_memory(memory_bytes);
+    // The reply to a committed pop may have to wait for a script in another database.
+    settings.hold_timeout = settings.hold_timeout.max(2 * allowance.time);
+
+    let databases = SerialDatabases::new(settings);
+    let serve = server(&listen, options, Policy { allowance, ..Policy::serial() }, discovery, Some(databases));
     Gateway { name: SERIAL_FRONTEND, listen, insecure, serve }
 }
 
@@ -110,6 +115,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
         let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
         let global = shared.commands.clone();
+        let serial_policy = policy.clone();
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
 
         let start_thread = move |client: LocalClient| {
@@ -122,7 +128,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
         let connections = serve_listener(listener, client.clone(), connections_max, REFUSALS, start_thread);
         let serving = async move {
             let Some(databases) = databases else { return connections.await };
-            if let Err(error) = serial::serve(databases, client, global, connections).await {
+            if let Err(error) = serial::serve(databases, client, global, serial_policy, connections).await {
                 tracing::error!(%error, "cannot start the serial databases; raise the limit on threads and restart the peer");
             }
         };

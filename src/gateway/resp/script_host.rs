@@ -59,7 +59,8 @@ impl ScriptLanes {
     /// Starts the threads, if scripts are allowed and need them. `bytes_max` is the frontend's memory limit.
     pub(super) fn start(policy: &Policy, global: &Arc<Global>, bytes_max: usize) -> ScriptLanes {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let results = (bytes_max / limits::RESP_SCRIPT_VALUE_BYTES_MAX).clamp(1, limits::RESP_HEAVY_SCRIPT_THREADS_MAX);
+        let value_bytes = policy.allowance.value_bytes();
+        let results = (bytes_max / value_bytes).clamp(1, limits::RESP_HEAVY_SCRIPT_THREADS_MAX);
         let light_threads = (2 * results).min(limits::RESP_LIGHT_SCRIPT_THREADS_MAX);
         let start = |name, threads| {
             let threads = if policy.allowed.contains(&Feature::Scripts) && !policy.is_serial { threads } else { 0 };
@@ -72,7 +73,7 @@ impl ScriptLanes {
             heavy: start("henge-lua-heavy", results.min(cores)),
             // A thread runs the next script while the last is committed and sent.
             reservations: Arc::new(Semaphore::new(2 * results)),
-            result_bytes_max: bytes_max.clamp(limits::RESP_SCRIPT_VALUE_BYTES_MAX, limits::RESP_RESPONSE_BYTES_MAX),
+            result_bytes_max: bytes_max.max(value_bytes).min(limits::RESP_RESPONSE_BYTES_MAX),
         }
     }
 }

@@ -26,6 +26,8 @@ const TICK_MS: u64 = 50;
 pub(super) struct Pool {
     inbox: Arc<Inbox>,
     next_id: AtomicU64,
+    /// A heavy job is abandoned after this long on its thread.
+    heavy_ms_max: u64,
 }
 
 #[derive(Default)]
@@ -73,11 +75,13 @@ impl Pool {
                 tracing::error!(%error, "cannot start a thread for scripts; raise the limit on threads and restart the peer");
             }
         }
-        Pool { inbox, next_id: AtomicU64::new(0) }
+        let heavy_ms_max = RESP_SCRIPT_STUCK_MS.max(3 * policy.allowance.time.as_millis() as u64);
+        Pool { inbox, next_id: AtomicU64::new(0), heavy_ms_max }
     }
 
     /// Runs a job, which holds a permit of `share` until its thread is free again.
     pub(super) async fn run(&self, job: Job, share: Arc<Semaphore>, frontend: Arc<frontend::Shared>) -> Result<Outcome, HostError> {
+        let running_ms_max = if job.lane == Lane::Heavy { self.heavy_ms_max } else { RESP_SCRIPT_STUCK_MS };
         let has_started = Arc::new(AtomicBool::new(false));
         let outcome = async {
             let _share = share.acquire_owned().await.map_err(|_| HostError::Busy)?;
@@ -89,7 +93,7 @@ impl Pool {
         tokio::select! {
             biased;
             outcome = outcome => outcome,
-            error = time_out(&has_started) => Err(error),
+            error = time_out(&has_started, running_ms_max) => Err(error),
         }
     }
 
@@ -102,10 +106,10 @@ impl Pool {
     }
 }
 
-async fn time_out(has_started: &AtomicBool) -> HostError {
+async fn time_out(has_started: &AtomicBool, running_ms_max: u64) -> HostError {
     let mut waiting_ms = 0;
     let mut running_ms = 0;
-    while running_ms < RESP_SCRIPT_STUCK_MS {
+    while running_ms < running_ms_max {
         if waiting_ms >= RESP_SCRIPT_WAIT_MS_MAX {
             return HostError::Busy;
         }

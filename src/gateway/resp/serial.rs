@@ -7,7 +7,7 @@ use crate::message::channel::{ChannelCall, Topic};
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::ops::redis::{self, Policy, Quorums, RedisBackend, SerialDatabases, notice_channel};
 use crate::server::{Ability, LocalClient, Obstacle};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
@@ -27,6 +27,7 @@ pub(super) async fn serve(
     databases: Arc<SerialDatabases>,
     client: LocalClient,
     global: Arc<redis::Global>,
+    policy: Policy,
     connections: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
@@ -35,7 +36,7 @@ pub(super) async fn serve(
     let backend = client.clone().limited_to(RESP_THREAD_REQUESTS_MIN);
 
     std::thread::Builder::new().name("henge-serial".into()).stack_size(STACK_BYTES).spawn(move || {
-        let shared = Rc::new(redis::Shared::for_thread(Policy::serial(), global));
+        let shared = Rc::new(redis::Shared::for_thread(policy, global));
         LocalSet::new().block_on(&runtime, async {
             tokio::select! {
                 () = run_sequencers(&served, &backend, &shared) => {}
@@ -51,7 +52,10 @@ pub(super) async fn serve(
         client.stopping().await;
         client.track_connection()
     };
-    let (_guard, ()) = tokio::join!(stopping, connections);
+    let (_guard, ()) = tokio::select! {
+        ended = join(stopping, connections) => ended,
+        never = databases.relay_confirmations(&client) => match never {},
+    };
     databases.stop();
     _ = ended.await;
     Ok(())

@@ -87,6 +87,14 @@ impl ErrorCode {
     }
 }
 
+impl ErrorReply {
+    /// True if Redis would have failed in the same place, so that applications are prepared for the error.
+    pub(crate) fn occurs_in_redis(&self) -> bool {
+        use ErrorCode::{BusyGroup, BusyKey, Invalid, InvalidObject, NoGroup, NoScript, NotBusy, Verbatim, WrongType};
+        matches!(self.code, BusyGroup | BusyKey | Invalid | InvalidObject | NoGroup | NoScript | NotBusy | Verbatim | WrongType)
+    }
+}
+
 impl fmt::Display for ErrorReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.code.prefix(), self.message)

@@ -7,6 +7,7 @@
 //! 3. `commands`: one function for each command.
 //! 4. `session`: the command table, a connection's queue, blocks and scripts, and the serial databases.
 
+mod allowance;
 mod arguments;
 mod backend;
 mod error;
@@ -22,6 +23,8 @@ mod commands;
 mod execution;
 mod session;
 
+pub use allowance::Allowance;
+pub(crate) use allowance::ScriptUsage;
 pub(crate) use arguments::parse_integer;
 pub use backend::{Authority, Authorizer, RedisBackend, Uploaded};
 pub(crate) use commands::channels::SWITCH_MASTER;

@@ -238,6 +238,7 @@ impl Driver {
             port.set_forwards_reads(self.peer.forwards_reads());
         }
         self.frontends.completions.flush();
+        self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys());
 
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
@@ -249,6 +250,7 @@ impl Driver {
 
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
+            self.frontends.monitor().scripts.review(now_ms);
             let window_factor = self.peer.window_factor();
             for port in self.frontends.completions.ports() {
                 port.set_window_factor(window_factor);

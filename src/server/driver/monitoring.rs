@@ -62,6 +62,11 @@ impl Driver {
         }
     }
 
+    /// The warnings of the frontends. They concern applications, so they are no reason to delay work on the cluster.
+    pub(in crate::server) fn warnings(&self) -> Vec<String> {
+        Vec::from_iter(self.frontends.monitor().scripts.review(self.clock.now().monotonic_ms))
+    }
+
     pub(in crate::server) fn counters(&self) -> Counters {
         let transactions = self.peer.transaction_stats();
         let (syncs, sync_microseconds) = self.disk.as_ref().map(|disk| disk.metrics().log.totals()).unwrap_or_default();

@@ -38,6 +38,7 @@ impl Driver {
             }
             AdminRequest::Activity(span_ms) => Some(AdminReply::Activity(Box::new(self.frontends.monitor().report(*span_ms)))),
             AdminRequest::Counters => Some(AdminReply::Counters(self.counters())),
+            AdminRequest::Warnings => Some(AdminReply::Warnings(self.warnings())),
             _ => None,
         }
     }

@@ -11,10 +11,11 @@ pub(crate) use slow_log::SLOW_LOG_ENTRIES_MAX;
 
 use super::driver::SharedDriver;
 use crate::activity::{KeyName, Report, Sample, Sampler, sample_weight};
+use crate::ops::redis::ScriptUsage;
 use crate::transport::host_of;
 use slow_log::SlowLog;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -45,6 +46,7 @@ pub(crate) struct Monitor {
     watch: Mutex<Option<Watch>>,
     watch_began: Notify,
     pub slow_log: SlowLog,
+    pub scripts: Arc<ScriptUsage>,
 }
 
 #[derive(Debug)]

@@ -50,6 +50,8 @@ pub(crate) struct Survey {
     pub(crate) counters: BTreeMap<MemberId, Counters>,
     /// Their activity, while a viewer asks for it.
     pub(crate) activity: BTreeMap<MemberId, Report>,
+    /// The warnings of their frontends.
+    pub(crate) warnings: BTreeMap<MemberId, Vec<String>>,
     /// This peer's request latencies since startup: each bucket's upper bound in seconds, and its count.
     pub(crate) latency: Vec<(f64, u64)>,
     /// This peer's security settings.
@@ -156,12 +158,14 @@ impl Surveyor<'_> {
         let mut options = BTreeMap::new();
         let mut counters = BTreeMap::new();
         let mut activity = BTreeMap::new();
+        let mut warnings = BTreeMap::new();
         for ((member, _), probe) in &mut self.probes {
             let response = probe.latest(deadline).await;
             if let Ok(response) = &response {
                 readiness.insert(*member, Readiness::new(&response.status, response.impairments, topology.as_ref()));
                 round_trips.insert(*member, response.round_trips.clone());
                 options.insert(*member, response.options.clone());
+                warnings.insert(*member, response.warnings.clone());
                 counters.extend(response.counters.clone().map(|reported| (*member, reported)));
                 activity.extend(response.activity.clone().map(|reported| (*member, reported)));
             }
@@ -174,6 +178,7 @@ impl Surveyor<'_> {
         round_trips.insert(report.me.member, driver.peer.round_trips());
         options.insert(report.me.member, driver.shared_options.clone());
         counters.insert(report.me.member, driver.counters());
+        warnings.insert(report.me.member, driver.warnings());
         activity.extend(wants_activity.then(|| (report.me.member, driver.frontends.monitor().report(SPAN_MS_MAX))));
 
         let latency = driver.request_metrics.data_latency();
@@ -187,6 +192,7 @@ impl Surveyor<'_> {
             options,
             counters,
             activity,
+            warnings,
             latency,
             security: driver.access.report(),
             serial: driver.frontends.serial_usage().cloned(),

@@ -3,8 +3,8 @@
 use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::limits::SURVEY_TIMEOUT_MS;
 use crate::membership::{
-    AdminReply, AdminRequest, Impairments, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_RING_CHANGES, PROTOCOL_ROUND_TRIPS, RoundTrips,
-    SharedOptions,
+    AdminReply, AdminRequest, Impairments, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_RING_CHANGES, PROTOCOL_ROUND_TRIPS,
+    PROTOCOL_WARNINGS, RoundTrips, SharedOptions,
 };
 use crate::message::{Reply, Request, Status};
 use crate::ring::{ClusterId, MemberInfo};
@@ -29,6 +29,7 @@ pub(super) struct Response {
     pub(super) counters: Option<Counters>,
     /// Also `None` unless it was asked for.
     pub(super) activity: Option<Report>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Why a member gave no status.
@@ -52,11 +53,12 @@ enum ProbeError {
 
 const STATUS_ID: u64 = 0;
 /// The other requests, each with the protocol version that it needs.
-const ADMIN_REQUESTS: [(AdminRequest, u16); 5] = [
+const ADMIN_REQUESTS: [(AdminRequest, u16); 6] = [
     (AdminRequest::Inspect, PROTOCOL_RING_CHANGES),
     (AdminRequest::RoundTrips, PROTOCOL_ROUND_TRIPS),
     (AdminRequest::Options, PROTOCOL_OPERATOR_REQUESTS),
     (AdminRequest::Counters, PROTOCOL_OPERATOR_REQUESTS),
+    (AdminRequest::Warnings, PROTOCOL_WARNINGS),
     (AdminRequest::Activity(SPAN_MS_MAX), PROTOCOL_OPERATOR_REQUESTS),
 ];
 
@@ -153,6 +155,7 @@ async fn request_status(mut established: Established, wants_activity: bool) -> R
     let mut options = SharedOptions::new();
     let mut counters = None;
     let mut activity = None;
+    let mut warnings = Vec::new();
     for _ in 0..=requests.len() {
         let frame = established.round_trip().await?;
         if frame.id() == STATUS_ID {
@@ -165,13 +168,14 @@ async fn request_status(mut established: Established, wants_activity: bool) -> R
             Ok(AdminReply::Options(reported)) => options = reported,
             Ok(AdminReply::Counters(reported)) => counters = Some(reported),
             Ok(AdminReply::Activity(reported)) => activity = Some(*reported),
+            Ok(AdminReply::Warnings(reported)) => warnings = reported,
             _ => {}
         }
     }
 
     match reply {
         Some(Reply::Status(status)) => {
-            Ok((Response { status: *status, impairments, round_trips, options, counters, activity }, established))
+            Ok((Response { status: *status, impairments, round_trips, options, counters, activity, warnings }, established))
         }
         Some(Reply::Failed(failure)) => Err(ProbeError::Failed { message: failure.message }),
         _ => Err(ProbeError::UnexpectedResponse),

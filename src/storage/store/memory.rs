@@ -95,6 +95,11 @@ impl Store {
         self.budget.spare_bytes()
     }
 
+    /// The memory that is left for new keys, in bytes. Caches and buffers use it meanwhile.
+    pub(crate) fn memory_for_new_keys(&self) -> usize {
+        self.budget.free_bytes()
+    }
+
     /// Memory usage at the last accounting pass.
     pub fn memory(&self) -> Memory {
         self.budget.memory(self.cached_bytes())

@@ -86,6 +86,7 @@ fn admin_requests_match_the_golden_file() {
         AdminRequest::Activity(9),
         AdminRequest::Counters,
         AdminRequest::Time,
+        AdminRequest::Warnings,
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -158,6 +159,7 @@ fn admin_replies_match_the_golden_file() {
         }),
         impaired,
         AdminReply::Time(9, true),
+        AdminReply::Warnings(vec!["slow".into()]),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 
@@ -297,6 +299,12 @@ fn channel_messages_match_the_golden_file() {
         ChannelMessage::Announced(7),
         ChannelMessage::Publish { position: 9, messages: vec![Published { channel: "a".into(), payload: "b".into() }] },
         ChannelMessage::Received(9),
+        ChannelMessage::Part {
+            position: 9,
+            part: Published { channel: "a".into(), payload: "b".into() },
+            is_first: true,
+            is_last: false,
+        },
     ];
     let envelopes = messages.map(|message| ChannelEnvelope { recipient: crate::vclock::Generation(3), message });
     assert_golden(ExtensionKind::Channels, &envelopes, encode_channels, decode_channels);

@@ -1,8 +1,9 @@
-//! The parts of scripts that henge parses itself: their patterns, long brackets and the formats of `struct`.
+//! The parts of scripts that henge parses itself: their patterns, long brackets, JSON and the formats of `struct`.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use henge::unstable::redis::script::brackets::raise_levels;
+use henge::unstable::redis::script::json_tokens::{Token, take_token};
 use henge::unstable::redis::script::layout::Layout;
 use henge::unstable::redis::script::pattern::{Capture, find};
 
@@ -34,7 +35,35 @@ pub(super) fn targets() -> Vec<Target> {
         mutate_structure: no_structure,
         memory_max: |bytes| 128 * bytes + (4 << 10),
     };
-    vec![patterns, brackets, layouts]
+    let cjson = Target {
+        name: "cjson",
+        seeds: || [&br#"{"a":[-1.5e3,0x1.8p3,NaN,null,true]}"#[..], br#""a\n\u00e9\ud83d\ude00""#].map(<[u8]>::to_vec).into(),
+        dictionary: &[b"\"", b"\\", b"\\u", b"\\ud800", b"0x", b"p", b"e-", b"inf", b"nan(", b"\0"],
+        check: check_json,
+        fix_up: no_fix_up,
+        mutate_structure: no_structure,
+        memory_max: |bytes| 128 * bytes + (4 << 10),
+    };
+    vec![patterns, brackets, layouts, cjson]
+}
+
+/// All strict JSON has tokens, and a strict string has the same contents as for serde_json.
+fn check_json(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let mut rest = input;
+    let all = std::iter::repeat_with(|| take_token(&mut rest)).take_while(|token| *token != Some(Token::End));
+    let tokens = probe.decode(|| all.collect::<Option<Vec<_>>>());
+
+    let agrees = match serde_json::from_slice(input) {
+        Ok(serde_json::Value::String(text)) => tokens == Some(vec![Token::Text(text.into_bytes().into())]),
+        Ok(_) => tokens.is_some(),
+        Err(_) => true,
+    };
+    if !agrees {
+        return Err(format!("{} has the tokens {tokens:?}", input.escape_ascii()));
+    }
+
+    let class = outcome_class("cjson", &[input.len(), rest.len()]);
+    Ok(if tokens.is_some() { Outcome::Accepted(class) } else { Outcome::Rejected(class) })
 }
 
 /// No field can make an offset overflow, or need more padding than the largest integer.

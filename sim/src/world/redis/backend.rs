@@ -47,7 +47,7 @@ pub(crate) struct Listener {
 }
 
 pub(super) fn policy(quorums: Quorums) -> Policy {
-    Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], quorums, is_serial: false }
+    Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], quorums, ..Policy::default() }
 }
 
 impl Listener {

@@ -118,6 +118,9 @@ impl Field {
         let offset = parse_integer(digits).ok().and_then(|number| usize::try_from(number).ok()?.checked_mul(unit));
         match offset {
             Some(offset) if offset <= 8 * RESP_COMMAND_BYTES_MAX - width => Ok(Field { offset, width, is_signed }),
+            Some(offset) if u32::try_from(offset).is_ok() => Err(Response::error(format!(
+                "bit offset is not an integer or out of range: a string has {RESP_COMMAND_BYTES_MAX} bytes at most"
+            ))),
             _ => Err(Response::invalid("bit offset is not an integer or out of range")),
         }
     }

@@ -4,6 +4,7 @@ use super::combine::{Groups, Unproposed};
 use super::cursors::Cursors;
 use super::quorums::{Quorums, ReplicaCount};
 use super::update::Updates;
+use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::feature::Feature;
 use bytes::Bytes;
 use std::sync::atomic::AtomicU64;
@@ -20,10 +21,12 @@ pub struct Policy {
     pub quorums: Quorums,
     /// True for the port of the serial databases.
     pub is_serial: bool,
+    /// The limits of one script or block.
+    pub allowance: Allowance,
 }
 
 impl Policy {
-    /// That of the serial port, which has no options.
+    /// The defaults of the serial port.
     pub fn serial() -> Policy {
         Policy { allowed: vec![Feature::Flush, Feature::Scripts], is_serial: true, ..Policy::default() }
     }

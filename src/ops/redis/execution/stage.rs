@@ -32,8 +32,6 @@ pub(crate) struct Stage {
     values: Arc<[(Bytes, Option<Found>)]>,
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, StepWrite)>>,
-    /// The number of writes at the last savepoint.
-    saved_writes: Cell<usize>,
     /// The messages of the current block.
     messages: RefCell<Vec<Published>>,
     /// The size of the messages of all blocks.
@@ -69,6 +67,8 @@ pub(crate) struct Effects {
 /// The number of writes and messages at some point.
 pub(crate) struct Savepoint {
     writes: usize,
+    /// The last of those writes, if a later one may be merged into it.
+    last_put: Option<(Bytes, StepWrite)>,
     messages: usize,
 }
 
@@ -92,7 +92,6 @@ impl Stage {
             values,
             copy,
             writes: RefCell::default(),
-            saved_writes: Cell::new(0),
             messages: RefCell::default(),
             message_bytes: Cell::new(0),
             refusal: OnceCell::new(),
@@ -137,8 +136,9 @@ impl Stage {
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {
-        self.saved_writes.set(self.writes.borrow().len());
-        Savepoint { writes: self.saved_writes.get(), messages: self.messages.borrow().len() }
+        let writes = self.writes.borrow();
+        let last_put = writes.last().filter(|(_, write)| puts_string(write)).cloned();
+        Savepoint { writes: writes.len(), last_put, messages: self.messages.borrow().len() }
     }
 
     /// Undoes the writes since a savepoint, by replaying the earlier writes on a new copy. Rollbacks are too rare for an undo log.
@@ -146,11 +146,14 @@ impl Stage {
         self.messages.borrow_mut().truncate(savepoint.messages);
 
         let mut writes = self.writes.borrow_mut();
-        if writes.len() == savepoint.writes {
+        if writes.len() == savepoint.writes && savepoint.last_put.as_ref().is_none_or(|put| writes.last() == Some(put)) {
             return;
         }
 
         writes.truncate(savepoint.writes);
+        if let Some(put) = savepoint.last_put {
+            writes[savepoint.writes - 1] = put;
+        }
         let repeated = copy_of(&self.values, self.wall_ms).and_then(|mut copy| {
             for (key, write) in writes.iter().cloned() {
                 copy.run(&TransactionRequest::new([KeyStep::writing(key).then(write)]).with_detail(Detail::Values))?;
@@ -309,8 +312,8 @@ impl Stage {
         if outcome.succeeded() {
             for (key, write) in transaction.steps.into_iter().filter_map(|step| Some((step.key, step.write?))) {
                 // A string that is changed bit by bit would otherwise be kept once for each change.
-                let unsaved = writes.get_mut(self.saved_writes.get()..).and_then(<[_]>::last_mut);
-                if !(puts_string(&write) && unsaved.is_some_and(|(last_key, last)| *last_key == key && absorb(last, &write))) {
+                let latest = writes.last_mut();
+                if !(puts_string(&write) && latest.is_some_and(|(last_key, last)| *last_key == key && absorb(last, &write))) {
                     writes.push((key, write));
                 }
             }

@@ -3,8 +3,10 @@
 use super::multi::Block;
 use super::script::{Cache, Host, Vm};
 use super::serial::client::SerialClient;
+use crate::ops::redis::allowance::{Allowance, ScriptUsage};
 use crate::ops::redis::execution::combine::Groups;
 use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
+use crate::ops::redis::response::Response;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,17 +33,40 @@ pub struct Shared {
 pub(crate) struct Global {
     pub(crate) reads: Arc<Reads>,
     scripts: Mutex<Cache>,
+    usage: Arc<ScriptUsage>,
 }
 
 impl Shared {
     /// The state of a listener with one thread. `random` makes the cursors of SCAN distinct from those of other peers.
     pub fn new(policy: Policy, random: u64) -> Shared {
-        Shared::for_thread(policy, Arc::new(Global::new(random)))
+        Shared::for_thread(policy, Arc::new(Global::new(random, Arc::default())))
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
         let listener = Rc::new(Listener::new(policy, global.reads.clone()));
         Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), global }
+    }
+
+    /// The limits of a script or block that begins now. Those of the serial port run one at a time, so each may have all free memory.
+    pub(super) fn allowance(&self) -> Allowance {
+        let mut allowance = self.listener.policy.allowance;
+        if self.listener.policy.is_serial {
+            allowance.memory_bytes = allowance.memory_bytes.max(self.usage().free_bytes());
+        }
+        allowance
+    }
+
+    pub(super) fn usage(&self) -> &Arc<ScriptUsage> {
+        &self.global.usage
+    }
+
+    /// Returns the reply to a script or block that has been undone, and tells the operator of it.
+    pub(super) fn report_abort(&self, reply: impl Into<Response>) -> Response {
+        let reply = reply.into();
+        if let Response::Error(error) = &reply {
+            self.usage().record_abort(error);
+        }
+        reply
     }
 
     pub(super) fn scripts(&self) -> MutexGuard<'_, Cache> {
@@ -51,7 +76,7 @@ impl Shared {
 
 impl Global {
     /// See [`Shared::new`] for `random`.
-    pub(crate) fn new(random: u64) -> Global {
-        Global { reads: Arc::new(Reads::new(random)), scripts: Mutex::default() }
+    pub(crate) fn new(random: u64, usage: Arc<ScriptUsage>) -> Global {
+        Global { reads: Arc::new(Reads::new(random)), scripts: Mutex::default(), usage }
     }
 }

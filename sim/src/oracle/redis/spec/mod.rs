@@ -103,6 +103,11 @@ impl State {
 
     /// Returns whether the reply is right, if there is one.
     fn run_block(&mut self, commands: &[String], writer: usize, reply: Option<&Response>) -> Option<bool> {
+        // A script that is stopped undoes its whole block.
+        if commands.iter().any(|command| command.contains(scripts::TRESPASS)) {
+            return Some(agrees(&["EXEC"], &Response::verbatim_error("ERR"), reply?));
+        }
+
         let expected = Vec::from_iter(commands.iter().map(|command| self.run(&words(command), writer)));
         let Response::Array(replies) = reply? else { return Some(false) };
         let mut pairs = commands.iter().zip(&expected).zip(replies);

@@ -35,7 +35,13 @@ pub(crate) fn parse_score(arg: &[u8]) -> Result<Score, Response> {
     let has_nonzero_digit = significand.any(|byte| (b'1'..=b'9').contains(byte));
     let is_in_range = |score: &Score| !has_nonzero_digit || (score.get().is_finite() && score.get() != 0.0);
 
-    parse_float(arg).filter(is_in_range).ok_or_else(|| Response::invalid("value is not a valid float"))
+    parse_float(arg).filter(is_in_range).ok_or_else(|| refuse_float(arg, "value is not a valid float"))
+}
+
+/// Redis also reads hexadecimal numbers.
+fn refuse_float(arg: &[u8], message: &'static str) -> Response {
+    let is_hexadecimal = arg.windows(2).any(|pair| pair.eq_ignore_ascii_case(b"0x"));
+    if is_hexadecimal { Response::error(message) } else { Response::invalid(message) }
 }
 
 fn parse_float(arg: &[u8]) -> Option<Score> {
@@ -47,7 +53,7 @@ fn score_boundary(arg: &[u8], side: Side) -> Result<Boundary, Response> {
     let excluded = arg.strip_prefix(b"(");
     let score = match excluded.unwrap_or(arg) {
         [] => Score::default(),
-        digits => parse_float(digits.trim_ascii_start()).ok_or_else(|| Response::invalid("min or max is not a float"))?,
+        digits => parse_float(digits.trim_ascii_start()).ok_or_else(|| refuse_float(digits, "min or max is not a float"))?,
     };
     Ok(if excluded.is_some() == (side == Side::Lower) { Boundary::AfterScore(score) } else { Boundary::BeforeScore(score) })
 }

@@ -47,7 +47,7 @@ pub(super) async fn run<B: RedisBackend>(
 
         poll_fn(|context| queue.poll(context)).await;
         while let Some((response, ())) = queue.take() {
-            replies.push(response);
+            replies.push_committed(response);
         }
     }
 }

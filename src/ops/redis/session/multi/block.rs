@@ -48,7 +48,7 @@ pub(in crate::ops::redis::session) struct Block {
     bytes: usize,
 }
 
-/// An array of replies, or a null one if a watch has tripped.
+/// An array of replies, a null one if a watch has tripped, or the error for which the block was undone.
 type BlockResult = Result<Response, NotRun>;
 
 impl Block {
@@ -88,12 +88,16 @@ impl Block {
             result = Box::pin(Block { has_room: true, ..self }.run_in_either_lane(db, keys, watched)).await;
         }
 
-        let messages = progress.take().messages;
+        let Progress { messages, is_aborted, .. } = progress.take();
         if matches!(result, Ok(Response::Array(_))) && !messages.is_empty() {
             // This fails only if the peer has stopped. The block has committed all the same, and delivery is at most once.
             _ = Box::pin(db.backend.call_channels(ChannelCall::Publish(messages))).await;
         }
-        result
+        match result {
+            // A group passes on any error reply as a failure.
+            Err(NotRun::Failed(error)) if is_aborted => Ok(error),
+            result => result,
+        }
     }
 
     async fn run_in_either_lane<B: RedisBackend>(&self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> BlockResult {
@@ -152,6 +156,7 @@ impl Block {
     /// Runs the commands' usual handlers on a copy of their keys. Requires: the block has no scripts.
     async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
         let mut replies = Replies::new(self.has_room || stage.is_committed());
+        let savepoint = stage.savepoint();
         for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
             let (Handler::Read(run) | Handler::Write(run) | Handler::Channel(run)) = command.handler else {
                 unreachable!("{} has no keys", command.name)
@@ -161,8 +166,13 @@ impl Block {
             if stage.begin_command(command.keys(args)) {
                 copy.runtime().yield_now().await;
             }
-            let result = run(copy.clone(), args.clone()).await;
-            replies.push(result.unwrap_or_else(|error| stage.record_error(error)));
+            let reply = run(copy.clone(), args.clone()).await.unwrap_or_else(|error| stage.record_error(error));
+            if stage.is_committed() {
+                replies.push_committed(reply);
+            } else if let Err(abort) = replies.push(reply) {
+                stage.roll_back(savepoint);
+                return stage.record_error(abort.into());
+            }
         }
 
         let mut progress = self.progress.borrow_mut();
@@ -213,7 +223,11 @@ async fn commit_all<B: RedisBackend>(
         replies
     };
 
-    optimistic::run(db, Plan { keys, sample, watched, may_guard_types, attempts_max }, program).await
+    let replies = optimistic::run(db, Plan { keys, sample, watched, may_guard_types, attempts_max }, program).await?;
+    for (block, reply) in blocks.iter().zip(&replies) {
+        block.progress.borrow_mut().is_aborted = matches!(reply, Response::Error(_));
+    }
+    Ok(replies)
 }
 
 /// A command's share of [`RESP_COMBINED_BYTES_MAX`].

@@ -8,13 +8,13 @@ use crate::message::Manifest;
 use crate::message::channel::Published;
 use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::execution::database::{Database, Mode};
-use crate::ops::redis::execution::stage::{Effects, Origin, Stage};
+use crate::ops::redis::execution::stage::{Effects, Origin, Savepoint, Stage};
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::{Args, Command, Handler};
 use crate::ops::redis::session::script::{self, Abort, Clock, Detached, Fetched, Lane, Meter, Script};
 use crate::ops::redis::session::shared::Shared;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -49,8 +49,8 @@ pub(super) struct Program {
 pub(super) struct Progress {
     /// Why the whole block has no effect in this lane.
     pub failure: Option<Abort>,
-    /// The scripts that have exhausted a limit, by the index of their command.
-    exhausted: BTreeMap<usize, Abort>,
+    /// True if the block has ended in an error of its own, and not in one of its commit.
+    pub is_aborted: bool,
     /// The size of its replies, if they have been dropped for lack of room.
     pub unfit_bytes: Option<usize>,
     /// Those of the latest attempt.
@@ -112,8 +112,11 @@ impl Job {
                 (None, _) => {}
             }
             if let Err(abort) = &result {
-                stage.roll_back(savepoint);
-                program.progress.failure = Some(abort.clone());
+                undo(&stage, savepoint);
+                // Any other failure is the same in both lanes, and may not recur on newer values.
+                if abort.is_exhaustion() {
+                    program.progress.failure = Some(abort.clone());
+                }
             }
 
             program.progress.messages = stage.take_messages();
@@ -136,54 +139,36 @@ impl Job {
         stage: &Rc<Stage>,
         clock: &Rc<dyn Clock>,
     ) -> Result<Response, Abort> {
-        let Progress { failure, exhausted, .. } = &mut program.progress;
-        if let Some(abort) = failure {
+        if let Some(abort) = &program.progress.failure {
             return Err(abort.clone());
         }
 
         let mut replies = Replies::new(program.has_room);
         let mut result_bytes = 0;
         let result_bytes_max = self.room_bytes.clamp(RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN, self.result_bytes_max);
-        let mut meter = Meter::start(self.lane, clock.clone());
-        for (index, args) in program.commands.iter().enumerate().take_while(|_| stage.refusal().is_none()) {
-            // The time limit of the light lane is for a whole block.
-            if self.lane == Lane::Heavy {
-                meter = Meter::start(self.lane, clock.clone());
-            }
+        let meter = Meter::start(self.lane, shared.allowance(), clock.clone());
+        for args in program.commands.iter().take_while(|_| stage.refusal().is_none()) {
             meter.check()?;
 
             let command = Command::<Detached>::of(args);
             if let Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) = command.handler {
                 stage.begin_command(command.keys(args));
-                replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error));
+                replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error))?;
                 continue;
             }
 
-            let savepoint = stage.savepoint();
-            let result = match exhausted.get(&index) {
-                Some(abort) => Err(abort.clone()),
-                None => script::run_staged(shared, db, &meter, program.script.clone(), command, args),
-            };
-            let abort = match result {
-                Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {
-                    result_bytes += reply.bytes();
-                    replies.push_result(reply);
-                    continue;
-                }
-                Ok(_) => Abort::LargeResults(result_bytes_max),
-                Err(abort) => abort,
-            };
-
-            if abort.is_exhaustion() {
-                if self.lane == Lane::Light {
-                    return Err(abort);
-                }
-                exhausted.insert(index, abort.clone());
+            let reply = script::run_staged(shared, db, &meter, program.script.clone(), command, args)?;
+            result_bytes += reply.bytes();
+            if result_bytes > result_bytes_max {
+                return Err(Abort::LargeResults(result_bytes_max));
             }
-            replies.push(abort.into());
-            mutant!(AbortedScriptWrites, continue);
-            stage.roll_back(savepoint);
+            replies.push_result(reply)?;
         }
         Ok(replies.finish(stage, &mut program.progress))
     }
+}
+
+fn undo(stage: &Stage, savepoint: Savepoint) {
+    mutant!(AbortedScriptWrites, return);
+    stage.roll_back(savepoint);
 }

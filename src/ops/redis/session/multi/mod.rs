@@ -18,7 +18,7 @@ use super::queue::KeyAccess;
 use super::script::Script;
 use super::select::parse_database;
 use super::serial::watches::Watch as SerialWatch;
-use super::shared::Environment;
+use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
@@ -37,12 +37,15 @@ use crate::ring::routing_key;
 pub(super) use block::Block;
 use bytes::Bytes;
 pub(crate) use job::{Job, Outcome};
+pub(super) use replies::Replies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Approximate memory of a queued argument or a watch, besides its data.
+/// Approximate memory of a queued command or a watch, besides its data.
 const OVERHEAD_BYTES: usize = 128;
+/// The same for each argument of a queued command. EXEC makes a second handle of it.
+const ARGUMENT_BYTES: usize = 2 * size_of::<Bytes>();
 /// Approximate size of the reply to INFO.
 const INFO_BYTES: usize = 1 << 10;
 
@@ -143,10 +146,11 @@ impl<B: RedisBackend> Multi<B> {
     }
 
     /// Checks that the state may grow by `bytes`.
-    fn admit(&self, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
+    fn admit(&self, shared: &Shared, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
         let total = self.bytes() + bytes;
-        if total > RESP_BLOCK_BYTES_MAX {
-            return Err(Response::error(format!("a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones")));
+        let bytes_max = shared.allowance().value_bytes().max(RESP_BLOCK_BYTES_MAX);
+        if total > bytes_max {
+            return Err(Response::error(format!("a MULTI block must be at most {bytes_max} bytes: raise --script-memory")));
         }
         if total > PARTIAL_FRAME_BYTES_EXEMPT && !has_spare_budget {
             return Err(
@@ -157,7 +161,7 @@ impl<B: RedisBackend> Multi<B> {
     }
 
     /// Returns the watches of the keys that were not watched yet.
-    fn add_watches(&mut self, has_spare_budget: bool, keys: &[Bytes]) -> Result<Watches, Response> {
+    fn add_watches(&mut self, shared: &Shared, has_spare_budget: bool, keys: &[Bytes]) -> Result<Watches, Response> {
         for key in keys {
             check_key(key)?;
         }
@@ -174,7 +178,7 @@ impl<B: RedisBackend> Multi<B> {
         }
 
         let bytes = memory(new.keys());
-        self.admit(has_spare_budget, bytes)?;
+        self.admit(shared, has_spare_budget, bytes)?;
         self.watch_bytes += bytes;
         Rc::make_mut(&mut self.watches).0.extend(new.clone());
         Ok(Watches(new))
@@ -193,9 +197,9 @@ fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
 
 /// Adds an admitted command to the open block.
 pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: &Args) -> Response {
-    let bytes = memory(args.iter());
+    let bytes = OVERHEAD_BYTES + args.iter().map(|arg| ARGUMENT_BYTES + arg.len()).sum::<usize>();
     let has_spare_budget = connection.has_spare_budget();
-    let Session { db, multi, .. } = connection.session();
+    let Session { db, multi, env, .. } = connection.session();
 
     if matches!(command.handler, Handler::Local(Local::Select)) && parse_database(&args[1]).is_ok_and(|other| other != db.selected)
     {
@@ -204,13 +208,14 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
     if command.has(Flag::NoBlock) {
         return multi.refuse(Some(command), Response::error("Command not allowed inside a transaction"));
     }
-    if let Err(error) = multi.admit(has_spare_budget, bytes) {
-        return multi.refuse(Some(command), error);
+    if let Err(error) = multi.admit(&env.shared, has_spare_budget, bytes) {
+        return multi.refuse(Some(command), env.shared.report_abort(error));
     }
 
     if let State::Open(commands) = &mut multi.block {
         // A slice would keep its whole input buffer alive.
-        commands.push((command, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
+        let mut copy = Bytes::from(args.concat());
+        commands.push((command, args.iter().map(|arg| copy.split_to(arg.len())).collect()));
         multi.block_bytes += bytes;
     }
     Response::Simple("QUEUED")
@@ -240,7 +245,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
         return serial::watch(session, &client, has_spare_budget, keys);
     }
 
-    let new = match session.multi.add_watches(has_spare_budget, keys) {
+    let new = match session.multi.add_watches(&session.env.shared, has_spare_budget, keys) {
         Ok(Watches(new)) => new,
         Err(error) => {
             session.multi.lacks_watch = true;
@@ -400,7 +405,10 @@ async fn run<B: RedisBackend>(
         match Block::new(env.clone(), &db, pending(&items).collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
             Ok(Response::Array(replies)) => return Ok(merge_replies(items, replies)),
             Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
-            Err(NotRun::TooLarge(reason)) => return Err(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}")).into()),
+            Err(NotRun::TooLarge(reason)) => {
+                return Err(env.shared.report_abort(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}"))));
+            }
+            Ok(error @ Response::Error(_)) => return Err(env.shared.report_abort(error)),
             result => return Ok(result?),
         }
     }
@@ -445,13 +453,16 @@ pub(super) async fn run_as_block<B: RedisBackend>(
     let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
     require_one_tag(&keys)?;
 
-    match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
-        Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
+    let shared = env.shared.clone();
+    let error = match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
+        Ok(Response::Array(mut replies)) => return Ok(replies.swap_remove(0)),
+        Ok(error) => error,
         Err(NotRun::TooLarge(reason)) => {
-            Err(Response::error(format!("the command is too large for one linearizable operation: {reason}. {SERIAL_ADVICE}")))
+            Response::error(format!("the command is too large for one linearizable operation: {reason}. {SERIAL_ADVICE}"))
         }
-        result => Ok(result?),
-    }
+        Err(not_run) => return Err(not_run.into()),
+    };
+    Err(if command.runs_script() { shared.report_abort(error) } else { error })
 }
 
 pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {

@@ -1,7 +1,7 @@
-//! Collects the replies of a block.
+//! Collects the replies of a block on either port, and stops the block at a failure that only henge has.
 //!
-//! Their size is not known in advance, and a block cannot wait for memory while it holds locks. So it first runs as if they were
-//! small. If they are not, they are only measured, and nothing is committed. The block then waits for room, and runs again.
+//! Their size is not known in advance, and a block cannot wait for memory while it holds locks. So on the first port it runs as if
+//! they were small. If they are not, they are only measured, and nothing is committed. The block then waits for room, and runs again.
 
 use super::job::Progress;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
@@ -9,9 +9,10 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::execution::stage::Stage;
 use crate::ops::redis::response::Response;
+use crate::ops::redis::session::script::Abort;
 
 /// The replies of a block, up to the size limit.
-pub(super) struct Replies {
+pub(in crate::ops::redis::session) struct Replies {
     items: Vec<Response>,
     bytes: usize,
     /// Beyond this size, all replies are dropped.
@@ -20,11 +21,18 @@ pub(super) struct Replies {
 
 impl Replies {
     /// `has_room` is true if they may be large.
-    pub(super) fn new(has_room: bool) -> Replies {
+    pub fn new(has_room: bool) -> Replies {
         Replies { items: Vec::new(), bytes: 0, room_bytes: if has_room { usize::MAX } else { UNRESERVED_BYTES_MAX } }
     }
 
-    pub(super) fn push(&mut self, response: Response) {
+    /// Adds the reply of a command. After an error, the caller must undo the whole block.
+    pub fn push(&mut self, response: Response) -> Result<(), Abort> {
+        self.push_committed(Abort::screen(response)?);
+        if self.bytes > RESP_RESPONSE_BYTES_MAX { Err(Abort::LargeReplies(RESP_RESPONSE_BYTES_MAX)) } else { Ok(()) }
+    }
+
+    /// Adds the reply of a command that can no longer be undone.
+    pub(super) fn push_committed(&mut self, response: Response) {
         self.bytes += response.bytes();
         if self.bytes > self.room_bytes {
             self.items.clear();
@@ -48,9 +56,9 @@ impl Replies {
     }
 
     /// Adds the result of a script, for which its lane has made room.
-    pub(super) fn push_result(&mut self, result: Response) {
+    pub(super) fn push_result(&mut self, result: Response) -> Result<(), Abort> {
         self.room_bytes = self.room_bytes.saturating_add(result.bytes());
-        self.push(result);
+        self.push(result)
     }
 
     /// The reply of a block that has run on this stage. If replies have been dropped, the stage refuses to commit.
@@ -63,7 +71,7 @@ impl Replies {
     }
 
     /// Requires: they have room, or the stage has been told.
-    pub(super) fn into_array(self) -> Response {
+    pub fn into_array(self) -> Response {
         Response::Array(self.items)
     }
 }

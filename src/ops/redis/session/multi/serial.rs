@@ -22,9 +22,9 @@ pub(super) fn watch(
     has_spare_budget: bool,
     keys: &[Bytes],
 ) -> Result<Step, Response> {
-    let Session { db, multi, .. } = session;
+    let Session { db, multi, env, .. } = session;
     let bytes = memory(keys.iter());
-    multi.admit(has_spare_budget, bytes).inspect_err(|_| multi.lacks_watch = true)?;
+    multi.admit(&env.shared, has_spare_budget, bytes).inspect_err(|_| multi.lacks_watch = true)?;
 
     let watch = Arc::new(Watch::new(db.selected, keys));
     multi.serial_watches.push(watch.clone());

@@ -1,35 +1,40 @@
-//! The reasons for which a script is stopped.
+//! The failures that only henge has. No application is prepared for one, so each undoes its whole script or block.
 
 use super::HostError;
-use crate::limits::{
-    RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_MEMORY_MAX, RESP_SCRIPT_PATTERN_STEPS_MAX, RESP_SCRIPT_RUN_MS_MAX, RESP_SCRIPT_STUCK_MS,
-    RESP_SCRIPT_VALUE_BYTES_MAX, VALUE_BYTES_MAX,
-};
+use crate::limits::{RESP_SCRIPT_DEPTH_MAX, VALUE_BYTES_MAX};
 use crate::ops::redis::commands::expiry::WRONG_CLOCK;
-use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::error::{ErrorCode, ErrorReply};
 use crate::ops::redis::response::Response;
+use std::time::Duration;
 
-/// Why a script was stopped. It cannot catch these, and its writes are undone.
+/// Why a script or block was stopped. A script cannot catch these.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(in crate::ops::redis::session) enum Abort {
-    #[error("the script ran for more than {RESP_SCRIPT_RUN_MS_MAX} ms")]
-    TooSlow,
-    #[error("the script or its MULTI block ran for more than {RESP_SCRIPT_STUCK_MS} ms")]
+    /// A command or a script has ended in an error that Redis would not have given.
+    #[error("{0}")]
+    Failed(ErrorReply),
+    #[error("the script or block ran for more than {0:?}: raise --script-time")]
+    TooSlow(Duration),
+    #[error("the script or its MULTI block ran for more than the real time that --script-time allows")]
     Stuck,
     #[error("too many long scripts are running at this peer")]
     Busy,
-    #[error("the script needs more than {RESP_SCRIPT_MEMORY_MAX} bytes of memory for its values and stack")]
+    #[error("the script needs too many bytes of memory for its values and stack: raise --script-memory")]
     OutOfMemory,
-    #[error("a result, command or reply of the script needs more than {RESP_SCRIPT_VALUE_BYTES_MAX} bytes of memory")]
+    #[error("a result, command or reply of the script needs too many bytes of memory: raise --script-memory")]
     LargeValue,
     #[error("the script recursed too deeply or passed too many arguments (stack overflow)")]
     StackOverflow,
-    #[error("a pattern in the script needs more than {RESP_SCRIPT_PATTERN_STEPS_MAX} steps")]
+    #[error("a pattern in the script needs too many steps: raise --script-time")]
     SlowPattern,
-    #[error("the script's result or JSON is nested more than {RESP_SCRIPT_DEPTH_MAX} deep")]
+    #[error("the script's result or MessagePack is nested more than {RESP_SCRIPT_DEPTH_MAX} deep")]
     DeepValue,
     #[error("the results of the scripts in this block exceed {0} bytes, the room that is left: send smaller blocks")]
     LargeResults(usize),
+    #[error("the response exceeds {0} bytes: send smaller blocks")]
+    LargeReplies(usize),
+    #[error("one command, block or script can change at most {0} bytes: raise --script-memory")]
+    LargeChange(usize),
     #[error("the script accessed the undeclared key '{0}': pass every key in KEYS, or use the serial port (--resp-serial)")]
     UndeclaredKey(String),
     #[error("a script cannot read or write a string above {VALUE_BYTES_MAX} bytes")]
@@ -47,10 +52,18 @@ pub(in crate::ops::redis::session) enum Abort {
 }
 
 impl Abort {
+    /// Passes on the reply of a command, unless it is an error that Redis would not have given.
+    pub fn screen(reply: Response) -> Result<Response, Abort> {
+        match reply {
+            Response::Error(error) if !error.occurs_in_redis() => Err(Abort::Failed(error)),
+            reply => Ok(reply),
+        }
+    }
+
     /// True if the script has used up a resource of its lane.
     pub fn is_exhaustion(&self) -> bool {
         use Abort::{LargeResults, LargeValue, OutOfMemory, SlowPattern, StackOverflow, TooSlow};
-        matches!(self, TooSlow | OutOfMemory | LargeValue | StackOverflow | SlowPattern | LargeResults(_))
+        matches!(self, TooSlow(_) | OutOfMemory | LargeValue | StackOverflow | SlowPattern | LargeResults(_))
     }
 
     /// The abort that an error of the interpreter stands for. A script may catch any other error.
@@ -95,11 +108,12 @@ impl From<HostError> for Abort {
 impl From<Abort> for Response {
     fn from(abort: Abort) -> Response {
         let code = match abort {
+            Abort::Failed(error) => return Response::Error(error),
             Abort::Busy => ErrorCode::Retry,
             Abort::Denied(_) => ErrorCode::NoPerm,
             Abort::WrongClock => ErrorCode::Unavailable,
             _ => ErrorCode::Generic,
         };
-        code.reply(format!("{abort}; the script wrote nothing"))
+        code.reply(format!("{abort}; nothing was written"))
     }
 }

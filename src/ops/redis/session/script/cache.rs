@@ -74,24 +74,24 @@ impl Script {
 }
 
 pub(super) fn compile_error(reason: impl std::fmt::Display) -> Response {
-    Response::error(format!("Error compiling script (new function): {reason}"))
+    Response::invalid(format!("Error compiling script (new function): {reason}"))
 }
 
 /// Parses `lua [flags=FLAG,…]`. The other flags concern states that a peer is never in.
 fn allows_writes(header: &str) -> Result<bool, Response> {
     let mut words = header.split_ascii_whitespace();
     if words.next() != Some("lua") {
-        return Err(Response::error(format!("Unexpected engine in script shebang: #!{header:.64}")));
+        return Err(Response::invalid(format!("Unexpected engine in script shebang: #!{header:.64}")));
     }
 
     let mut may_write = true;
     for word in words {
         let flags = word.strip_prefix("flags=");
-        for flag in flags.ok_or_else(|| Response::error(format!("Unknown lua shebang option: {word:.64}")))?.split(',') {
+        for flag in flags.ok_or_else(|| Response::invalid(format!("Unknown lua shebang option: {word:.64}")))?.split(',') {
             match flag {
                 "no-writes" => may_write = false,
                 "" | "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
-                _ => return Err(Response::error(format!("Unexpected flag in script shebang: {flag:.64}"))),
+                _ => return Err(Response::invalid(format!("Unexpected flag in script shebang: {flag:.64}"))),
             }
         }
     }

@@ -11,10 +11,20 @@ use crate::ops::redis::response::Response;
 use mlua::{Error, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::rc::Rc;
 
-/// The error of a command, on its way from `redis.call` to whatever catches it.
+/// An error that a script may catch, and that does not by itself undo the script.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct CommandError(String);
+enum Raised {
+    /// The error of `redis.call`, which [`Invocation::call`] has judged already.
+    #[error("{0}")]
+    Command(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// The error for arguments that the same function refuses in Redis.
+pub(super) fn invalid(message: impl ToString) -> Error {
+    Error::external(Raised::Invalid(message.to_string()))
+}
 
 /// The subject, the pattern and the position at which to start.
 type Search = (LuaString, LuaString, usize);
@@ -29,10 +39,11 @@ pub(super) fn natives(lua: &Lua) -> Result<Table> {
         ("find", native(lua, |lua, run, args: Search| search(lua, run, &args, pattern::is_literal(&args.1.as_bytes())))?),
         ("find_plain", native(lua, |lua, run, args| search(lua, run, &args, true))?),
         ("match", native(lua, |lua, run, args| search(lua, run, &args, false))?),
-        ("quote_json", native(lua, |lua, _, text: LuaString| lua.create_string(json::quote(&text.as_bytes())?))?),
+        ("quote_json", native(lua, |lua, run, text: LuaString| lua.create_string(json::quote(&run.meter, &text.as_bytes())?))?),
         ("decode_json", native(lua, decode_json)?),
         ("random", native(lua, |_, run, ()| Ok(run.random.fraction()))?),
         ("seed", native(lua, seed)?),
+        ("diverge", native(lua, diverge)?),
         ("caught", native(lua, caught)?),
         ("script_line", lua.create_function(|lua, ()| Ok(script_line(lua)))?),
         ("record_line", lua.create_function(record_line)?),
@@ -44,7 +55,8 @@ pub(super) fn natives(lua: &Lua) -> Result<Table> {
     Ok(natives)
 }
 
-/// A function that runs within the limits of the current script.
+/// A function that runs within the limits of the current script. Each of its errors undoes a script that does not catch it,
+/// except for [`invalid`] and an argument of the wrong type.
 pub(super) fn native<A: FromLuaMulti, R: IntoLuaMulti>(
     lua: &Lua,
     body: impl Fn(&Lua, &Invocation, A) -> Result<R> + 'static,
@@ -52,18 +64,22 @@ pub(super) fn native<A: FromLuaMulti, R: IntoLuaMulti>(
     lua.create_function(move |lua, args| {
         let run = lua.app_data_ref::<Rc<Invocation>>().ok_or_else(|| Error::runtime("no script is running"))?;
         run.meter.check()?;
-        body(lua, &run, args)
+        body(lua, &run, args).inspect_err(|error| {
+            if error.downcast_ref::<Raised>().is_none() && !matches!(error, Error::FromLuaConversionError { .. }) {
+                run.has_diverged.set(true);
+            }
+        })
     })
 }
 
 /// `redis.call` and `redis.pcall`. Written in Lua, `return redis.call(…)` would be a tail call, which loses the line of an error.
 fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>>, is_protected: bool) -> Result<Value> {
     let result = match Converter::new(lua, &run.meter).arguments(args)? {
-        Some(args) => run.call(args, is_protected)?,
-        None => Err(Response::error("Lua redis lib command arguments must be strings or integers")),
+        Some(args) => run.call(args)?,
+        None => Err(Response::invalid("Lua redis lib command arguments must be strings or integers")),
     };
     match result {
-        Err(Response::Error(error)) if !is_protected => Err(Error::external(CommandError(error.to_string()))),
+        Err(Response::Error(error)) if !is_protected => Err(Error::external(Raised::Command(error.to_string()))),
         Ok(response) | Err(response) => Ok(Converter::new(lua, &run.meter).response_to_lua(&response)?),
     }
 }
@@ -97,20 +113,27 @@ fn search(lua: &Lua, run: &Invocation, args: &Search, is_plain: bool) -> Result<
             (range.start + 1, range.end, captures).into_lua_multi(lua)
         }
         Ok(None) => Ok(MultiValue::new()),
-        Err(PatternError::Malformed(reason)) => Err(Error::runtime(reason)),
+        Err(PatternError::Malformed(reason)) => Err(invalid(reason)),
+        Err(PatternError::TooDeep) => Err(Error::runtime("pattern too complex")),
         Err(PatternError::TooSlow) => Err(Abort::SlowPattern.into()),
     }
 }
 
 fn decode_json(lua: &Lua, run: &Invocation, (text, others): (LuaString, MultiValue)) -> Result<Value> {
     if !others.is_empty() {
-        return Err(Error::runtime("bad argument #1 to 'decode' (expected 1 argument)"));
+        return Err(invalid("bad argument #1 to 'decode' (expected 1 argument)"));
     }
-    json::decode(&mut Converter::new(lua, &run.meter), &text.as_bytes())
+    json::decode(lua, &run.meter, &text.as_bytes())
 }
 
 fn seed(_: &Lua, run: &Invocation, seed: i32) -> Result<()> {
     run.random.seed(seed.cast_unsigned());
+    Ok(())
+}
+
+/// Records that the script has asked for something that only Redis has.
+fn diverge(_: &Lua, run: &Invocation, (): ()) -> Result<()> {
+    run.has_diverged.set(true);
     Ok(())
 }
 
@@ -126,7 +149,7 @@ fn caught(lua: &Lua, run: &Invocation, error: Value) -> Result<Value> {
             if let Some(abort) = Abort::of(error) {
                 return Err(abort.into());
             }
-            if let Some(CommandError(text)) = cause_of(error).downcast_ref() {
+            if let Some(Raised::Command(text)) = cause_of(error).downcast_ref() {
                 return lua.create_table_from([("err", text.as_str())]).map(Value::Table);
             }
             match cause_of(error) {

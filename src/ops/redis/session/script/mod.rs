@@ -12,6 +12,7 @@ mod cache;
 mod detached;
 mod host;
 mod json;
+pub mod json_tokens;
 pub mod layout;
 mod library;
 mod meter;
@@ -37,7 +38,7 @@ use super::multi;
 use super::property::Flag;
 use super::shared::{Environment, Shared};
 use crate::auth::{Action, Rights};
-use crate::limits::{RESP_LIGHT_SCRIPT_MEMORY_MAX, RESP_SCRIPT_MEMORY_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::limits::{RESP_LIGHT_SCRIPT_MEMORY_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -52,6 +53,9 @@ use std::cell::Cell;
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// The memory that the interpreter of the serial port may keep between scripts.
+const SERIAL_IDLE_BYTES_MAX: usize = 8 << 20;
 
 /// `EVAL`, `EVALSHA`, their `_RO` forms and `SCRIPT`. They use the cache at once, and so in the order of a pipeline.
 pub(super) fn start<B: RedisBackend>(
@@ -117,19 +121,20 @@ pub(super) fn run_staged(
             let keys = declared_keys(args).unwrap_or_default();
             let invocation = Invocation {
                 db: db.clone(),
-                earlier_effect_bytes: db.workspace().map_or(0, |workspace| workspace.effect_bytes()),
+                usage: db.is_serial().then(|| shared.usage().clone()),
                 keys: keys.into(),
                 is_read_only: command.has(Flag::ReadOnlyScript) || !script.may_write,
                 script,
                 meter: meter.clone(),
                 random: Random::from_fraction(db.runtime().random_fraction()),
                 error_line: Cell::new(None),
+                has_diverged: Cell::new(false),
             };
             vm.run(function, invocation, &args[3 + keys.len()..])?
         }
     };
 
-    shared.interpreter.set(vm.recycle(if db.is_serial() { RESP_SCRIPT_MEMORY_MAX / 4 } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
+    shared.interpreter.set(vm.recycle(if db.is_serial() { SERIAL_IDLE_BYTES_MAX } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
     Ok(reply)
 }
 
@@ -191,7 +196,7 @@ fn manage(shared: &Shared, db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
             *shared.scripts() = Cache::default();
             Ok(Response::OK)
         }
-        (b"FLUSH", _) => Err(Response::error("SCRIPT FLUSH only support SYNC|ASYNC option")),
+        (b"FLUSH", _) => Err(Response::invalid("SCRIPT FLUSH only support SYNC|ASYNC option")),
         (b"KILL", []) => Err(ErrorCode::NotBusy.reply("No scripts in execution right now. Long ones are stopped at their limits")),
         _ => Err(Response::error(format!(
             "unknown subcommand or wrong number of arguments for '{}'. Try SCRIPT LOAD, EXISTS, FLUSH",

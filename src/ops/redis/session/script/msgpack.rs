@@ -1,6 +1,6 @@
 //! The `cmsgpack` library.
 
-use super::library::native;
+use super::library::{invalid, native};
 use super::values::Converter;
 use super::{Abort, Invocation};
 use crate::limits::RESP_SCRIPT_DEPTH_MAX;
@@ -24,19 +24,20 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
 
 fn pack(lua: &Lua, run: &Invocation, values: MultiValue) -> Result<LuaString> {
     if values.is_empty() {
-        return Err(Error::runtime("MessagePack pack needs input."));
+        return Err(invalid("MessagePack pack needs input."));
     }
 
-    let mut converter = Converter::new(lua, &run.meter);
+    let converter = Converter::new(lua, &run.meter);
     let mut out = Vec::new();
     for value in values {
-        write_value(&mut converter, &value, 0, &mut out)?;
+        write_value(&converter, &value, 0, &mut out)?;
     }
     lua.create_string(out)
 }
 
-fn write_value(converter: &mut Converter, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    converter.charge(value.as_string().map_or(0, |text| text.as_bytes().len()))?;
+fn write_value(converter: &Converter, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    converter.meter.check()?;
+    converter.check_room(out.len() + value.as_string().map_or(0, |text| text.as_bytes().len()))?;
     match value {
         Value::Boolean(flag) => encode::write_bool(out, *flag)?,
         Value::Integer(number) => _ = encode::write_sint(out, *number).map_err(Error::external)?,
@@ -55,7 +56,7 @@ fn write_value(converter: &mut Converter, value: &Value, depth: usize, out: &mut
 }
 
 /// A table whose keys are 1 to n is an array, and any other a map.
-fn write_table(converter: &mut Converter, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+fn write_table(converter: &Converter, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     let count = table.pairs::<Value, Value>().count();
     if table.sequence_values::<Value>().count() == count {
         encode::write_array_len(out, count as u32).map_err(Error::external)?;
@@ -72,14 +73,14 @@ fn write_table(converter: &mut Converter, table: &Table, depth: usize, out: &mut
 }
 
 fn unpack(lua: &Lua, run: &Invocation, input: &mut &[u8], limit: usize) -> Result<MultiValue> {
-    let mut converter = Converter::new(lua, &run.meter);
+    let converter = Converter::new(lua, &run.meter);
     let mut values = MultiValue::new();
     while !input.is_empty() && values.len() < limit {
         if values.len() == VALUES_MAX {
             return Err(Error::runtime("too many values to unpack at once; use unpack_one or unpack_limit"));
         }
-        skip_values(input, 1).ok_or_else(|| Error::runtime("Missing bytes in input."))?;
-        values.push_back(read_value(&mut converter, input, 0)?);
+        skip_values(input, 1).ok_or_else(|| invalid("Missing bytes in input."))?;
+        values.push_back(read_value(&converter, input, 0)?);
     }
     Ok(values)
 }
@@ -87,7 +88,7 @@ fn unpack(lua: &Lua, run: &Invocation, input: &mut &[u8], limit: usize) -> Resul
 /// Returns the offset of the rest, or -1 if there is none, followed by the values.
 fn unpack_from(lua: &Lua, run: &Invocation, packed: LuaString, limit: usize, offset: Option<usize>) -> Result<MultiValue> {
     let packed = packed.as_bytes();
-    let mut rest = packed.get(offset.unwrap_or(0)..).ok_or_else(|| Error::runtime("the offset is beyond the input"))?;
+    let mut rest = packed.get(offset.unwrap_or(0)..).ok_or_else(|| invalid("the offset is beyond the input"))?;
 
     let mut values = unpack(lua, run, &mut rest, limit)?;
     values.push_front(Value::Number(if rest.is_empty() { -1.0 } else { (packed.len() - rest.len()) as f64 }));
@@ -95,8 +96,8 @@ fn unpack_from(lua: &Lua, run: &Invocation, packed: LuaString, limit: usize, off
 }
 
 /// Requires: the input starts with a complete value.
-fn read_value(converter: &mut Converter, input: &mut &[u8], depth: usize) -> Result<Value> {
-    converter.charge(0)?;
+fn read_value(converter: &Converter, input: &mut &[u8], depth: usize) -> Result<Value> {
+    converter.meter.check()?;
     if depth == RESP_SCRIPT_DEPTH_MAX {
         return Err(Abort::DeepValue.into());
     }
@@ -108,7 +109,7 @@ fn read_value(converter: &mut Converter, input: &mut &[u8], depth: usize) -> Res
         Marker::F64 => Value::Number(decode::read_f64(input).map_err(bad_format)?),
         Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
             let length = decode::read_str_len(input).map_err(bad_format)?;
-            converter.string(input.split_off(..length as usize).unwrap_or_default())?
+            Value::String(converter.lua.create_string(input.split_off(..length as usize).unwrap_or_default())?)
         }
         Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
             let list = converter.lua.create_table()?;
@@ -122,7 +123,7 @@ fn read_value(converter: &mut Converter, input: &mut &[u8], depth: usize) -> Res
             for _ in 0..decode::read_map_len(input).map_err(bad_format)? {
                 let key = read_value(converter, input, depth + 1)?;
                 if key.is_nil() || key.as_number().is_some_and(f64::is_nan) {
-                    return Err(Error::runtime("table index is nil or NaN"));
+                    return Err(invalid("table index is nil or NaN"));
                 }
                 map.raw_set(key, read_value(converter, input, depth + 1)?)?;
             }
@@ -133,5 +134,5 @@ fn read_value(converter: &mut Converter, input: &mut &[u8], depth: usize) -> Res
 }
 
 fn bad_format<E>(_: E) -> Error {
-    Error::runtime("Bad data format in input.")
+    invalid("Bad data format in input.")
 }

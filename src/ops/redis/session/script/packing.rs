@@ -2,7 +2,7 @@
 
 use super::Invocation;
 use super::layout::{Field, Kind, Layout, LayoutError};
-use super::library::native;
+use super::library::{invalid, native};
 use super::values::Converter;
 use mlua::{Error, FromLua, Lua, LuaString, MultiValue, Result, Table, Value};
 
@@ -30,8 +30,8 @@ fn fields(format: &[u8]) -> impl Iterator<Item = std::result::Result<Field, Layo
 fn size(format: &[u8]) -> Result<usize> {
     // Unlike the other functions of Redis, this one passes over unknown letters.
     let mut known = fields(format).filter(|field| !matches!(field, Err(LayoutError::Option(it)) if it.is_ascii_alphanumeric()));
-    known.try_fold(0, |offset: usize, field| match field.map_err(Error::runtime)? {
-        Field { size: 0, .. } => Err(Error::runtime("the options 's' and 'c0' have no fixed size")),
+    known.try_fold(0, |offset: usize, field| match field.map_err(invalid)? {
+        Field { size: 0, .. } => Err(invalid("the options 's' and 'c0' have no fixed size")),
         Field { size, alignment, .. } => Ok(offset.next_multiple_of(alignment) + size),
     })
 }
@@ -42,7 +42,7 @@ fn pack(lua: &Lua, run: &Invocation, format: &[u8], mut values: MultiValue) -> R
     let mut out = Vec::new();
 
     for field in fields(format) {
-        let field = field.map_err(Error::runtime)?;
+        let field = field.map_err(invalid)?;
         let bytes = match field.kind {
             Kind::Padding => vec![0],
             Kind::Signed | Kind::Unsigned | Kind::Float => encode_number(field, f64::from_lua(next(), lua)?),
@@ -50,7 +50,7 @@ fn pack(lua: &Lua, run: &Invocation, format: &[u8], mut values: MultiValue) -> R
             Kind::Chars => {
                 let text = LuaString::from_lua(next(), lua)?;
                 let length = if field.size == 0 { text.as_bytes().len() } else { field.size };
-                text.as_bytes().get(..length).ok_or_else(|| Error::runtime("string too short"))?.to_vec()
+                text.as_bytes().get(..length).ok_or_else(|| invalid("string too short"))?.to_vec()
             }
         };
 
@@ -64,17 +64,17 @@ fn pack(lua: &Lua, run: &Invocation, format: &[u8], mut values: MultiValue) -> R
 /// Returns the values, followed by the position of the rest. Positions count from 1.
 fn unpack(lua: &Lua, run: &Invocation, format: &[u8], data: &[u8], start: usize) -> Result<MultiValue> {
     let mut converter = Converter::new(lua, &run.meter);
-    let too_short = || Error::runtime("data string too short");
+    let too_short = || invalid("data string too short");
     let mut offset = start.checked_sub(1).filter(|offset| *offset <= data.len()).ok_or_else(too_short)?;
     let mut values = MultiValue::new();
 
     for field in fields(format) {
-        let field = field.map_err(Error::runtime)?;
+        let field = field.map_err(invalid)?;
         offset = offset.next_multiple_of(field.alignment);
         let rest = data.get(offset..).ok_or_else(too_short)?;
 
         let length = match (field.kind, field.size) {
-            (Kind::Terminated, _) => memchr::memchr(0, rest).ok_or_else(|| Error::runtime("unfinished string in data"))? + 1,
+            (Kind::Terminated, _) => memchr::memchr(0, rest).ok_or_else(|| invalid("unfinished string in data"))? + 1,
             // The previous field is its length.
             (Kind::Chars, 0) => usize::from_lua(values.pop_back().unwrap_or(Value::Nil), lua)?,
             (_, size) => size,

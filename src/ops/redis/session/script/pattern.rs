@@ -34,6 +34,8 @@ pub enum PatternError {
     TooSlow,
     /// The pattern is invalid, for this reason.
     Malformed(&'static str),
+    /// The match would recurse too deeply.
+    TooDeep,
 }
 
 /// The end of a match, or `None` if there is none at this position.
@@ -81,7 +83,7 @@ impl Matcher<'_> {
     /// Leaves the captures as they were unless it finds a match.
     fn match_at(&mut self, mut at: usize, mut pattern: &[u8], depth: usize) -> Attempt {
         if depth > DEPTH_MAX {
-            return Err(PatternError::Malformed("pattern too complex"));
+            return Err(PatternError::TooDeep);
         }
         loop {
             self.charge(1)?;
@@ -296,6 +298,6 @@ mod tests {
     #[test]
     fn exponential_and_deep_searches_end() {
         assert_eq!(find(&[b'a'; 50], ("a*".repeat(30) + "b").as_bytes(), 0, 10_000), Err(PatternError::TooSlow));
-        assert_eq!(find(b"", "a?".repeat(10_000).as_bytes(), 0, usize::MAX), Err(PatternError::Malformed("pattern too complex")));
+        assert_eq!(find(b"", "a?".repeat(10_000).as_bytes(), 0, usize::MAX), Err(PatternError::TooDeep));
     }
 }

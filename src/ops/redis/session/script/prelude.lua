@@ -13,7 +13,7 @@ local concat, floor, sub = table.concat, math.floor, string.sub
 -- As in Redis.
 local VALUES_MAX = 8000
 local JSON_DEPTH_MAX = 1000
--- More than fit in memory. Only a table with gaps can seem that long.
+-- The most elements that one call may move, which cannot be interrupted. A table with gaps can seem far longer than it is.
 local ELEMENTS_MAX = 2 ^ 21
 
 -- Lua 5.1 does not collect when an allocation fails, and its incremental steps fall behind large strings. So it runs a whole
@@ -365,6 +365,12 @@ local function refuse(message)
   error({ err = "ERR " .. message })
 end
 
+-- Refuses a call that Redis accepts.
+local function lack(message)
+  native.diverge()
+  refuse(message)
+end
+
 function redis.error_reply(message, ...)
   if type(message) ~= "string" or select("#", ...) > 0 then return { err = "ERR wrong number or type of arguments" } end
   if sub(message, 1, 1) == "-" then message = sub(message, 2) end
@@ -388,12 +394,12 @@ end
 
 function redis.setresp(...)
   if select("#", ...) ~= 1 then refuse("redis.setresp() requires one argument.") end
-  if int(tonumber((...)), 0) ~= 2 then refuse("redis.setresp supports only version 2") end
+  if int(tonumber((...)), 0) ~= 2 then lack("redis.setresp supports only version 2") end
 end
 
 function redis.set_repl(...)
   if select("#", ...) ~= 1 then refuse("redis.set_repl() requires one argument.") end
-  if int(tonumber((...)), 0) ~= redis.REPL_ALL then refuse("all writes of a script are replicated") end
+  if int(tonumber((...)), 0) ~= redis.REPL_ALL then lack("all writes of a script are replicated") end
 end
 
 function redis.replicate_commands() return true end
@@ -411,17 +417,33 @@ local libraries = {
   table = tables, string = strings, math = maths, cjson = cjson, redis = redis,
   bit = native.bit, cmsgpack = native.cmsgpack, struct = native.struct,
 }
+
+-- Some version of Redis may have any member that a library lacks. But scripts look for fields such as `err` in any reply, and the
+-- fields of a string are those of its library.
+local function missing_member(library, name)
+  if library ~= strings or name == "dump" then native.diverge() end
+end
+
 for name, library in next, libraries do
-  globals[name] = read_only(library)
+  globals[name] = read_only(setmetatable(library, { __index = missing_member }))
 end
 
 local string_metatable = getmetatable("")
 string_metatable.__index = strings
 string_metatable.__metatable = read_only({ __index = globals.string })
 
-local environment = read_only(setmetatable(globals, {
-  __index = function(_, name) fail("Script attempted to access nonexistent global variable '" .. text(name) .. "'") end,
-}))
+-- The globals that only Redis or Valkey has. Any other missing one is a mistake in the script.
+local withheld = {
+  collectgarbage = true, coroutine = true, gcinfo = true, getfenv = true, load = true, loadstring = true, newproxy = true,
+  os = true, print = true, server = true, setfenv = true,
+}
+
+local function missing_global(_, name)
+  if withheld[name] then native.diverge() end
+  fail("Script attempted to access nonexistent global variable '" .. text(name) .. "'")
+end
+
+local environment = read_only(setmetatable(globals, { __index = missing_global }))
 globals._G = environment
 
 -- Runs a compiled script. Returns its result, or nil and its error.

@@ -2,8 +2,9 @@
 
 use super::random::Random;
 use super::{Abort, Detached, Meter, Script};
-use crate::limits::{SERIAL_EFFECT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, key_name};
+use crate::ops::redis::allowance::ScriptUsage;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::stage::Stage;
@@ -16,12 +17,14 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
+
 /// One call of a script.
 pub(super) struct Invocation {
     /// On a copy of its keys, or of a serial database.
     pub db: Rc<Database<Detached>>,
-    /// The size of the effects that the latter had before the script.
-    pub earlier_effect_bytes: usize,
+    /// Where a script of the serial port reports its memory.
+    pub usage: Option<Arc<ScriptUsage>>,
     pub script: Arc<Script>,
     pub keys: Args,
     pub is_read_only: bool,
@@ -29,35 +32,59 @@ pub(super) struct Invocation {
     pub random: Random,
     /// The line of the error that ended the script.
     pub error_line: Cell<Option<usize>>,
+    /// True once the script has met a failure that it would not meet in Redis. It may catch that and go on. If it ends in any error
+    /// afterwards, it is undone, since it may have passed the failure on in other words.
+    pub has_diverged: Cell<bool>,
+}
+
+impl Drop for Invocation {
+    fn drop(&mut self) {
+        self.report_memory(0);
+    }
 }
 
 impl Invocation {
+    /// Lets the peer's cache make room for the interpreter, and for a result and changes of the same size.
+    pub fn report_memory(&self, interpreter_bytes: usize) {
+        if let Some(usage) = &self.usage {
+            usage.set_taken_bytes(3 * interpreter_bytes);
+        }
+    }
+
     /// `redis.call` or `redis.pcall`.
-    pub fn call(&self, mut args: Args, is_protected: bool) -> Result<CommandResult, Abort> {
-        let error = |text: &'static str| Ok(Err(Response::error(text)));
-        let Some(name) = args.first() else { return error("Please specify at least one argument for this redis lib call") };
-        let Some(command) = Command::find(name) else { return error("Unknown Redis command called from script") };
+    pub fn call(&self, args: Args) -> Result<CommandResult, Abort> {
+        let result = self.run_command(args)?;
+        if matches!(&result, Err(Response::Error(error)) if !error.occurs_in_redis()) {
+            self.has_diverged.set(true);
+        }
+        Ok(result)
+    }
+
+    fn run_command(&self, mut args: Args) -> Result<CommandResult, Abort> {
+        let invalid = |text: &'static str| Ok(Err(Response::invalid(text)));
+        let lacking = |text: &'static str| Ok(Err(Response::error(text)));
+        let Some(name) = args.first() else { return invalid("Please specify at least one argument for this redis lib call") };
+        // A module or a newer Redis may have the command.
+        let Some(command) = Command::find(name) else { return lacking("Unknown Redis command called from script") };
         if !command.accepts_count(args.len()) {
-            return error("Wrong number of args calling Redis command from script");
+            return invalid("Wrong number of args calling Redis command from script");
         }
 
         let is_serial = self.db.is_serial();
         let database = if is_serial { Some(self.db.selected) } else { self.keys.first().map(|key| DatabaseId::of(key)) };
         let qualified = qualify_keys(database.unwrap_or_default(), is_serial, command, &mut args);
         if let Err(refusal) = qualified.and_then(|()| command.check(&self.db, &args)) {
-            return match (command.refusal(is_serial), &refusal) {
-                // In Redis it would have succeeded, so the script is not prepared to keep its earlier writes.
-                (Some(reason), _) if !is_protected => Err(Abort::Unsupported(reason)),
-                (_, Response::Error(error)) if is_serial && error.code == ErrorCode::NoPerm => {
+            return match &refusal {
+                Response::Error(error) if is_serial && error.code == ErrorCode::NoPerm => {
                     Err(Abort::Denied(error.message.to_string()))
                 }
-                _ if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) => Err(Abort::LargeObject),
+                _ if !is_serial && args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) => Err(Abort::LargeObject),
                 _ => Ok(Err(refusal)),
             };
         }
 
         if self.is_read_only && (matches!(command.handler, Handler::Write(_) | Handler::Flush(_)) || command.has(Flag::Publishes)) {
-            return error("Write commands are not allowed from read-only scripts.");
+            return invalid("Write commands are not allowed from read-only scripts.");
         }
 
         let run = match command.handler {
@@ -79,10 +106,9 @@ impl Invocation {
                     parsed => Ok(parsed.map(|_| Response::OK)),
                 };
             }
-            Handler::Local(Local::Info | Local::Command) | Handler::Channel(_) if !is_protected => {
-                return Err(Abort::Unsupported(unsupported::INFO_IN_SCRIPT));
-            }
-            _ => return error("This Redis command is not allowed from script"),
+            Handler::Local(Local::Info | Local::Command) | Handler::Channel(_) => return lacking(unsupported::INFO_IN_SCRIPT),
+            Handler::Transaction(_) | Handler::Script => return invalid(NOT_ALLOWED),
+            _ => return lacking(NOT_ALLOWED),
         };
 
         let Some(stage) = self.stage() else { return self.call_in_serial(command, run, args) };
@@ -106,12 +132,8 @@ impl Invocation {
         }
 
         let result = Detached::complete(run(self.db.clone(), args));
-        if self
-            .db
-            .workspace()
-            .is_some_and(|workspace| workspace.effect_bytes() - self.earlier_effect_bytes > SERIAL_EFFECT_BYTES_MAX)
-        {
-            return Err(Abort::TooLarge(format!("it changes more than {SERIAL_EFFECT_BYTES_MAX} bytes")));
+        if let Some(workspace) = self.db.workspace() {
+            self.meter.check_effects(&workspace)?;
         }
         Ok(result)
     }

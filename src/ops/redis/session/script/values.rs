@@ -1,7 +1,7 @@
 //! Conversions between Lua values and responses, as in Redis with RESP 2.
 
 use super::{Abort, Meter};
-use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
+use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX};
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::Args;
 use bytes::Bytes;
@@ -15,13 +15,13 @@ pub(super) const FORMAT: &str = "format";
 /// Limits a conversion, which the interpreter's own limits do not cover. A table may contain itself, or another many times.
 pub(super) struct Converter<'a> {
     pub lua: &'a Lua,
-    meter: &'a Meter,
+    pub meter: &'a Meter,
     bytes_left: usize,
 }
 
 impl<'a> Converter<'a> {
     pub fn new(lua: &'a Lua, meter: &'a Meter) -> Converter<'a> {
-        Converter { lua, meter, bytes_left: meter.memory_max.min(RESP_SCRIPT_VALUE_BYTES_MAX) }
+        Converter { lua, meter, bytes_left: meter.value_bytes_max }
     }
 
     pub fn check_room(&self, bytes: usize) -> Result<(), Abort> {

@@ -45,6 +45,7 @@ impl Vm {
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), |lua, _| {
             if let Some(invocation) = lua.app_data_ref::<Rc<Invocation>>() {
                 invocation.meter.check()?;
+                invocation.report_memory(lua.used_memory());
             }
             Ok(VmState::Continue)
         })?;
@@ -70,7 +71,7 @@ impl Vm {
         // The compiler cannot be interrupted, and takes quadratic time on a chain of `or`.
         let may_be_slow = script.code().len() > RESP_LIGHT_SCRIPT_BYTES_MAX && !script.compiles_quickly.load(Relaxed);
         if may_be_slow && meter.lane == Lane::Light {
-            return Err(Abort::TooSlow);
+            return Err(Abort::TooSlow(meter.time_max));
         }
 
         let load = |code: &[u8]| {
@@ -109,13 +110,17 @@ impl Vm {
         self.lua.set_memory_limit(0)?;
         self.lua.remove_app_data::<Rc<Invocation>>();
 
-        match ended? {
-            (result, None) => Converter::new(&self.lua, meter).lua_to_response(result, 0),
+        let reply = match ended? {
+            (result, None) => Converter::new(&self.lua, meter).lua_to_response(result, 0)?,
             (_, Some(error)) => {
                 let message = line_of(&error.as_bytes());
                 let line = invocation.error_line.get().unwrap_or(0);
-                Ok(Response::verbatim_error(format!("{message} script: {}, on {CHUNK_NAME}:{line}.", invocation.script.sha1)))
+                Response::verbatim_error(format!("{message} script: {}, on {CHUNK_NAME}:{line}.", invocation.script.sha1))
             }
+        };
+        match reply {
+            Response::Error(error) if invocation.has_diverged.get() => Err(Abort::Failed(error)),
+            reply => Ok(reply),
         }
     }
 }

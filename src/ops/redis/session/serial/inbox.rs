@@ -58,6 +58,19 @@ impl<T: Default> Inbox<T> {
 
 impl Inbox {
     pub fn push_notice(&self, notice: Notice) {
-        self.update(|mail| if mail.notices.len() < NOTICES_MAX { mail.notices.push(notice) } else { mail.wants_refresh = true });
+        self.update(|mail| {
+            if let Some(last) = mail.notices.get_mut(NOTICES_MAX - 1) {
+                // The journal may not have these yet.
+                last.delivered.extend(notice.delivered);
+                mail.wants_refresh = true;
+            } else {
+                mail.notices.push(notice);
+            }
+        });
+    }
+
+    /// The delivered pops of which the sequencer has yet to learn.
+    pub fn unread_deliveries(&self) -> Vec<HoldId> {
+        self.lock().as_ref().map(|mail| mail.delivered.clone()).unwrap_or_default()
     }
 }

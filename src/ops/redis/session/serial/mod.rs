@@ -15,6 +15,7 @@ mod notice;
 mod notifier;
 mod program;
 mod recovery;
+mod relay;
 mod request;
 mod round;
 mod sequencer;

@@ -1,22 +1,18 @@
 //! Runs one request on a workspace, through the usual handlers.
 
 use super::request::Program;
-use crate::limits::{RESP_RESPONSE_BYTES_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::workspace::{Savepoint, Workspace};
-use crate::ops::redis::response::{CommandResult, Response, bounded, response_too_large};
+use crate::ops::redis::response::{CommandResult, Response, bounded};
 use crate::ops::redis::session::command::{Args, Command};
-use crate::ops::redis::session::script::{self, Clock, Detached, Lane, Meter, Script};
+use crate::ops::redis::session::multi::Replies;
+use crate::ops::redis::session::script::{self, Abort, Clock, Detached, Meter, Script};
 use crate::ops::redis::session::shared::Shared;
 use crate::serial::Effect;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The processor time of a block. All databases wait for it, and so does the confirmation of their pops.
-const BLOCK_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The memory limit of all databases, and the bytes that the others use.
 #[derive(Clone, Copy)]
@@ -52,11 +48,13 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// After an error the caller must undo the request. The error of a command is an ordinary reply.
+    /// After an error the caller must undo the request. An error that Redis gives too is an ordinary reply.
     pub fn run(&self, program: &Program) -> CommandResult {
+        let meter = Meter::start_serial(self.shared.allowance(), self.clock.clone(), &self.workspace.borrow());
+        let report = |abort: Abort| self.shared.report_abort(abort);
         let response = match program {
-            Program::Command(args) => self.run_command(args, None),
-            Program::Script(args, script) => self.run_command(args, Some(script.clone())),
+            Program::Command(args) => bounded(self.run_command(&meter, args, None).and_then(Abort::screen)?)?,
+            Program::Script(args, script) => self.run_command(&meter, args, Some(script.clone())).map_err(report)?,
             Program::Block(commands, watches) => {
                 let mut workspace = self.workspace.borrow_mut();
                 // The expiry of a watched key counts as a change.
@@ -68,7 +66,7 @@ impl Runner<'_> {
                 }
 
                 drop(workspace);
-                self.run_block(commands)?
+                self.run_block(&meter, commands).map_err(report)?
             }
             Program::Watch(watch) => {
                 // Otherwise the later deletion of a key that has expired already would trip the watch.
@@ -87,53 +85,29 @@ impl Runner<'_> {
             }
         };
 
-        self.check_effects()?;
         self.check_memory()?;
-        bounded(response)
+        Ok(response)
     }
 
-    fn run_block(&self, commands: &[Args]) -> CommandResult {
-        let mut replies = Vec::with_capacity(commands.len());
-        let mut bytes = 0;
-        let deadline = self.clock.now().unwrap_or_default() + BLOCK_TIME_MAX;
+    fn run_block(&self, meter: &Meter, commands: &[Args]) -> Result<Response, Abort> {
+        let mut replies = Replies::new(true);
         for args in commands {
-            if self.clock.now().is_some_and(|now| now > deadline) {
-                return Err(Response::error(format!("the block ran for over {BLOCK_TIME_MAX:?}; nothing was written")));
-            }
-
-            let reply = self.run_command(args, None);
-            self.check_effects()?;
-
-            bytes += reply.bytes();
-            if bytes > RESP_RESPONSE_BYTES_MAX {
-                return Err(response_too_large("nothing was written; send smaller blocks"));
-            }
-            replies.push(reply);
+            meter.check()?;
+            replies.push(self.run_command(meter, args, None)?)?;
         }
-        Ok(Response::Array(replies))
+        Ok(replies.into_array())
     }
 
-    fn run_command(&self, args: &Args, script: Option<Arc<Script>>) -> Response {
+    fn run_command(&self, meter: &Meter, args: &Args, script: Option<Arc<Script>>) -> Result<Response, Abort> {
         let command = Command::<Detached>::of(args);
-        if let Some(run) = command.handler.function() {
-            self.workspace.borrow_mut().begin_command(command.keyspace_event());
-            return Detached::complete(run(self.db.clone(), args.clone())).unwrap_or_else(|error| error);
-        }
+        let Some(run) = command.handler.function() else {
+            return script::run_staged(self.shared, &self.db, meter, script, command, args);
+        };
 
-        let savepoint = self.workspace.borrow().savepoint();
-        let meter = Meter::start(Lane::Heavy, self.clock.clone());
-        script::run_staged(self.shared, &self.db, &meter, script, command, args).unwrap_or_else(|abort| {
-            self.workspace.borrow_mut().roll_back(savepoint);
-            abort.into()
-        })
-    }
-
-    fn check_effects(&self) -> Result<(), Response> {
-        if self.workspace.borrow().effect_bytes() - self.start.effect_bytes > SERIAL_EFFECT_BYTES_MAX {
-            let limit = format!("one command or block can change at most {SERIAL_EFFECT_BYTES_MAX} bytes");
-            return Err(Response::error(format!("{limit}; nothing was written")));
-        }
-        Ok(())
+        self.workspace.borrow_mut().begin_command(command.keyspace_event());
+        let reply = Detached::complete(run(self.db.clone(), args.clone())).unwrap_or_else(|error| error);
+        meter.check_effects(&self.workspace.borrow())?;
+        Ok(reply)
     }
 
     fn check_memory(&self) -> Result<(), Response> {

@@ -1,0 +1,99 @@
+//! The large values and long scripts that job queues bring to the serial port.
+
+use super::{assert_replies, last_reply};
+use crate::harness::{Cluster, Frontend, until};
+use crate::resp_client::{Redis, encoded};
+
+async fn start(name: &str, peers: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::new(name, peers).serving(&[Frontend::Resp, Frontend::Serial, Frontend::Http]).flags(flags);
+    cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await
+}
+
+async fn connect(cluster: &Cluster, peer: usize) -> Redis {
+    Redis::connect(cluster.peers[peer].address_of(Frontend::Serial)).await
+}
+
+fn size(small: usize, full: usize) -> usize {
+    if std::env::var_os("HENGE_LONG").is_some() { full } else { small }
+}
+
+#[tokio::test]
+async fn the_largest_value_passes_through_scripts_blocks_and_channels_at_scale() {
+    let cluster = start("backlogs-value", 2, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+    // The rest of a command's 16 MiB is for its other arguments.
+    let value = "0123456789".repeat(size(4_300_000, (16 << 20) - 200) / 10);
+
+    for script in [
+        "return cjson.decode(cjson.encode({data = ARGV[1]})).data",
+        "return cmsgpack.unpack(cmsgpack.pack({ARGV[1]}))[1]",
+        "return (struct.unpack('s', struct.pack('s', ARGV[1])))",
+        "return ARGV[1]:match('^%d*$')",
+        "redis.call('zadd', 'reserved', 1, ARGV[1]) return redis.call('zpopmin', 'reserved')[1]",
+    ] {
+        let reply = redis.call_args(&["EVAL", script, "0", &value]).await;
+        assert!(reply == value, "{script}: {reply:.200}");
+    }
+
+    let mut subscribers = [connect(&cluster, 1).await, Redis::connect(cluster.peers[0].resp()).await];
+    for subscriber in &mut subscribers {
+        subscriber.call("SUBSCRIBE done").await;
+    }
+    for (commands, expected) in [
+        ("PUBLISH done #", ":2"),
+        ("MULTI; SETEX result 900 #; PUBLISH done #; GET result; EXEC", "[+OK :2 #]"),
+        ("EVAL return(redis.call('publish','done',redis.call('get','result'))) 0", ":2"),
+    ] {
+        let reply = last_reply(&mut redis, &commands.replace('#', &value)).await;
+        assert!(reply == expected.replace('#', &value), "{commands}: {reply:.200}");
+        for subscriber in &mut subscribers {
+            assert!(subscriber.next().await == Some(format!("[message done {value}]")), "{commands}");
+        }
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn one_script_moves_all_due_jobs_at_scale() {
+    const MOVE: &str = "local due = redis.call('zrangebyscore', 'delayed', 0, 1) \
+        redis.call('zremrangebyrank', 'delayed', 0, #due - 1) \
+        for _, job in ipairs(due) do redis.call('rpush', 'ready', job) end return due";
+
+    let cluster = start("backlogs-due", 1, &[]).await;
+    let mut redis = connect(&cluster, 0).await;
+    let distinct: fn(usize) -> String = |id| format!("{id:07}").repeat(143);
+    // Lua's hash of a string skips this id, so all these jobs collide.
+    let alike: fn(usize) -> String = |id| format!("{}{id:07}\"}}", "x".repeat(2_000));
+
+    for (count, job) in [(size(15_000, 80_000), distinct), (size(1_500, 5_000), alike)] {
+        let jobs = Vec::from_iter((0..count).map(job));
+        for part in jobs.chunks(500) {
+            assert_eq!(redis.call(&format!("ZADD delayed 1 {}", part.join(" 1 "))).await, ":500");
+        }
+        redis.call("ZADD delayed 2 later").await;
+
+        let reply = redis.call_args(&["EVAL", MOVE, "0"]).await;
+        assert!(reply == format!("[{}]", jobs.join(" ")), "{reply:.200}");
+        let length = format!(":{count}");
+        assert_replies(&mut redis, &[("LLEN ready", &length), ("ZRANGE delayed 0 -1", "[later]"), ("FLUSHDB", "+OK")]).await;
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_pop_is_confirmed_while_a_script_occupies_its_peer() {
+    let cluster = start("backlogs-held", 2, &["--script-time", "10m"]).await;
+    let mut observer = connect(&cluster, 1).await;
+    let mut worker = connect(&cluster, 0).await;
+    let mut looping = connect(&cluster, 0).await;
+    last_reply(&mut looping, "SELECT 1; GET k").await;
+
+    observer.call("RPUSH jobs a").await;
+    assert_eq!(worker.call("LPOP jobs").await, "a");
+    looping.send(&encoded(&["EVAL_RO", "while true do end", "0"])).await;
+
+    assert_eq!(observer.call("LLEN jobs").await, ":0");
+    let has_ended = async || cluster.peers[1].http().get("/metrics").await.text().contains("\nhenge_serial_held_pops 0\n");
+    until("the hold ends", async || has_ended().await.then_some(())).await;
+    assert_eq!(observer.call("LLEN jobs").await, ":0");
+}
