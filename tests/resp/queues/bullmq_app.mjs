@@ -1,5 +1,5 @@
 // BullMQ: results through its event stream, a delay, a retry, a priority and a flow. run.py describes the environment and files.
-import { deepStrictEqual } from "node:assert";
+import { deepStrictEqual, ok } from "node:assert";
 import { appendFileSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { argv, env } from "node:process";
@@ -7,12 +7,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const { FlowProducer, Queue, QueueEvents, Worker } = createRequire(new URL("../../../target/node/", import.meta.url))("bullmq");
 
-const faults = env.QUEUE_MODE === "faults";
+const mode = env.QUEUE_MODE;
+const faults = mode === "faults" || mode === "outage";
 const flood = Boolean(env.QUEUE_FLOOD);
 const peers = env.QUEUE_PORTS.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 // Without these timeouts, ioredis waits for a frozen server forever. An idle worker blocks for 5 s, which must fit into the first.
 const sentinel = { name: "mymaster", sentinels: peers, socketTimeout: 7000, sentinelCommandTimeout: 2000 };
-const connection = { db: Number(env.QUEUE_DATABASE), ...(faults ? sentinel : peers[0]) };
+const connection = { db: Number(env.QUEUE_DATABASE), ...(mode === "faults" ? sentinel : peers[0]) };
 
 const record = (file, job) => appendFileSync(file, `${job}\n`);
 const count = (file) => readFileSync(file, "utf8").split("\n").length - 1;
@@ -27,7 +28,10 @@ async function perform(job) {
 function work() {
   // If the reply to a fetch is lost, the job stays active until it counts as stalled. By default that takes up to 90 s.
   const stalls = faults && { lockDuration: 15000, stalledInterval: 2000 };
-  new Worker("jobs", perform, { connection, ...stalls, concurrency: flood ? 10 : 1 }).on("error", console.error);
+  new Worker("jobs", perform, { connection, ...stalls, concurrency: flood || mode === "backlog" ? 10 : 1 }).on(
+    "error",
+    console.error,
+  );
 }
 
 async function exercise() {
@@ -51,6 +55,44 @@ async function exercise() {
   await Promise.all([queue.close(), flows.close(), events.close()]);
 }
 
+async function sendLarge() {
+  const queue = new Queue("jobs", { connection });
+  const events = new QueueEvents("jobs", { connection, lastEventId: "0" });
+
+  const job = await queue.add("large", "x".repeat(Number(env.QUEUE_JOB_BYTES)));
+  record("acknowledged", job.name);
+  ok((await job.waitUntilFinished(events)) === job.data, "the result differs");
+  await Promise.all([queue.close(), events.close()]);
+}
+
+/**
+ * Drains twice the backlog, which takes one script. Two fifths of the backlog itself are a flow, which takes one MULTI block.
+ * @param {number} backlog
+ */
+async function pileUp(backlog) {
+  const queue = new Queue("jobs", { connection });
+  const flows = new FlowProducer({ connection });
+  /** @type {(prefix: string, length: number) => {name: string}[]} */
+  const numbered = (prefix, length) =>
+    Array.from({ length }, (_, data) => ({ name: `${prefix}-${data}`, queueName: "jobs", data, opts: { removeOnComplete: true } }));
+  /** @param {{name: string}[]} jobs */
+  const add = async (jobs) => {
+    for (let first = 0; first < jobs.length; first += 1000) await queue.addBulk(jobs.slice(first, first + 1000));
+  };
+
+  await add(numbered("drained", 2 * backlog));
+  deepStrictEqual(await queue.count(), 2 * backlog);
+  await queue.drain();
+  deepStrictEqual(await queue.count(), 0);
+
+  const children = numbered("child", 0.4 * backlog);
+  const others = numbered("job", backlog - children.length);
+  const flow = await flows.add({ name: "parent", queueName: "jobs", children });
+  await add(others);
+  for (const job of [flow.job, ...children, ...others]) record("acknowledged", job.name);
+  await Promise.all([queue.close(), flows.close()]);
+}
+
 async function stream(first, step) {
   const queue = new Queue("jobs", { connection }).on("error", console.error);
   for (let job = first; ; job += step) {
@@ -70,4 +112,6 @@ async function stream(first, step) {
 if (argv[2] === "worker") work();
 else if (flood) await Promise.all(Array.from({ length: 10 }, (_, first) => stream(first, 10)));
 else if (faults) await stream(0, 1);
+else if (mode === "large") await sendLarge();
+else if (mode === "backlog") await pileUp(Number(env.QUEUE_BACKLOG));
 else await exercise();

@@ -19,9 +19,16 @@ from common import (
 )
 from kombu.exceptions import OperationalError
 
-FAULTS = os.environ["QUEUE_MODE"] == "faults"
+MODE = os.environ["QUEUE_MODE"]
+QUICK_RECOVERY = {
+    # A job that the worker had reserved when its connection broke would return after an hour, in a scan every five minutes.
+    "visibility_timeout": 10,
+    "unacked_restore_interval": 2,
+    "unacked_restore_throttle": 1,
+    "unacked_mutex_expire": 5,
+}
 
-if FAULTS:
+if MODE == "faults":
     app = Celery("celery_app", broker=";".join(f"sentinel://127.0.0.1:{port}/{DATABASE}" for port in PORTS))
     app.conf.broker_transport_options = {
         "master_name": "mymaster",
@@ -30,12 +37,10 @@ if FAULTS:
         "health_check_interval": 3,
         # Each of the worker's many connections asks the failed sentinel first. With retries, a failover takes over a minute.
         "sentinel_kwargs": {"socket_timeout": 0.5, "retry": None},
-        # A job that the worker had reserved when its connection broke would return after an hour, in a scan every five minutes.
-        "visibility_timeout": 10,
-        "unacked_restore_interval": 2,
-        "unacked_restore_throttle": 1,
-        "unacked_mutex_expire": 5,
+        **QUICK_RECOVERY,
     }
+elif MODE == "outage":
+    app = Celery("celery_app", broker=URL, broker_transport_options=QUICK_RECOVERY)
 else:
     app = Celery("celery_app", broker=URL, backend=URL)
 
@@ -50,6 +55,12 @@ def collect(results):
     return results
 
 
+@app.task
+def echo(job: str, data: str) -> str:
+    record("performed", job)
+    return data
+
+
 def exercise():
     batch = chord(work.s(number) for number in NUMBERS)(collect.s())
     delayed = work.apply_async(["delayed"], countdown=1)
@@ -61,6 +72,19 @@ def exercise():
     expect(delayed.get(), 2 * "delayed")
     expect(retried.get(), 2 * "retried")
     expect(len(app.control.ping(limit=1, timeout=60)), 1)
+
+
+def send_large() -> None:
+    data = "x" * int(os.environ["QUEUE_JOB_BYTES"])
+    result = echo.delay("large", data)
+    record("acknowledged", "large")
+    assert result.get() == data, "the result differs"
+
+
+def pile_up() -> None:
+    for job in range(int(os.environ["QUEUE_BACKLOG"])):
+        work.apply_async([job], ignore_result=True)
+        record("acknowledged", job)
 
 
 def count(file):
@@ -80,7 +104,5 @@ def stream():
 
 
 if __name__ == "__main__":
-    if FAULTS:
-        stream()
-    else:
-        exercise()
+    producers = {"defaults": exercise, "faults": stream, "large": send_large, "backlog": pile_up, "outage": stream}
+    producers[MODE]()

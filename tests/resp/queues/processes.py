@@ -5,7 +5,8 @@ import signal
 import subprocess
 import time
 
-DEADLINE_SECONDS = 120
+IS_LONG = "HENGE_LONG" in os.environ
+DEADLINE_SECONDS = 1800 if IS_LONG else 120
 
 # Kills the process group when standard input ends, so that even a killed driver leaves no forked worker or frozen peer behind.
 GUARD = 'exec 3<&0; (read -r _ <&3; kill -KILL 0) & exec "$@" 3<&- </dev/null'
@@ -72,7 +73,7 @@ def holds_in_time(condition):
             process.check()
         if condition():
             return True
-        time.sleep(0.1)
+        time.sleep(1 if IS_LONG else 0.1)
     return False
 
 

@@ -1,6 +1,6 @@
 """Runs real job queues on the serial port of a new cluster, with producers and workers at different peers.
 
-    python3 run.py HENGE_BINARY SCRATCH_DIR FIRST_PORT defaults|faults [LIBRARY...]
+    python3 run.py HENGE_BINARY SCRATCH_DIR FIRST_PORT MODE [LIBRARY...]
 
 It prints `ok`, or explains the failure on standard error. It needs the packages of .ci/install, and eight ports.
 
@@ -9,6 +9,11 @@ Each library has a directory, a database (QUEUE_DATABASE), a worker and a produc
 * `defaults`: connect to the first of QUEUE_PORTS. The producer uses the library's main features, checks the results, and exits.
 * `faults`: use QUEUE_PORTS as sentinels. The producer sends numbered jobs until it is killed. It stays at most 20 ahead of the
   worker, which on a slow machine would never catch up.
+* `large`: like `defaults`, with one job and its result of QUEUE_JOB_BYTES each.
+* `backlog`: the producer sends QUEUE_BACKLOG jobs and exits. Only then does the worker start.
+* `outage`: like `faults`, but both stay with the first of QUEUE_PORTS, whose peer loses its majority for a while.
+
+The last three have their full sizes if HENGE_LONG is set.
 
 The producer appends each job that its library has accepted to the file `acknowledged`, and the worker each job that it runs to
 `performed`, so the verdict does not depend on henge.
@@ -25,16 +30,21 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 from cluster import Cluster
-from processes import Failure, Process, holds_in_time, kill_all, until
+from processes import IS_LONG, Failure, Process, holds_in_time, kill_all, until
 
 HERE = Path(__file__).resolve().parent
 VENV = HERE.parents[2] / "target/venv-queues/bin"
 PYTHON = VENV / "python"
 
+JOB_BYTES = 5_000_000 if IS_LONG else 1_100_000
+BACKLOG = 50_000 if IS_LONG else 100
+OUTAGE_SECONDS = 15 if IS_LONG else 3
+
 # The commands of the producer and of the worker. Celery and Dramatiq would start a process per core of the host.
 LIBRARIES = {
     "celery": ([PYTHON, HERE / "celery_app.py"], [VENV / "celery", "--app", "celery_app", "worker", "--concurrency", "2"]),
     "bullmq": (["node", HERE / "bullmq_app.mjs"], ["node", HERE / "bullmq_app.mjs", "worker"]),
+    "laravel": (["php", HERE / "laravel_app.php"], ["php", HERE / "laravel_app.php", "worker"]),
     "sidekiq": (["ruby", HERE / "sidekiq_app.rb"], ["sidekiq", "--require", HERE / "sidekiq_app.rb"]),
     "rq": ([PYTHON, HERE / "rq_app.py"], [VENV / "rq", "worker", "--with-scheduler"]),
     "dramatiq": ([PYTHON, HERE / "dramatiq_app.py"], [VENV / "dramatiq", "dramatiq_app", "--processes", "2"]),
@@ -53,17 +63,24 @@ class Application:
         for file in ["acknowledged", "performed"]:
             (self.directory / file).touch()
 
-        producer, worker = LIBRARIES[name]
-        first, second, third = (peer.serial_port for peer in cluster.peers)
-        self.worker = self.start("worker", worker, [first, second, third], may_finish=False)
-        self.producer = self.start("producer", producer, [second, third, first], may_finish=mode == "defaults")
-        self.processes = [self.producer, self.worker]
+        self.ports = [peer.serial_port for peer in cluster.peers]
+        producer_ports = self.ports if mode == "outage" else self.ports[1:] + self.ports[:1]
+        self.producer = self.start("producer", LIBRARIES[name][0], producer_ports, may_finish=mode not in ["faults", "outage"])
+        self.processes = [self.producer]
+        if mode != "backlog":
+            self.start_worker()
+
+    def start_worker(self) -> None:
+        self.worker = self.start("worker", LIBRARIES[self.name][1], self.ports, may_finish=False)
+        self.processes.append(self.worker)
 
     def start(self, role, command, ports, may_finish):
         environment = {
             "QUEUE_MODE": self.mode,
             "QUEUE_DATABASE": str(self.database),
             "QUEUE_PORTS": ",".join(map(str, ports)),
+            "QUEUE_JOB_BYTES": str(JOB_BYTES),
+            "QUEUE_BACKLOG": str(BACKLOG),
             "RQ_REDIS_URL": f"redis://127.0.0.1:{ports[0]}/{self.database}",
             "DJANGO_SETTINGS_MODULE": "channels_app",
             "PYTHONPATH": str(HERE),
@@ -91,7 +108,7 @@ class Application:
             return sorted(set(acknowledged) - set(self.jobs("performed")))
 
         if not holds_in_time(lambda: not missing()):
-            raise Failure(f"{self.name} lost these of its {len(acknowledged)} jobs: {missing()}", self.processes)
+            raise Failure(f"{self.name} lost {len(missing())} of {len(acknowledged)} jobs: {missing()[:50]}", self.processes)
 
     def check_not_repeated(self, jobs):
         counts = Counter(self.jobs("performed"))
@@ -133,6 +150,28 @@ class Test:
             application.worker.kill()
             application.check_not_repeated(application.jobs("acknowledged"))
 
+    def backlog(self) -> None:
+        for application in self.applications:
+            until(f"the backlog of {application.name}", application.producer.has_succeeded, application.processes)
+            self.step(f"start the worker of {application.name}")
+            application.start_worker()
+        self.defaults()
+
+    def outage(self) -> None:
+        self.wait_for_progress()
+        self.step("kill the majority")
+        majority = self.cluster.peers[1:]
+        for peer in majority:
+            peer.process.kill()
+        time.sleep(OUTAGE_SECONDS)
+
+        self.step("start the majority")
+        for peer in majority:
+            peer.start()
+        self.wait_for_progress()
+        for application in self.applications:
+            application.check_nothing_lost()
+
     def faults(self):
         for peer in self.cluster.peers:
             self.wait_for_progress()
@@ -173,7 +212,14 @@ class Test:
             application.check_not_repeated(jobs_of_restarts[application])
 
 
-MODES = {"defaults": (Test.defaults, list(LIBRARIES)), "faults": (Test.faults, ["celery", "bullmq", "sidekiq"])}
+AT_SCALE = ["laravel", "bullmq", "celery"]
+MODES = {
+    "defaults": (Test.defaults, list(LIBRARIES)),
+    "faults": (Test.faults, ["celery", "bullmq", "sidekiq"]),
+    "large": (Test.defaults, AT_SCALE),
+    "backlog": (Test.backlog, AT_SCALE),
+    "outage": (Test.outage, AT_SCALE),
+}
 
 
 def main(binary, scratch, first_port, mode, *chosen):
