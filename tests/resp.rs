@@ -16,6 +16,7 @@ mod differential;
 mod eviction;
 mod expiry;
 mod expiry_cost;
+mod fairness;
 mod hashes;
 mod hot_keys;
 mod info;

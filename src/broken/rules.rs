@@ -324,6 +324,18 @@ rules! {
     StageWithoutClock("stage_without_clock", "peer", Gate),
     /// Commands wait only briefly for a lock while an owner restarts.
     RestartEndsWaits("restart_ends_waits", "peer", Gate),
+    /// The locks of a long batch or block are not renewed.
+    WorkingHolderPassedOver("working_holder_passed_over", "peer", Gate),
+    /// Waiters hear of a renewal only once a second.
+    RenewalReportedLate("renewal_reported_late", "peer", Gate),
+    /// A holder keeps its turn while its commit cannot advance.
+    StuckHolderRenews("stuck_holder_renews", "peer", Gate),
+    /// The two ends of a cut link have no lock server in common.
+    LockIgnoresBridge("lock_ignores_bridge", "peer", Gate),
+    /// The two ends of a cut link choose different proposers.
+    ProposerIgnoresBridge("proposer_ignores_bridge", "peer", Gate),
+    /// A crash that only some members have noticed counts as a cut link.
+    BridgeChosenAtOnce("bridge_chosen_at_once", "peer", Gate),
     /// A locked change of expiry skips its read, even if the lock server has another state.
     ExpiryTrustsLock("expiry_trusts_lock", "peer", Gate),
     /// A holder that serves its own lock asks for a digest before it has the lock.

@@ -38,6 +38,9 @@ pub struct LockRequest {
     pub mode: LockMode,
     /// At least one key. They must share a partition.
     pub keys: SmallVec<[Bytes; 1]>,
+    /// For how long the peer renews the locks, so that the holder keeps its turn while it computes (milliseconds). It must be 0 for
+    /// a plain write, which may instead be waiting for a frozen coordinator.
+    pub work_ms_max: u32,
 }
 
 /// Why a transaction takes the locks of its keys.

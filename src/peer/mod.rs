@@ -516,7 +516,7 @@ impl Peer {
         }
 
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
-        self.locks.on_wake(cx);
+        self.locks.on_wake(cx, |partition| self.transactions.is_proposing(partition));
         self.requests.hedge(cx);
         self.requests.wake_read_rounds(cx, &mut self.replica);
         self.requests.end_waiting_reads(cx, &mut self.replica, now.monotonic_ms);

@@ -75,6 +75,8 @@ struct OwnerRank {
     is_impaired: bool,
     /// Some members may not be linked to it.
     is_restarting: bool,
+    /// Another owner is the bridge across a cut link.
+    is_bridged: bool,
     is_slow: bool,
     is_cut_off: bool,
     distance: Option<Distance>,
@@ -164,6 +166,10 @@ impl Health<'_> {
         let is_slow = is_any_owner && responsiveness == Responsiveness::Slow;
         let distance = is_any_owner.then(|| self.cluster.distance(owner));
 
+        let mut needs_bridge = has_faults && purpose == Purpose::Transaction;
+        mutant!(ProposerIgnoresBridge, needs_bridge = false);
+        let is_bridged = needs_bridge && self.bridge(self.cluster.owners_of(partition)).is_some_and(|bridge| bridge != owner);
+
         let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked) && fails(Criterion::NotCutOff);
         mutant!(CutOffOwnerWrites, is_cut_off = false);
 
@@ -172,7 +178,7 @@ impl Health<'_> {
         let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance));
         mutant!(MinorityAvoidsCutOffOwner, nearest = None);
 
-        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_restarting, is_slow, is_cut_off, distance }
+        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_restarting, is_bridged, is_slow, is_cut_off, distance }
     }
 
     /// True if a member reaches all those that this peer reaches.

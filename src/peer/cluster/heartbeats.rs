@@ -5,6 +5,7 @@
 //! They also outweigh a death that gossip reports, which may be the view from the other side of a cut that has just healed.
 
 use super::Cluster;
+use super::bridge::MissingLinks;
 use super::pulse::Pulse;
 use super::stages::Stages;
 use crate::broken::mutant;
@@ -34,6 +35,7 @@ pub(in crate::peer) struct Heartbeats {
     late: BTreeSet<MemberId>,
     /// The members, including this one, that have last reported a fault.
     faults: BTreeMap<MemberId, Faults>,
+    pub(super) missing_links: MissingLinks,
     /// Since when the log has waited for its next write to end.
     writing_since_ms: Option<u64>,
     /// The disk counts as stalled until this time, because its last write was slow.
@@ -91,6 +93,7 @@ impl Heartbeats {
         self.late.remove(&member);
         // Without a link that has heartbeats, nothing would update this peer's own entry.
         self.faults.retain(|other, _| *other != member && !self.pulses.is_empty());
+        self.missing_links.is_outdated = true;
 
         self.changed_ms = now_ms;
         self.wake_ms = now_ms;
@@ -201,11 +204,13 @@ impl Heartbeats {
 
     /// Records a member's faults. Returns true if they differ from its last report.
     fn record(&mut self, member: MemberId, faults: &Faults) -> bool {
-        if *faults == Faults::default() {
+        let has_changed = if *faults == Faults::default() {
             self.faults.remove(&member).is_some()
         } else {
             self.faults.insert(member, faults.clone()).as_ref() != Some(faults)
-        }
+        };
+        self.missing_links.is_outdated |= has_changed;
+        has_changed
     }
 
     /// Sends the heartbeats that are due.
@@ -213,6 +218,7 @@ impl Heartbeats {
         let is_tick = now_ms >= self.tick_ms;
         if is_tick {
             self.tick_ms = now_ms + HEARTBEAT_INTERVAL_MS;
+            self.missing_links.update(self.faults.iter().filter(|(member, _)| !self.silent.contains(member)), now_ms);
         }
 
         let has_news = self.news_ms.take_if(|news_ms| now_ms >= *news_ms).is_some();

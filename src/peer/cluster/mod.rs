@@ -1,5 +1,6 @@
 //! This peer's view of the cluster: members, partition ownership, links, liveness and latency.
 
+mod bridge;
 pub(super) mod distance;
 mod foreign;
 pub(super) mod handshake;

@@ -24,9 +24,9 @@ pub(super) struct Claim {
     pub partition: PartitionId,
     /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
     pub servers: SmallVec<[MemberId; 2]>,
-    /// Those of the future layout alone, before the switch of a ring change. Until then every peer also asks the current ones, so
-    /// the claim can continue without these, which is necessary if a cancelled change evicts them.
-    pub future_servers: Vec<MemberId>,
+    /// The servers whose loss leaves the claim ordered: a bridge, and those of the future layout alone before the switch of a ring
+    /// change. Until then every peer also asks the current ones, and a cancelled change may evict the future ones.
+    pub optional_servers: Vec<MemberId>,
     /// The version of the members' stages by which the servers were chosen.
     pub stages: u64,
     /// The number of servers that have been asked.
@@ -39,8 +39,10 @@ pub(super) struct Claim {
     pub has_queried: bool,
     /// The ping of the batch in which the claim began.
     pub cohort: u64,
-    /// The tick at which the claim began, or its queue last moved.
+    /// The tick at which the claim began, its queue last moved, or its locks were last renewed.
     pub since_tick: u64,
+    /// For how much longer its locks are renewed while it holds them (milliseconds).
+    pub work_ms_left: u32,
     /// False once a fault may have let another peer write at the same time.
     pub is_ordered: bool,
     /// False if its command is ordered even then.
@@ -83,7 +85,7 @@ impl Claim {
             mode,
             partition,
             servers: SmallVec::new(),
-            future_servers: Vec::new(),
+            optional_servers: Vec::new(),
             stages: 0,
             asked: 0,
             missing_grants: 0,
@@ -91,6 +93,7 @@ impl Claim {
             has_queried: false,
             cohort,
             since_tick,
+            work_ms_left: 0,
             is_ordered: true,
             is_counted: true,
             waiting: None,
@@ -104,7 +107,7 @@ impl Claim {
     pub fn choose_servers(&mut self, health: Health<'_>) {
         let cluster = health.cluster;
         self.servers.clear();
-        self.future_servers.clear();
+        self.optional_servers.clear();
         self.stages = cluster.stages.version();
         self.is_ordered = true;
 
@@ -121,9 +124,20 @@ impl Claim {
             for server in servers {
                 if !self.servers.contains(&server) {
                     self.servers.push(server);
-                    self.future_servers.extend(is_future.then_some(server));
+                    self.optional_servers.extend(is_future.then_some(server));
                 }
             }
+        }
+
+        // The regular servers stay, since peers find the bridge at different times.
+        let mut bridge = health.bridge(cluster.owners_of(self.partition));
+        mutant!(LockIgnoresBridge, bridge = None);
+        if let Some(bridge) = bridge
+            && !self.names.is_empty()
+            && !self.servers.contains(&bridge)
+        {
+            self.servers.push(bridge);
+            self.optional_servers.push(bridge);
         }
         self.servers.sort_unstable();
     }

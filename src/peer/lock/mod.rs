@@ -10,6 +10,7 @@ mod cohorts;
 mod delegation;
 mod digest_queries;
 mod handover;
+mod renewal;
 mod restart;
 mod server;
 #[cfg(test)]
@@ -41,7 +42,7 @@ use claims::Claims;
 use cohorts::Cohorts;
 use handover::Handovers;
 use restart::{awaits_first_links, is_relieved};
-use server::{Granted, LockServer};
+use server::{Granted, LockServer, Progress};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use unsent::Unsent;
@@ -137,7 +138,11 @@ impl Locks {
         cx.next_operation_id();
 
         let claim = Claim::new(cx.health(), &request.keys, request.mode, self.unsent.current_ping(), self.ticks);
-        self.add_claim(cx, request.id, Claim { waiting: Some(PendingCall::Locked(from)), ..claim });
+        self.add_claim(
+            cx,
+            request.id,
+            Claim { waiting: Some(PendingCall::Locked(from)), work_ms_left: request.work_ms_max, ..claim },
+        );
     }
 
     /// Requests the shared locks of a transaction's keys.
@@ -217,30 +222,10 @@ impl Locks {
             return;
         }
 
-        claim.is_ordered &= !is_forced || claim.future_servers.contains(&from);
+        claim.is_ordered &= !is_forced || claim.optional_servers.contains(&from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {
             self.ask_next_server(cluster, id, digest);
-        }
-    }
-
-    fn on_advanced(&mut self, me: MemberId, id: LockId) {
-        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server().is_some()) else { return };
-        claim.since_tick = self.ticks;
-        mutant!(WaitingHolderOverdue, return);
-
-        // The locks that the claim already has would otherwise look stalled, to their servers and to those who wait for them.
-        if claim.is_ordered && (claim.asked > 1 || claim.names.len() > 1) {
-            for server in &claim.servers[..claim.asked] {
-                for name in &claim.names {
-                    let renewal = Acquire { id, name: *name, mode: claim.mode, digest_of: None };
-                    if *server == me {
-                        self.server.acquire(me, renewal);
-                    } else {
-                        self.unsent.message_to(*server).acquires.push(renewal);
-                    }
-                }
-            }
         }
     }
 
@@ -311,7 +296,7 @@ impl Locks {
             requests.extend_forward(cx, from, operation);
         }
         for id in message.advanced {
-            self.on_advanced(cx.cluster.me(), id);
+            self.on_advanced(cx.health(), id);
         }
 
         for grant in message.grants {
@@ -336,7 +321,7 @@ impl Locks {
     }
 
     fn lose_server(&mut self, cluster: &Cluster, id: OperationId, server: MemberId) {
-        let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.future_servers.contains(&server)) else {
+        let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.optional_servers.contains(&server)) else {
             self.give_up(cluster, id);
             return;
         };
@@ -366,20 +351,33 @@ impl Locks {
         }
     }
 
-    pub fn on_wake(&mut self, cx: &mut Cx<'_>) {
+    /// `is_proposing` tells whether transactions of a partition wait for this peer's rounds.
+    pub fn on_wake(&mut self, cx: &mut Cx<'_>, is_proposing: impl Fn(PartitionId) -> bool) {
         if self.next_tick_ms.take_if(|due_ms| *due_ms <= cx.now.monotonic_ms).is_none() {
             return;
         }
 
         self.ticks += 1;
+        self.renew_working_holders(cx.health(), is_proposing);
+
+        // A renewal is passed on at once, because waiters have little patience while an owner is down.
+        let mut reported = Progress::Renewed;
         if self.ticks.is_multiple_of(PROGRESS_TICKS) {
             self.extend_handovers(cx);
-            for (member, id) in self.server.take_advanced() {
-                if member == cx.cluster.me() {
-                    self.on_advanced(member, id)
-                } else {
-                    self.unsent.message_to(member).advanced.push(id)
-                }
+            reported = Progress::Released;
+        }
+        mutant!(
+            RenewalReportedLate,
+            if reported == Progress::Renewed {
+                return self.check_waits(cx, 1);
+            }
+        );
+
+        for (member, id) in self.server.take_advanced(reported) {
+            if member == cx.cluster.me() {
+                self.on_advanced(cx.health(), id)
+            } else {
+                self.unsent.message_to(member).advanced.push(id)
             }
         }
         self.check_waits(cx, 1);

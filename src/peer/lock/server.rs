@@ -27,9 +27,16 @@ struct Queue {
     name: LockName,
     /// The number of leading entries that hold the lock.
     holders: usize,
-    /// True if a holder has released or renewed the lock since the waiters were last notified.
-    has_moved: bool,
+    progress: Progress,
     entries: SmallVec<[Entry; 1]>,
+}
+
+/// What the holders of a lock have done since its waiters were last notified, in the order of urgency.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Progress {
+    None,
+    Released,
+    Renewed,
 }
 
 #[derive(Debug)]
@@ -101,7 +108,8 @@ impl LockServer {
     #[inline]
     pub fn acquire(&mut self, member: MemberId, Acquire { id, name, mode, digest_of }: Acquire) {
         let slot = self.queues.entry(name.0, |queue| queue.name == name, |queue| queue.name.0);
-        let queue = slot.or_insert_with(|| Queue { name, holders: 0, has_moved: false, entries: SmallVec::new() }).into_mut();
+        let queue =
+            slot.or_insert_with(|| Queue { name, holders: 0, progress: Progress::None, entries: SmallVec::new() }).into_mut();
         match queue.position(member, id) {
             None => {
                 queue.entries.push(Entry { member, id, mode, digest_of, held_ticks: 0 });
@@ -109,7 +117,7 @@ impl LockServer {
             }
             Some(index) if index < queue.holders => {
                 queue.entries[index].held_ticks = 0;
-                queue.has_moved = true;
+                queue.progress = Progress::Renewed;
             }
             Some(_) => {}
         }
@@ -127,18 +135,18 @@ impl LockServer {
         } else {
             queue.entries.remove(index);
             if index < queue.holders {
-                queue.has_moved = true;
+                queue.progress = queue.progress.max(Progress::Released);
                 queue.holders -= 1;
             }
             queue.advance(false, &mut self.granted);
         }
     }
 
-    /// The waiters in the queues that have moved since the last call.
-    pub fn take_advanced(&mut self) -> Vec<(MemberId, LockId)> {
+    /// The waiters in the queues that have made at least this progress.
+    pub fn take_advanced(&mut self, least: Progress) -> Vec<(MemberId, LockId)> {
         let mut advanced = Vec::new();
-        for queue in self.queues.iter_mut().filter(|queue| queue.has_moved) {
-            queue.has_moved = false;
+        for queue in self.queues.iter_mut().filter(|queue| queue.progress >= least) {
+            queue.progress = Progress::None;
             advanced.extend(queue.entries[queue.holders..].iter().map(|waiter| (waiter.member, waiter.id)));
         }
         advanced
@@ -254,7 +262,7 @@ mod tests {
         for _ in 0..2 {
             server.tick(LOCK_HOLD_MS_MAX / LOCK_TICK_MS, |_| false);
             server.acquire(MemberId(0), Acquire { id: LockId(0), name: NAME, mode: Exclusive, digest_of: None });
-            assert_eq!(server.take_advanced(), [(MemberId(1), LockId(1))]);
+            assert_eq!(server.take_advanced(Progress::Renewed), [(MemberId(1), LockId(1))]);
         }
         assert_eq!(grants(server), [(0, false)]);
     }

@@ -27,7 +27,7 @@ fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
 /// A request under a key's lock. Both get the id `cluster.requests`.
 fn locked_call(cluster: &mut TestCluster, key: &str, request: Request) -> Event {
     cluster.requests += 1;
-    let lock = LockRequest { id: LockId(cluster.requests), mode: LockMode::Exclusive, keys: [bytes(key)].into() };
+    let lock = LockRequest { id: LockId(cluster.requests), mode: LockMode::Exclusive, keys: [bytes(key)].into(), work_ms_max: 0 };
     cluster.after_lock.insert(cluster.requests, request);
     let call = Call::Locked(Box::new(LockedCall::Acquire(lock)));
     Event::Call { from: Origin { client: 1, request: cluster.requests }, call }

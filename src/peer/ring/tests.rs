@@ -135,7 +135,7 @@ impl Ring {
         let id = self.cluster.requests;
         self.cluster.after_lock.insert(id, put(key, "1", &NONE));
 
-        let lock = LockRequest { id: LockId(id), mode: LockMode::Exclusive, keys: [bytes(key)].into() };
+        let lock = LockRequest { id: LockId(id), mode: LockMode::Exclusive, keys: [bytes(key)].into(), work_ms_max: 0 };
         let call = Call::Locked(Box::new(LockedCall::Acquire(lock)));
         self.cluster.step(node, Event::Call { from: Origin { client: 1, request: id }, call });
         self.cluster.run();

@@ -339,6 +339,11 @@ impl Transactions {
         self.recovery.is_phase_finished(cluster, store) && !is_proposing && !(cluster.is_departing() && self.in_flight() > 0)
     }
 
+    /// True if transactions of a partition wait for this peer's rounds.
+    pub fn is_proposing(&self, partition: PartitionId) -> bool {
+        self.schedule.with_calls().any(|busy| busy == partition)
+    }
+
     /// Called when the local copy of a held partition is dropped.
     pub fn on_dropped(&mut self, now: Now, partition: PartitionId) {
         if let Some(rounds) = self.schedule.get(partition) {

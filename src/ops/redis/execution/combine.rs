@@ -27,6 +27,9 @@ pub(crate) trait Job: Clone {
     /// Why a job has failed. An error that a whole group shares reaches each job as a `Response`.
     type Error: From<Response> + Into<Response>;
 
+    /// For how long a group may compute without losing its turn (milliseconds).
+    const WORK_MS_MAX: u32 = 0;
+
     /// True if the two can be in one group.
     fn combines_with(&self, other: &Self) -> bool;
 
@@ -103,7 +106,7 @@ impl<J: Job> Groups<J> {
         let result = match reply {
             Some(error @ Response::Error(_)) => Err(error.into()),
             Some(reply) => Ok(reply),
-            None => run_alone(&*db.lock(keys.iter().cloned(), LockMode::Exclusive).await, keys, job).await,
+            None => run_alone(&*db.lock_for_work(keys.iter().cloned(), LockMode::Exclusive, J::WORK_MS_MAX).await, keys, job).await,
         };
         Combined { result, was_alone: false }
     }
@@ -166,7 +169,7 @@ impl<J: Job> Leader<'_, J> {
     /// Returns the leader's result if it had no follower. Otherwise leaves the replies in the group.
     async fn run(self, db: &Database<impl RedisBackend>) -> Option<Result<Response, J::Error>> {
         let Group { keys, jobs, requesters, replies, .. } = &*self.group;
-        let mut locked = db.lock(keys.iter().cloned(), LockMode::Exclusive).await;
+        let mut locked = db.lock_for_work(keys.iter().cloned(), LockMode::Exclusive, J::WORK_MS_MAX).await;
         self.close();
 
         let mut jobs = jobs.take();

@@ -29,8 +29,13 @@ pub(crate) struct Locked<B: RedisBackend> {
 
 impl<B: RedisBackend> Database<B> {
     /// Waits for the locks of keys that share a partition.
-    pub(crate) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
-        let request = LockRequest { id: self.backend.next_lock_id(), mode, keys: keys.into_iter().collect() };
+    pub(crate) fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> impl Future<Output = Locked<B>> {
+        self.lock_for_work(keys, mode, 0)
+    }
+
+    /// Like [`Database::lock`], for a holder that may compute for up to [`LockRequest::work_ms_max`] before it commits.
+    pub(crate) async fn lock_for_work(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode, work_ms_max: u32) -> Locked<B> {
+        let request = LockRequest { id: self.backend.next_lock_id(), mode, keys: keys.into_iter().collect(), work_ms_max };
         let commands = u32::from(!request.keys.iter().all(|key| self.is_linearizable(key)));
         let hold = Rc::new(RefCell::new(request.clone()));
         let guard = LockGuard { backend: self.backend.clone(), hold: hold.clone(), commands };

@@ -184,6 +184,8 @@ impl Block {
 impl Job for Block {
     type Error = NotRun;
 
+    const WORK_MS_MAX: u32 = crate::limits::LOCK_HOLD_MS_MAX as u32;
+
     fn combines_with(&self, other: &Block) -> bool {
         self.lane == Lane::Light && other.lane == Lane::Light
     }

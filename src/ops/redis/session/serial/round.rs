@@ -49,7 +49,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let needs_lock = may_write || self.needs_upkeep || attempt > 0;
             let mut lock = None;
             if needs_lock {
-                let locking = db.lock([JournalKey::Head.of(self.journal.database)], LockMode::Exclusive);
+                // The limits of blocks and scripts bound the turn. A batch that lost it would only run again.
+                let locking = db.lock_for_work([JournalKey::Head.of(self.journal.database)], LockMode::Exclusive, u32::MAX);
                 lock.insert(self.await_peer(locking).await).count_commands(0);
             }
 

@@ -1,0 +1,86 @@
+//! Finds the owner that both ends of a cut link reach.
+//!
+//! Each peer prefers the first owner that it reaches. If that owner lacks a link, the two ends choose different proposers and lock
+//! servers, and the busier end starves the other. Heartbeats tell every peer which links its neighbours lack, so all can agree on
+//! a better connected owner: the *bridge*. A member that is down costs each owner one link, and so changes nothing.
+
+use super::health::{Criterion, Health};
+use crate::broken::mutant;
+use crate::limits::SILENCE_MS;
+use crate::message::heartbeat::{Faults, Stage};
+use crate::ring::MemberId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first protocol version with bridges. An older peer would compete with them.
+const PROTOCOL_BRIDGES: u16 = 8;
+
+/// The number of links that each member lacks, by the reports of either end.
+#[derive(Default, Debug)]
+pub(super) struct MissingLinks {
+    /// Empty while no link is missing.
+    counts: BTreeMap<MemberId, Count>,
+    /// True if a report has changed since the last count.
+    pub is_outdated: bool,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Count {
+    links: usize,
+    /// When the number becomes credible (monotonic milliseconds). Members notice a crash or a return at different times, and until
+    /// all have, it looks like a cut.
+    settled_ms: u64,
+}
+
+impl MissingLinks {
+    /// Counts the links again if a report has changed.
+    pub fn update<'a>(&mut self, reports: impl Iterator<Item = (&'a MemberId, &'a Faults)>, now_ms: u64) {
+        if !std::mem::take(&mut self.is_outdated) {
+            return;
+        }
+
+        let mut missing = BTreeSet::new();
+        for (member, faults) in reports {
+            missing.extend(faults.unreachable.iter().map(|other| [*member.min(other), *member.max(other)]));
+        }
+        if missing.is_empty() {
+            self.counts.clear();
+            return;
+        }
+
+        let mut totals = BTreeMap::from_iter(self.counts.keys().map(|member| (*member, 0)));
+        for end in missing.into_iter().flatten() {
+            *totals.entry(end).or_default() += 1;
+        }
+
+        let mut settled_ms = now_ms + SILENCE_MS;
+        mutant!(BridgeChosenAtOnce, settled_ms = now_ms);
+        for (member, links) in totals {
+            if self.of(member).links != links {
+                self.counts.insert(member, Count { links, settled_ms });
+            }
+        }
+    }
+
+    fn of(&self, member: MemberId) -> Count {
+        self.counts.get(&member).copied().unwrap_or_default()
+    }
+}
+
+impl Health<'_> {
+    /// The owner that lacks the fewest links, if it lacks fewer than the first responsive one.
+    #[inline]
+    pub fn bridge(self, owners: &[MemberId]) -> Option<MemberId> {
+        let cluster = self.cluster;
+        let missing = &cluster.heartbeats.missing_links;
+        if missing.counts.is_empty() || cluster.topology()?.config().protocol < PROTOCOL_BRIDGES {
+            return None;
+        }
+
+        let can_serve = |owner: &MemberId| self.meets(*owner, Criterion::Responsive) && cluster.stages.of(*owner) == Stage::Serving;
+        let first = owners.iter().copied().find(can_serve)?;
+        let best = owners.iter().copied().filter(can_serve).min_by_key(|owner| missing.of(*owner).links)?;
+
+        let is_settled = |owner| missing.of(owner).settled_ms <= self.now.monotonic_ms;
+        (best != first && is_settled(first) && is_settled(best)).then_some(best)
+    }
+}

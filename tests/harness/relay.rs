@@ -1,0 +1,90 @@
+//! Puts a relay in front of each peer, so that a test can cut the link between two of them.
+
+use super::cluster::linked;
+use super::{Cluster, henge};
+use bytes::BytesMut;
+use henge::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
+use henge::wire::{Role, decode_hello, take_frame};
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+/// The relays of a cluster. They end with the test's runtime.
+pub struct Relays {
+    addresses: Vec<String>,
+    /// The advertised addresses of the two ends of the cut link, if there is one.
+    cut: watch::Sender<Vec<String>>,
+}
+
+impl Relays {
+    /// Starts the peers of a new cluster behind relays, and forms it.
+    pub async fn form(cluster: &mut Cluster) -> Relays {
+        let mut relays = Relays { addresses: Vec::new(), cut: watch::Sender::default() };
+        for peer in &mut cluster.peers {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            peer.add_flags(&["--advertise", &address]);
+            relays.addresses.push(address);
+
+            let target = peer.address.clone();
+            let cut = relays.cut.subscribe();
+            tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    tokio::spawn(relay(stream, target.clone(), cut.clone()));
+                }
+            });
+        }
+        cluster.start().await;
+
+        let mut arguments = vec!["form", "--partitions", "16"];
+        arguments.extend(relays.addresses.iter().map(String::as_str));
+        let formed = henge(&arguments).await;
+        assert_eq!(formed.code, Some(0), "{formed:?}");
+
+        linked(&relays.addresses).await;
+        relays
+    }
+
+    /// Holds back all traffic between two peers, while their connections stay open.
+    pub fn cut(&self, ends: [usize; 2]) {
+        self.cut.send_replace(ends.map(|end| self.addresses[end].clone()).into());
+    }
+
+    /// Ends the cut, and waits for all links.
+    pub async fn heal(&self) {
+        self.cut.send_replace(Vec::new());
+        linked(&self.addresses).await;
+    }
+}
+
+async fn relay(mut stream: TcpStream, target: String, mut cut: watch::Receiver<Vec<String>>) -> io::Result<()> {
+    let mut received = BytesMut::new();
+    let hello = loop {
+        if let Some(frame) = take_frame(&mut received.clone(), FRAME_BYTES_BEFORE_HELLO_MAX).unwrap() {
+            break decode_hello(&frame).unwrap();
+        }
+        if stream.read_buf(&mut received).await? == 0 {
+            return Ok(());
+        }
+    };
+
+    let own = stream.local_addr()?.to_string();
+    let is_cut =
+        |ends: &[String]| matches!(&hello.role, Role::Peer(dialer) if ends.contains(&dialer.address) && ends.contains(&own));
+
+    let mut copy = std::pin::pin!(async {
+        let mut upstream = TcpStream::connect(target).await?;
+        stream.set_nodelay(true)?;
+        upstream.set_nodelay(true)?;
+        upstream.write_all(&received).await?;
+        copy_bidirectional(&mut stream, &mut upstream).await
+    });
+    loop {
+        let is_open = !is_cut(&cut.borrow_and_update());
+        tokio::select! {
+            copied = &mut copy, if is_open => return copied.map(drop),
+            changed = cut.changed() => changed.map_err(io::Error::other)?,
+        }
+    }
+}
