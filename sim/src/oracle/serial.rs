@@ -1,4 +1,4 @@
-//! Serial oracle: a counter is linearizable, an expired key stays gone, and a queue loses no job.
+//! Serial oracle: a counter is linearizable, a key lasts for its TTL and then stays gone, and a queue loses no job.
 //!
 //! Each check needs no search, since tickets and job numbers are unique. Times are true ones, in microseconds.
 
@@ -18,6 +18,19 @@ pub struct History {
     pub pops: Vec<Pop>,
     /// The reads of keys that were acknowledged with a TTL, and are never written again.
     pub lease_reads: Vec<LeaseRead>,
+    /// For each such key, the time of its request plus its TTL.
+    pub lease_ends: BTreeMap<u64, u64>,
+    /// The pops, deletes and flushes that have failed.
+    pub refused_removals: Vec<Refusal>,
+}
+
+/// The failure of a command.
+#[derive(Debug)]
+pub struct Refusal {
+    /// The time of the reply.
+    pub time: u64,
+    /// The reply, from its code on.
+    pub error: String,
 }
 
 /// A value of the counter that a command has read or written.
@@ -78,6 +91,23 @@ impl History {
 
         let is_revived = |earlier: &LeaseRead, later: &LeaseRead| earlier.lease == later.lease && !earlier.exists && later.exists;
         find_in_order(&self.lease_reads, |read| &read.during, is_revived).map_or(Ok(()), |it| Err(format!("a key is back: {it:?}")))
+    }
+
+    /// No key expires more than `skew` early. Reads that end after `clocks_lost_at` are exempt.
+    pub fn check_lifetimes(&self, skew: u64, clocks_lost_at: Option<u64>) -> Result<(), String> {
+        for read in self.lease_reads.iter().filter(|read| clocks_lost_at.is_none_or(|time| read.during.end < time)) {
+            let early = self.lease_ends[&read.lease].saturating_sub(read.during.end);
+            if !read.exists && early > skew {
+                return Err(format!("a key has expired early, by {} ms or more: {read:?}", early / 1_000));
+            }
+        }
+        Ok(())
+    }
+
+    /// No removal gets `-OOM`, and none fails at all while full memory is the only fault.
+    pub fn check_removals(&self, full_memory: &Range<u64>) -> Result<(), String> {
+        let refusal = self.refused_removals.iter().find(|it| it.error.starts_with("OOM") || full_memory.contains(&it.time));
+        refusal.map_or(Ok(()), |it| Err(format!("a removal has failed for lack of memory: {it:?}")))
     }
 
     fn check_counter(&self) -> Result<(), String> {
@@ -154,6 +184,7 @@ mod tests {
             pushes: vec![Push::Acknowledged(1), Push::Acknowledged(2), Push::Refused, Push::Unknown],
             pops: vec![pop(10, 0), pop(20, 1), pop(200, 0)],
             lease_reads: vec![LeaseRead { during: 0..1, lease: 0, exists: false }],
+            ..History::default()
         };
         change(&mut history);
         history.check(100).and_then(|()| history.check_order()).and_then(|()| history.check_no_repeats(25))

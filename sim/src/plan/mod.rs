@@ -12,6 +12,7 @@ pub mod redis;
 pub mod ring;
 pub mod s3;
 pub mod schedule;
+pub mod serial;
 pub mod sites;
 pub mod transactions;
 pub mod tuning;
@@ -26,6 +27,7 @@ use objects::ObjectPlan;
 use redis::RedisPlan;
 use ring::RingPlan;
 use s3::S3Plan;
+use serial::SerialPlan;
 use sites::SitePlan;
 use transactions::TransactionPlan;
 use tuning::Tuning;
@@ -142,6 +144,8 @@ pub struct Plan {
     pub is_upgraded: bool,
     /// See [`Feature::Serial`].
     pub has_serial_clients: bool,
+    /// The conditions of the serial database.
+    pub serial: SerialPlan,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -405,6 +409,9 @@ impl Plan {
         plan.has_web_clients = features.has(Feature::Web);
         // A calm run loses a zone, and relies on all peers of the others.
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
+        if plan.has_serial_clients {
+            plan.add_serial_conditions();
+        }
         plan
     }
 
@@ -496,12 +503,13 @@ impl Plan {
             has_web_clients: false,
             is_upgraded: true,
             has_serial_clients: false,
+            serial: SerialPlan::default(),
         }
     }
 
     /// Whether every wall clock shows the true time.
     pub fn has_exact_clocks(&self) -> bool {
-        self.process.clock_interval.is_none() && self.skew_ms_max == 0
+        self.process.clock_interval.is_none() && self.skew_ms_max == 0 && !self.serial.has_wrong_clock()
     }
 
     /// Whether the collection workload runs. Its oracle needs correct clocks, and plain writes that are not lost.

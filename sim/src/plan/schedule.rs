@@ -69,11 +69,13 @@ pub enum Kind {
     ZoneOutage,
     /// A heartbeat is lost.
     HeartbeatLoss,
+    /// The only fault of a serial run begins, or recurs.
+    LoneFault,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 29] = [
+    pub const ALL: [(&'static str, Kind); 30] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -103,6 +105,7 @@ impl Kind {
         ("ring-change", Kind::RingChange),
         ("zone-outage", Kind::ZoneOutage),
         ("heartbeat-loss", Kind::HeartbeatLoss),
+        ("lone-fault", Kind::LoneFault),
     ];
 
     /// The command-line name.

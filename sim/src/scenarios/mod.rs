@@ -8,6 +8,7 @@ mod distant_locks;
 mod eviction;
 mod extensions;
 mod failover;
+mod fairness;
 mod frontends;
 mod installs;
 mod isolation;

@@ -257,7 +257,7 @@ pub(super) fn pops_are_not_delivered(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
-/// The commits of c are slow, so its record takes longer than it may keep the lock from b.
+/// The commits of c are slow, and a short pause within its record costs it the lock, for which b waits.
 pub(super) fn record_outlasts_its_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
     const ENTRIES: usize = 24;
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
@@ -267,6 +267,7 @@ pub(super) fn record_outlasts_its_lock(seed: u64, print_trace: bool) -> Vec<Viol
     let large = send(&mut world, c, &format!("SET large {}", "x".repeat((ENTRIES - 1) * 512)));
     wait(&mut world, SECOND / 10);
     let small = send(&mut world, b, "INCR count");
+    world.nodes[c].paused_until = world.time + SECOND * 4 / 10;
     for _ in 0..ENTRIES + 2 {
         wait(&mut world, SECOND * 3 / 10);
         let held = world.take_held_messages();

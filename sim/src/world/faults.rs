@@ -84,6 +84,7 @@ impl World {
         self.plan.disk.tail = 0.0;
         self.network.heal();
         self.stop_disk_faults();
+        self.end_lone_fault();
         self.latest_wall();
         for n in 0..self.nodes.len() {
             self.resume(n);
@@ -220,6 +221,7 @@ impl World {
 
     fn disturb_clock(&mut self, n: usize, name: OccurrenceId, mut rng: SimRng) {
         self.clocks_jumped = true;
+        self.note_wrong_clock(n);
         self.latest_wall();
         let fault = *rng.pick(&self.plan.process.clock_faults);
         let (time, clock) = (self.time, &mut self.nodes[n].clock);

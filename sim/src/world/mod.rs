@@ -34,6 +34,7 @@ mod streams;
 pub(crate) mod tasks;
 mod transactions;
 mod triggers;
+pub(crate) mod turns;
 
 use calls::{Calls, Response};
 use client::Client;
@@ -57,6 +58,7 @@ use crate::network::Network;
 use crate::node::{Down, Node};
 use crate::oracle::Violation;
 use crate::oracle::dots::Dots;
+use crate::oracle::fairness::Turns;
 use crate::plan::schedule::{Injection, OccurrenceId, Schedule, Selection};
 use crate::plan::{Disaster, Plan};
 use crate::rng::SimRng;
@@ -182,6 +184,7 @@ pub struct World {
     /// The keys that have no [`KeyId`]. A workload adds each before its first use, for the oracles that inspect replicas.
     named_keys: BTreeSet<Bytes>,
     serial: serial::Serial,
+    pub(crate) turns: Turns,
     transactions: Transactions,
     objects: Objects,
     redis: Redis,
@@ -270,6 +273,7 @@ impl World {
             tasks: Tasks::default(),
             named_keys: BTreeSet::new(),
             serial: serial::Serial::default(),
+            turns: Turns::default(),
             transactions: Transactions::default(),
             objects: Objects::default(),
             redis: Redis::default(),

@@ -3,7 +3,7 @@
 //!
 //! `either(right, wrong)` marks the changed fact. The trials cover the history oracles (`siblings`, `reads`), the version oracles
 //! (`dots`, `expiry`), the per-peer durability model (`durability`) and the chaos harness's `verdict`. The Redis oracle has
-//! histories of its own kind, in `redis`.
+//! histories of its own kind, in `redis`, and the serial and fairness oracles in `serial`.
 
 mod dots;
 mod durability;
@@ -14,6 +14,7 @@ mod phantoms;
 mod quorum_reads;
 mod redis;
 mod resurrection;
+mod serial;
 mod session;
 mod testing;
 mod views;

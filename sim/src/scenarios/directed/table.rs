@@ -7,9 +7,9 @@ use super::{
 };
 use crate::scenarios::journal_damage;
 use crate::scenarios::{
-    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, frontends, installs, isolation, lifetimes,
-    objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3, scale,
-    scarce_memory, serial, sites, transactions, upgrades,
+    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, installs, isolation,
+    lifetimes, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3,
+    scale, scarce_memory, serial, sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -46,6 +46,43 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::RestartEndsWaits, Rule::ServesBeforeLinked],
     },
     Directed { name: "a long queue is handed over", run: restarts::long_queue_moves, detects: &[Rule::WaitingHolderOverdue] },
+    Directed {
+        name: "a long batch runs beside a dead owner",
+        run: fairness::long_batch_beside_dead_owner,
+        detects: &[Rule::WorkingHolderPassedOver, Rule::RenewalReportedLate],
+    },
+    Directed {
+        name: "a long script runs beside a dead owner",
+        run: fairness::long_script_beside_dead_owner,
+        detects: &[Rule::WorkingHolderPassedOver],
+    },
+    Directed {
+        name: "a batch outlasts all timeouts of its lock",
+        run: fairness::batch_outlasts_all_timeouts,
+        detects: &[Rule::WorkingHolderPassedOver],
+    },
+    Directed { name: "a working holder fails", run: fairness::working_holder_fails, detects: &[] },
+    Directed {
+        name: "a holder waits for its own disk",
+        run: fairness::holder_waits_for_its_disk,
+        detects: &[Rule::StuckHolderRenews],
+    },
+    Directed {
+        name: "a long batch runs across a cut",
+        run: fairness::long_batch_across_a_cut,
+        detects: &[Rule::LockIgnoresBridge],
+    },
+    Directed { name: "a database is busy across a cut", run: fairness::busy_database_across_a_cut, detects: &[] },
+    Directed {
+        name: "a partition is busy across a cut",
+        run: fairness::busy_partition_across_a_cut,
+        detects: &[Rule::ProposerIgnoresBridge],
+    },
+    Directed {
+        name: "the loss of a peer is noticed in steps",
+        run: fairness::loss_is_noticed_in_steps,
+        detects: &[Rule::BridgeChosenAtOnce],
+    },
     Directed { name: "a restarted holder links slowly", run: restarts::holder_links_slowly, detects: &[Rule::LocksBeforeLinked] },
     Directed {
         name: "the next lock server has a slow clock",

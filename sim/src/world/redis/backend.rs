@@ -216,6 +216,9 @@ impl RedisBackend for Frontend {
     }
 
     async fn call_channels(&self, call: ChannelCall) -> ChannelReply {
+        if let ChannelCall::CountReceivers(channels) = &call {
+            self.task.work_for(channels).await;
+        }
         self.task.call_locally(Call::Channels(call)).await.into_channel_reply()
     }
 

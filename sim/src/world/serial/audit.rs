@@ -4,17 +4,32 @@ use super::clients::Client;
 use super::{HOLD_TIMEOUT, SECOND, journal_prefix};
 use crate::oracle::Violation;
 use crate::oracle::redis::{OK, Outcome};
+use crate::plan::serial::LoneFault;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
+use henge::limits::CLOCK_AHEAD_MS_MAX;
 use henge::message::{KeyOperation, Mutation, Transaction};
 use henge::unstable::Backend;
 use henge::unstable::redis::Response;
 
 /// The time until the last commit with an unknown outcome has landed, and its holds have been seen and have timed out.
 const SETTLING: u64 = 11 * SECOND + HOLD_TIMEOUT;
+
+/// The commands that show all keys without a TTL.
+const DUMP: [&str; 9] = [
+    "GET count",
+    "GET busy",
+    "LRANGE jobs 0 -1",
+    "XRANGE log - +",
+    "XINFO STREAM log",
+    "XINFO GROUPS log",
+    "XPENDING log group",
+    "ZRANGE board 0 -1 WITHSCORES",
+    "ZRANGE totals 0 -1 WITHSCORES",
+];
 
 impl World {
     pub(in crate::world) fn finish_serial(&mut self) {
@@ -31,6 +46,7 @@ impl World {
         } else if self.plan.has_serial_clients {
             self.drain_jobs();
             self.compare_copies();
+            self.make_room();
             self.serve_blocked_client();
             self.check_serial_history();
         }
@@ -57,12 +73,26 @@ impl World {
             world.run_to(world.time + SETTLING);
 
             let history = world.serial.history.clone();
+            let leases = world.serial.leases.clone();
             let drain = world.serial_client(node, async |connection, task| {
                 let mut client = Client { connection, task, history };
                 while client.pop("RPOP jobs", false).await? {}
+                for lease in leases {
+                    client.read_lease(lease).await;
+                }
                 client.read_count("GET count").await
             });
             world.run_task(node, drain)?
+        });
+    }
+
+    /// The database may be full.
+    fn make_room(&mut self) {
+        self.repeat_after_healing("a flush", |world, node| {
+            let history = world.serial.history.clone();
+            let flush =
+                world.serial_client(node, async |connection, task| Client { connection, task, history }.remove("FLUSHDB").await);
+            world.run_task(node, flush).filter(|(_, outcome)| *outcome == Outcome::Replied(OK))
         });
     }
 
@@ -77,7 +107,7 @@ impl World {
 
     /// Every peer's copy equals one that is freshly loaded.
     fn compare_copies(&mut self) {
-        let dump = Request::Block(["GET count", "LRANGE jobs 0 -1"].map(String::from).into());
+        let dump = Request::Block(DUMP.map(String::from).into());
         let read = |world: &mut World, node| world.repeat_after_healing("a dump", |world, _| world.ask_serial(node, dump.clone()));
 
         let contacts = self.contacts();
@@ -116,7 +146,20 @@ impl World {
         if self.plan.is_fault_free() && self.plan.ring.is_none() {
             result = result.and_then(|()| history.check_order()).and_then(|()| history.check_no_repeats(HOLD_TIMEOUT / 6));
         }
+
+        // One clock starts a TTL and another ends it. Each may be off by this much unnoticed, and rounds to a millisecond.
+        let tolerated_ms = if self.serial.first_wrong_clock.is_some() { CLOCK_AHEAD_MS_MAX } else { 0 };
+        let offset_ms = tolerated_ms + self.plan.skew_ms_max + 1;
+        result = result.and_then(|()| history.check_lifetimes(2_000 * offset_ms, self.serial.clocks_lost_at));
+
+        let fault = self.serial.lone_fault.clone();
+        let full_memory = if self.plan.serial.lone_fault == Some(LoneFault::FullMemory) { fault.clone() } else { 0..0 };
+        result = result.and_then(|()| history.check_removals(&full_memory));
         self.violations.extend(result.err().map(|what| Violation::new("serial", what)));
+
+        if self.plan.serial.checks_fairness() {
+            self.check_turns(&fault);
+        }
     }
 
     /// The audit of large objects counts all internal keys.

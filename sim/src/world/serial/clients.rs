@@ -2,11 +2,12 @@
 
 use super::{HOLD_TIMEOUT, SECOND};
 use crate::oracle::redis::{OK, Outcome};
-use crate::oracle::serial::{Count, History, LeaseRead, Pop, Push};
+use crate::oracle::serial::{Count, History, LeaseRead, Pop, Push, Refusal};
 use crate::plan::schedule::Kind;
 use crate::workload::redis::Request;
 use crate::world::redis::Connection;
 use crate::world::tasks::Task;
+use crate::world::turns::long_increment;
 use crate::world::{Event, World};
 use henge::unstable::redis::Response;
 use std::cell::RefCell;
@@ -14,6 +15,28 @@ use std::ops::Range;
 use std::rc::Rc;
 
 const CLIENTS: usize = 3;
+/// A key with the first TTL expires within a run, and one with the second only by a wrong clock.
+const TTLS_MS: [u64; 2] = [500, 1_800_000];
+/// Longer than a waiter's patience while an owner is down (microseconds).
+const WORK_MIN: u64 = 400_000;
+
+/// Changes of a stream and a sorted set, which the audit compares between the copies. `#` stands for a digit.
+const CHANGES: [&str; 12] = [
+    "XADD log * field #",
+    "XADD log MAXLEN 6 * field #",
+    "XGROUP CREATE log group 0 MKSTREAM",
+    "XREADGROUP GROUP group reader# COUNT 2 STREAMS log >",
+    "XREADGROUP GROUP group reader# BLOCK 200 STREAMS log >",
+    "XAUTOCLAIM log group reader# 100 0 COUNT 1",
+    "EVAL return(redis.call('XACK','log','group',redis.call('XPENDING','log','group')[2]or'0-1')) 0",
+    "ZADD board # member# 5 other#",
+    "ZADD board GT # member1",
+    "ZINCRBY board 0.# member#",
+    "ZUNIONSTORE totals 2 totals board",
+    "BZPOPMAX board 0.2",
+];
+/// Changes that must also work while memory is full.
+const REMOVALS: [&str; 4] = ["ZPOPMIN board", "ZREM board member#", "XTRIM log MAXLEN #", "DEL totals"];
 
 pub(super) struct Client {
     pub connection: Connection,
@@ -23,6 +46,7 @@ pub(super) struct Client {
 
 impl World {
     pub(in crate::world) fn start_serial_clients(&mut self) {
+        self.schedule_lone_fault();
         for _ in 0..if self.plan.has_serial_clients { CLIENTS } else { 0 } {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
                 self.record(injection.name, |_| "client of the serial database".into());
@@ -45,15 +69,27 @@ impl World {
 
         let contacts = self.contacts();
         let node = *self.serial.clients[client].pick(&contacts);
+        self.start_turn(node, move |world| world.schedule_serial_client(client));
+    }
+
+    pub(super) fn take_extra_turn(&mut self, node: usize) {
+        if self.faults_active {
+            self.start_turn(node, |_| {});
+        }
+    }
+
+    fn start_turn(&mut self, node: usize, on_end: impl FnOnce(&mut World) + 'static) {
         let history = self.serial.history.clone();
         let lease = self.serial.leases.last().copied();
-        let turn =
-            self.serial_client(node, async move |connection, task| Client { connection, task, history }.take_turn(lease).await);
+        let work_max = self.plan.serial.work_max;
+        let turn = self.serial_client(node, async move |connection, task| {
+            Client { connection, task, history }.take_turn(lease, work_max).await
+        });
 
         self.serial.busy_clients += 1;
         self.spawn_then(node, turn, move |world| {
             world.serial.busy_clients -= 1;
-            world.schedule_serial_client(client);
+            on_end(world);
         });
     }
 }
@@ -71,8 +107,8 @@ fn number(response: &Response) -> Option<i64> {
 
 impl Client {
     /// `lease` is the latest key with a TTL.
-    async fn take_turn(mut self, lease: Option<u64>) {
-        let choice = self.task.rng().weighted(&[6, 4, 3, 1, 1, 2, 2, 1, 1, 3]);
+    async fn take_turn(mut self, lease: Option<u64>, work_max: Option<u64>) {
+        let choice = self.task.rng().weighted(&[6, 4, 3, 1, 1, 2, 2, 1, 3, 3, 8, 2, 2]);
         match choice {
             0 => self.push().await,
             1 => _ = self.pop("RPOP jobs", true).await,
@@ -83,14 +119,56 @@ impl Client {
             6 => _ = self.read_count("GET count").await,
             7 => _ = self.read_count("EVAL return(redis.call('GET','count')) 0").await,
             9 if let Some(lease) = lease => self.read_lease(lease).await,
+            10 => self.change_collection().await,
+            11 => self.shrink_collection().await,
+            12 if let Some(work_max) = work_max => self.increment_slowly(work_max).await,
             _ => self.create_lease().await,
         }
     }
 
     async fn send(&mut self, request: impl Into<Request>) -> (Range<u64>, Outcome) {
         let start = self.task.true_time();
-        let response = self.connection.send(request).await;
+        let response = self.task.send_timed(&mut self.connection, request).await;
         (start..self.task.true_time(), response.into())
+    }
+
+    /// Sends a command that needs no memory.
+    pub async fn remove(&mut self, command: &str) -> (Range<u64>, Outcome) {
+        let start = self.task.true_time();
+        let response = self.task.send_timed(&mut self.connection, command.to_string()).await;
+
+        let time = self.task.true_time();
+        if let Response::Error(error) = &response {
+            self.history.borrow_mut().refused_removals.push(Refusal { time, error: error.to_string() });
+        }
+        (start..time, response.into())
+    }
+
+    fn draw_command(&self, templates: &[&str]) -> String {
+        let mut rng = self.task.rng();
+        rng.pick(templates).replace('#', &rng.below(10).to_string())
+    }
+
+    /// The reply of a pop is dropped, so its member returns.
+    async fn change_collection(&mut self) {
+        let command = self.draw_command(&CHANGES);
+        if let (_, Outcome::Replied(Response::Error(error))) = self.send(command.clone()).await {
+            let error = error.to_string();
+            assert!(error.contains("NOGROUP") || error.contains("BUSYGROUP"), "{command} has replied {error}");
+        }
+    }
+
+    async fn shrink_collection(&mut self) {
+        let command = self.draw_command(&REMOVALS);
+        if let (_, Outcome::Replied(Response::Held(_, receipt))) = self.remove(&command).await {
+            receipt.confirm();
+        }
+    }
+
+    async fn increment_slowly(&mut self, work_max: u64) {
+        let request = self.task.rng().next_u64();
+        let length = self.task.rng().between(WORK_MIN, work_max);
+        self.increment(long_increment("count", request, length).into()).await;
     }
 
     pub async fn read_count(&mut self, command: &str) -> Option<i64> {
@@ -137,7 +215,7 @@ impl Client {
 
     /// Returns whether there was a job, unless the command has failed. An unreliable client may leave, or be slow to read.
     pub async fn pop(&mut self, command: &str, is_unreliable: bool) -> Option<bool> {
-        let (during, Outcome::Replied(reply)) = self.send(command.to_string()).await else { return None };
+        let (during, Outcome::Replied(reply)) = self.remove(command).await else { return None };
         let Response::Held(reply, receipt) = reply else { return Some(false) };
         let job = number(&reply).expect("a job is a number") as usize;
 
@@ -157,12 +235,15 @@ impl Client {
 
     async fn create_lease(&mut self) {
         let lease = self.task.rng().next_u64();
-        if self.connection.send(format!("SET lease{lease} 1 PX 500")).await == OK {
+        let ttl_ms = *self.task.rng().pick(&TTLS_MS);
+        let (during, outcome) = self.send(format!("SET lease{lease} 1 PX {ttl_ms}")).await;
+        if outcome == Outcome::Replied(OK) {
+            self.history.borrow_mut().lease_ends.insert(lease, during.start + 1_000 * ttl_ms);
             self.task.effect(move |world| world.serial.leases.push(lease));
         }
     }
 
-    async fn read_lease(&mut self, lease: u64) {
+    pub async fn read_lease(&mut self, lease: u64) {
         if let (during, Outcome::Replied(reply)) = self.send(format!("EXISTS lease{lease}")).await {
             self.history.borrow_mut().lease_reads.push(LeaseRead { during, lease, exists: reply == Response::Integer(1) });
         }

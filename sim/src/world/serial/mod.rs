@@ -2,6 +2,7 @@
 
 mod audit;
 mod clients;
+mod faults;
 
 use super::World;
 use super::redis::{Connection, Frontend};
@@ -13,6 +14,7 @@ use henge::ring::PartitionId;
 use henge::unstable::redis::{Policy, SerialDatabases, SerialSettings, Shared, notice_channel};
 use henge::unstable::{Call, ChannelCall, DatabaseId, Delivery, JournalSettings, SubscriberId, Topic};
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +35,12 @@ pub(super) struct Serial {
     history: Rc<RefCell<History>>,
     /// The keys with a TTL whose writes were acknowledged.
     leases: Vec<u64>,
+    /// The time of the run's lone fault; empty if there has been none.
+    lone_fault: Range<u64>,
+    /// The first machine whose clock has had a fault.
+    first_wrong_clock: Option<usize>,
+    /// From when on the right clocks may have been outvoted.
+    clocks_lost_at: Option<u64>,
 }
 
 /// The serial port of one process.
@@ -91,7 +99,8 @@ impl World {
         let retention = Duration::from_millis(if self.plan.has_serial_clients { 4_000 } else { 500 });
         let journal = JournalSettings { fragment_bytes: 512, snapshot_bytes_min: 12 << 10, retention };
         let hold_timeout = Duration::from_micros(HOLD_TIMEOUT);
-        let databases = SerialDatabases::new(SerialSettings { memory_bytes_max: 1 << 30, hold_timeout, journal });
+        let memory_bytes_max = self.plan.serial.memory_bytes_max.unwrap_or(1 << 30);
+        let databases = SerialDatabases::new(SerialSettings { memory_bytes_max, hold_timeout, journal });
 
         let index = self.serial.ports.len();
         self.serial.ports.push(Port { node, incarnation: self.nodes[node].incarnation, databases: databases.clone() });

@@ -1,0 +1,218 @@
+//! Directed runs in which peers compete for one lock and one partition, whose owners are a, b and c.
+
+use super::directed::{SECOND, start, wait};
+use super::ring_changes::{expect, finish};
+use super::transactions::{self, MOMENT, sever};
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::oracle::fairness::SETTLING;
+use crate::plan::Plan;
+use crate::plan::redis::RedisPlan;
+use crate::world::World;
+use crate::world::redis::{Connection, Frontend};
+use crate::world::tasks::{Promise, Task};
+use crate::world::turns::long_increment;
+use henge::unstable::redis::Response;
+
+const KEY: &str = "{busy}count";
+/// The time until a peer counts as impaired, and two attempts of a command (microseconds).
+const FAILOVER: u64 = 400_000;
+
+#[derive(Clone, Copy)]
+enum Port {
+    Serial,
+    Sharded,
+}
+
+fn start_owners(seed: u64, print_trace: bool, port: Port) -> (World, [usize; 3]) {
+    let mut plan = Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
+    // On faster links, the busy clients would send thousands of commands.
+    plan.network.delay_min = 1_000;
+    plan.network.delay_max = 2_000;
+
+    let mut world = start(plan, print_trace);
+    let partition = match port {
+        Port::Serial => world.journal_partition(),
+        Port::Sharded => world.partition_of(KEY.as_bytes()),
+    };
+    let owners: [usize; 3] = world.owners_of(partition).try_into().expect("there are three owners");
+    for owner in owners {
+        expect_increment(&mut world, port, owner, FAILOVER);
+    }
+    (world, owners)
+}
+
+fn connect<T: 'static>(
+    world: &mut World,
+    port: Port,
+    node: usize,
+    body: impl AsyncFnOnce(Connection, Task) -> T + 'static,
+) -> Promise<T> {
+    match port {
+        Port::Serial => {
+            let client = world.serial_client(node, body);
+            world.spawn(node, client)
+        }
+        Port::Sharded => world.spawn(node, async |task: Task| body(Connection::new(&Frontend::new(task.clone())), task).await),
+    }
+}
+
+fn send(world: &mut World, port: Port, node: usize, command: String) -> Promise<Response> {
+    connect(world, port, node, async |mut connection, task| task.send_timed(&mut connection, command).await)
+}
+
+fn keep_sending(world: &mut World, port: Port, node: usize, command: String, length: u64) -> Promise<()> {
+    let until = world.time + length;
+    connect(world, port, node, async move |mut connection, task| task.keep_sending(&mut connection, &command, until).await)
+}
+
+fn expect_increment(world: &mut World, port: Port, node: usize, time_max: u64) {
+    let began = world.time;
+    let reply = send(world, port, node, format!("INCR {KEY}"));
+    let reply = world.join(reply);
+
+    let time = world.time - began;
+    let is_served = matches!(reply, Some(Response::Integer(_))) && time <= time_max;
+    expect(world, "fairness", is_served, &format!("an increment has replied {reply:?} after {time} µs"));
+}
+
+/// Requires: a fault has just begun. One peer then runs a long script, while a client of another keeps writing its key.
+fn work_beside_writer(mut world: World, port: Port, [worker, writer]: [usize; 2], length: u64) -> Vec<Violation> {
+    let began = world.time;
+    wait(&mut world, SETTLING);
+
+    let writes = keep_sending(&mut world, port, writer, format!("INCR {KEY}"), 2 * length + SECOND / 2);
+    wait(&mut world, MOMENT);
+    let reply = send(&mut world, port, worker, long_increment(KEY, 0, length));
+    let reply = world.join(reply);
+    world.join(writes);
+
+    world.check_turns(&(began..world.time));
+    let has_worked = matches!(reply, Some(Response::Integer(_))) && !world.turns.runs.is_empty();
+    expect(&mut world, "scenario", has_worked, &format!("the script has replied {reply:?}, or has taken no time"));
+    finish(world)
+}
+
+/// The dead owner depends on the seed.
+fn work_beside_dead_owner(seed: u64, print_trace: bool, port: Port) -> Vec<Violation> {
+    let (mut world, mut owners) = start_owners(seed, print_trace, port);
+    owners.rotate_left(seed as usize % 3);
+    let [dead, writer, worker] = owners;
+
+    world.go_down_for(dead, Down::Kill, 60 * SECOND);
+    work_beside_writer(world, port, [worker, writer], 2 * SECOND)
+}
+
+pub(super) fn long_batch_beside_dead_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    work_beside_dead_owner(seed, print_trace, Port::Serial)
+}
+
+pub(super) fn long_script_beside_dead_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    work_beside_dead_owner(seed, print_trace, Port::Sharded)
+}
+
+/// The batch takes longer than a lock without renewals lasts, even if nobody waits for it.
+pub(super) fn batch_outlasts_all_timeouts(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    let long = send(&mut world, Port::Serial, c, long_increment(KEY, 0, 33 * SECOND));
+    wait(&mut world, MOMENT);
+    send(&mut world, Port::Serial, b, format!("INCR {KEY}"));
+
+    let reply = world.join(long);
+    expect(&mut world, "fairness", reply == Some(Response::Integer(4)), &format!("the batch has lost its turn: {reply:?}"));
+    finish(world)
+}
+
+/// The holder c is frozen or killed in the middle of a long batch.
+pub(super) fn working_holder_fails(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    send(&mut world, Port::Serial, c, long_increment(KEY, 0, 3 * SECOND));
+    wait(&mut world, SECOND);
+
+    if seed.is_multiple_of(2) {
+        world.nodes[c].paused_until = world.time + 3 * SECOND;
+    } else {
+        world.go_down_for(c, Down::Kill, 3 * SECOND);
+    }
+    expect_increment(&mut world, Port::Serial, b, FAILOVER);
+    finish(world)
+}
+
+/// The holder a is also the proposer, so its commit waits for its own stalled disk.
+pub(super) fn holder_waits_for_its_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace, Port::Serial);
+    world.nodes[a].disk_delay = 4 * SECOND;
+    send(&mut world, Port::Serial, a, format!("INCR {KEY}"));
+    wait(&mut world, FAILOVER);
+
+    // The copy of b is stale, so it passes over the holder twice.
+    expect_increment(&mut world, Port::Serial, b, 2 * FAILOVER);
+    world.nodes[a].disk_delay = 0;
+    finish(world)
+}
+
+/// Depending on the seed, a link of the first owner closes, falls silent, or loses one direction. Returns its ends.
+fn cut_link(world: &mut World, [a, b, c]: [usize; 3]) -> [usize; 2] {
+    let seed = world.plan.seed;
+    let other = if seed.is_multiple_of(2) { b } else { c };
+
+    world.network.set_cut(a, other, true);
+    match seed % 3 {
+        0 => sever(world, a, other),
+        1 => world.network.set_cut(other, a, true),
+        _ => {}
+    }
+    [other, a]
+}
+
+pub(super) fn long_batch_across_a_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners) = start_owners(seed, print_trace, Port::Serial);
+    let ends = cut_link(&mut world, owners);
+    work_beside_writer(world, Port::Serial, ends, SECOND)
+}
+
+/// A client of each peer keeps writing, from before the cut until after it has healed.
+fn write_across_a_cut(seed: u64, print_trace: bool, port: Port) -> Vec<Violation> {
+    let (mut world, owners) = start_owners(seed, print_trace, port);
+    let began = world.time;
+    let clients = owners.map(|owner| keep_sending(&mut world, port, owner, format!("HINCRBY {KEY}{owner} field 1"), 6 * SECOND));
+    wait(&mut world, MOMENT);
+
+    cut_link(&mut world, owners);
+    wait(&mut world, SETTLING);
+    let unsettled = world.turns.commands.len();
+    wait(&mut world, 3 * SECOND);
+
+    let counts = owners.map(|owner| world.turns.commands[unsettled..].iter().filter(|command| command.peer == owner).count());
+    let is_fair = counts.iter().all(|count| 6 * count > counts.iter().sum::<usize>());
+    expect(&mut world, "fairness", is_fair, &format!("the peers have served {counts:?} commands"));
+
+    world.network.heal();
+    for client in clients {
+        world.join(client);
+    }
+    world.check_turns(&(began..world.time));
+    finish(world)
+}
+
+pub(super) fn busy_database_across_a_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
+    write_across_a_cut(seed, print_trace, Port::Serial)
+}
+
+pub(super) fn busy_partition_across_a_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
+    write_across_a_cut(seed, print_trace, Port::Sharded)
+}
+
+/// Peer b loses its link to a shortly before that to c. The partition must keep its proposer.
+pub(super) fn loss_is_noticed_in_steps(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace, Port::Sharded);
+    let client = keep_sending(&mut world, Port::Sharded, c, format!("HINCRBY {KEY}s field 1"), SECOND);
+    sever(&mut world, a, b);
+    wait(&mut world, MOMENT / 2);
+    sever(&mut world, c, b);
+    world.join(client);
+
+    let batches = world.nodes[c].peer.as_ref().expect("the peer is up").transaction_stats().batches;
+    expect(&mut world, "liveness", batches == 0, &format!("another owner has proposed {batches} times"));
+    finish(world)
+}
