@@ -8,4 +8,6 @@ mod frontends;
 mod limits;
 mod refusals;
 mod space;
+#[cfg(target_os = "linux")]
+mod unfinished;
 mod upgrade;

@@ -158,6 +158,24 @@ impl Peer {
         assert!(peak.trim().parse::<u64>().unwrap() < bytes >> 10, "{peak} kB");
     }
 
+    /// Waits until the process has done what it can for its clients: none of its threads is runnable, several times in a row.
+    /// On a busy machine even its timers keep it runnable, so a second of processor time also ends the wait.
+    #[cfg(target_os = "linux")]
+    pub async fn until_idle(&self) {
+        let threads = format!("/proc/{}/task", self.process.as_ref().expect("the peer runs").id());
+        let is_runnable =
+            |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") R "));
+
+        let ticks_max = self.processor_ticks() + 100;
+        let mut idle_samples = 0;
+        until("the peer is idle", async || {
+            let is_busy = std::fs::read_dir(&threads).unwrap().flatten().any(is_runnable);
+            idle_samples = if is_busy { 0 } else { idle_samples + 1 };
+            (idle_samples == 3 || self.processor_ticks() >= ticks_max).then_some(())
+        })
+        .await;
+    }
+
     /// The kernel's description of the process.
     #[cfg(target_os = "linux")]
     pub fn process_status(&self) -> String {

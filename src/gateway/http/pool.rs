@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// How long a response waits for memory. Readers that have paused are evicted within half of that.
-const WAIT_SECONDS_MAX: u64 = 2 * DRAIN_DEADLINE_MS / 1_000;
+/// How long a body waits for memory. Readers that have paused are evicted within half of that.
+pub(crate) const WAIT_SECONDS_MAX: u64 = 2 * DRAIN_DEADLINE_MS / 1_000;
 
 /// The reason why a response gets no memory.
 pub(crate) const NO_ROOM: &str = "too many large responses are waiting for their clients at this peer; repeat the request";

@@ -1,11 +1,12 @@
 //! The memory of documents, listings and responses, which all threads share. Streams have a budget of their own.
 
+use super::form;
 use super::response::Answer;
 use crate::auth::Action;
 use crate::gateway::http::connection::{Reserved, Streamed};
-use crate::gateway::http::pool::{NO_ROOM, Pool};
+use crate::gateway::http::pool::{NO_ROOM, Pool, WAIT_SECONDS_MAX};
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, XML_BYTES_MAX};
-use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, VALUE_BYTES_MAX};
+use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::ops::s3::{Bucket, Code, Content, Error, Object};
 use crate::server::LocalClient;
 use axum::http::Method;
@@ -14,9 +15,20 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+/// A body up to this size fits the buffer that each connection has anyway, and never waits (bytes).
+const FREE_BODY_BYTES_MAX: usize = 8 << 10;
+/// A body that is being read is in the connection's buffer, in that of its parser, and in its destination.
+const BODY_COPIES: usize = 3;
 
 pub(super) struct Budget {
+    /// Has a permit for each byte of the bodies that are too short for a stream or for `documents`.
+    short_bodies: Semaphore,
+    /// The same for forms. They are read before their sender is known, and so must not keep other uploads waiting.
+    forms: Semaphore,
     documents: Pool,
     /// Apart from the documents, so that slow readers cannot keep an upload from completing.
     responses: Pool,
@@ -37,6 +49,8 @@ impl Budget {
         let values_max = (bytes_max / VALUE_BYTES_MAX).max(KEYS_IN_FLIGHT_MAX);
         let responses = Pool::new(bytes_max.max(XML_BYTES_MAX));
         Budget {
+            short_bodies: Semaphore::new(bytes_max.clamp(XML_BYTES_MAX, HTTP_BODIES_BYTES_MAX)),
+            forms: Semaphore::new(bytes_max.clamp(XML_BYTES_MAX, HTTP_BODIES_BYTES_MAX)),
             // A parsed document takes several times the memory of its text.
             documents: Pool::new((HTTP_BODIES_BYTES_MAX.min(bytes_max) / 4).max(XML_BYTES_MAX)),
             reserved: responses.reserved.clone(),
@@ -51,6 +65,19 @@ impl Budget {
     /// A client for the listings or the other requests of one thread. They read whole values, which other frontends can make large.
     pub fn limited_client(&self, client: &LocalClient) -> LocalClient {
         client.clone().limited_to((self.values_max / client.workers().len()).max(KEYS_IN_FLIGHT_MAX)).with_unlimited_commits()
+    }
+
+    /// Waits for the memory of a body that may be read whole. A longer one reserves its own, as a stream or a document.
+    pub async fn admit_body(&self, length: Option<u64>) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        match length {
+            Some(length) if length <= S3_INLINE_BYTES_MAX as u64 => admit(&self.short_bodies, length as usize).await,
+            _ => Ok(None),
+        }
+    }
+
+    /// Waits for the memory of a form's fields, and of the start of its file.
+    pub async fn admit_form(&self, length: Option<u64>) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        admit(&self.forms, length.unwrap_or(u64::MAX).min(form::BUFFERED_BYTES_MAX as u64) as usize).await
     }
 
     /// Waits until another listing may run.
@@ -119,6 +146,16 @@ impl Budget {
     async fn wait_for_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
         self.responses.wait_for_room(bytes).await.ok_or_else(|| Code::SlowDown.because(NO_ROOM))
     }
+}
+
+/// Waits for the memory of a body, which stays in its socket meanwhile.
+async fn admit(pool: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Error> {
+    if bytes <= FREE_BODY_BYTES_MAX {
+        return Ok(None);
+    }
+
+    let permit = timeout(Duration::from_secs(WAIT_SECONDS_MAX), pool.acquire_many((BODY_COPIES * bytes) as u32)).await;
+    Ok(permit.map_err(|_| Code::SlowDown.because("too many uploads are unfinished at this peer; nothing was written"))?.ok())
 }
 
 impl SourceReservation {

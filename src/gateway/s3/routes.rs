@@ -140,7 +140,12 @@ impl App {
         if form::is_upload(&request) {
             return Box::pin(form::upload(self, request, incoming)).await;
         }
-        self.authenticate(request, incoming)?.route_within_budget().await
+
+        let decoded_length = request.headers.get("x-amz-decoded-content-length").and_then(|text| text.to_str().ok()?.parse().ok());
+        let length = decoded_length.or(incoming.size_hint().exact());
+        let mut call = self.authenticate(request, incoming)?;
+        let _body_memory = self.budget.admit_body(length).await?;
+        call.route_within_budget().await
     }
 
     /// True for a new or replaced peer until it has its links.

@@ -43,6 +43,11 @@ impl<S: Source> File<S> {
         Ok(file)
     }
 
+    /// True if a part of the file is in memory.
+    pub(super) fn has_read_ahead(&self) -> bool {
+        !self.start.is_empty()
+    }
+
     async fn read(&mut self) -> Result<Option<Bytes>, Error> {
         let piece = self.reader.next_piece().await?;
         self.bytes_read += piece.as_ref().map_or(0, Bytes::len) as u64;

@@ -20,7 +20,8 @@ use super::routes::note_target;
 use super::signature::{SIGNATURE_HEADERS, authenticate_form};
 use super::tags::{parse_tagging, tag_header};
 use crate::gateway::http::meter::note_principal;
-use crate::limits::HTTP_BODY_DEADLINE_MS;
+use crate::limits::s3::FORM_HEAD_BYTES_MAX;
+use crate::limits::{HTTP_BODY_DEADLINE_MS, S3_INLINE_BYTES_MAX};
 use crate::ops::s3::{Code, Error, Headers};
 use crate::system::wall_ms;
 use axum::http::Method;
@@ -32,6 +33,8 @@ use std::time::Duration;
 use success::Success;
 use tokio::time::timeout;
 
+/// The most of a form that is read before its file becomes a stream (bytes).
+pub(super) const BUFFERED_BYTES_MAX: usize = FORM_HEAD_BYTES_MAX + S3_INLINE_BYTES_MAX;
 /// The time for the fields, and again for the start of the file. The rest has the timeouts of a stream.
 const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
 /// The most text whose encoded word stays within the 75 characters that RFC 2047 allows.
@@ -47,6 +50,7 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
     let body_bytes = incoming.size_hint().lower();
     request.finish()?;
 
+    let memory = app.budget.admit_form(incoming.size_hint().exact()).await?;
     let opening = FormReader::open(&content_type, PlainBody(incoming));
     let (fields, reader) = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
 
@@ -74,6 +78,10 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
 
     let opening = File::open(reader, body_bytes, policy.lengths, declared);
     let file = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
+    if !file.has_read_ahead() {
+        // The file may take hours, and has the budget of a stream.
+        drop(memory);
+    }
     let attributes = bucket.put(&request.name, metadata, &expected, Data::of_file(bucket.backend().objects(), file)).await?;
 
     let mut response = success.response(&request, &attributes);
