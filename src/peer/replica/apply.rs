@@ -204,7 +204,7 @@ impl Replica {
         if store.rejects_replica_writes() || (store.is_full() && needs_space()) {
             return Err(Refusal::DiskFull { name: cluster.config().name.clone() });
         }
-        if store.is_out_of_memory() && !store.may_contain(partition, key) && needs_space() {
+        if store.is_out_of_memory() && store.needs_memory_for(partition, key) && needs_space() {
             return Err(Refusal::OutOfMemory { name: cluster.config().name.clone() });
         }
         Ok(())

@@ -315,7 +315,7 @@ fn check_memory(
         return Ok(());
     }
 
-    let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.may_contain(partition, key);
+    let is_new_key = !matches!(intent, Intent::Expire { .. }) && store.needs_memory_for(partition, key);
     if !is_new_key && (!expiry.is_set() || store.expires(partition, key)) {
         return Ok(());
     }

@@ -253,7 +253,7 @@ fn repair_replicas(cx: &mut Cx<'_>, replica: &Replica, key: &Bytes, merged: &Mer
     let me = cx.cluster.me();
     let store = replica.store();
     let lacks_memory =
-        |partition| store.must_catch_up(partition) || (store.is_out_of_memory() && !store.may_contain(partition, key));
+        |partition| store.must_catch_up(partition) || (store.is_out_of_memory() && store.needs_memory_for(partition, key));
 
     if merged.behind.contains(&me) && lacks_memory(cx.cluster.partition_of(key)) {
         let behind = merged.behind.iter().copied().filter(|member| *member != me).collect();

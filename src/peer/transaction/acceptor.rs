@@ -80,7 +80,7 @@ pub(super) fn request_sync(store: &mut Store, partition: PartitionId) -> Lsn {
 
 /// Fails if this replica could not store the writes that may follow a read.
 pub(super) fn check_room(cluster: &Cluster, store: &Store, request: &ReadRequest) -> Result<(), Refusal> {
-    let is_new = |key: &Bytes| !store.may_contain(PartitionId(request.partition), key);
+    let is_new = |key: &Bytes| store.needs_memory_for(PartitionId(request.partition), key);
     if !request.adds_data {
         Ok(())
     } else if store.is_out_of_memory() && request.keys.iter().any(|(key, _)| is_new(key)) {

@@ -3,7 +3,6 @@
 use super::in_flight::InFlight;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::journal_key::JournalKey;
 use crate::message::{FailureKind, KeyStep, RequestError, TransactionRequest, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -70,9 +69,7 @@ pub(super) fn check_proposer(
     let store = replica.store();
     let refuse =
         |kind, reason: &str| Err(RequestError::new(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
-    // Even a pop adds a key to its journal, whose size is bounded.
-    let is_new_key =
-        |step: &KeyStep| step.adds_data() && JournalKey::database(&step.key).is_none() && !store.may_contain(partition, &step.key);
+    let is_new_key = |step: &KeyStep| step.adds_data() && store.needs_memory_for(partition, &step.key);
 
     if !cluster.is_confirmed() {
         Err(unconfirmed(cluster))

@@ -3,6 +3,7 @@
 use super::Store;
 use crate::broken::mutant;
 use crate::limits::COLLECTION_CACHE_BYTES_MAX;
+use crate::message::journal_key::JournalKey;
 use crate::ring::PartitionId;
 use crate::storage::cache::budget::{Memory, Usage};
 use crate::storage::index::partition::Partition;
@@ -190,6 +191,13 @@ impl Store {
     /// True if new keys must be rejected from every source.
     pub fn is_out_of_memory(&self) -> bool {
         self.budget.is_exhausted()
+    }
+
+    /// True if a lack of memory is a reason to refuse a write to this key. Every check of a write's memory asks here.
+    ///
+    /// A journal's keys are exempt. Even a pop or a flush adds one, and snapshots bound their number.
+    pub(crate) fn needs_memory_for(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
+        JournalKey::database(key).is_none() && !self.may_contain(partition, key)
     }
 
     /// True if the key has a value or a hint here, so that overwriting it needs no more memory. Also true if its partition is
