@@ -84,6 +84,8 @@ pub(super) struct Connection {
     batch: Cell<OpenBatch>,
     /// Only links use it, so it does not count towards `budget`.
     bulk: RefCell<BulkQueue>,
+    /// The size of the largest frame since the queues were last empty.
+    largest_frame: Cell<usize>,
     /// When the queue was last long. `None` if a large buffer is freed at once.
     last_burst: Cell<Option<Instant>>,
     /// Unsent bytes of all connections that share this bound.
@@ -111,6 +113,7 @@ impl Connection {
             queue: RefCell::default(),
             earlier: RefCell::default(),
             bulk: RefCell::default(),
+            largest_frame: Cell::new(0),
             last_burst: Cell::new(None),
             budget,
             flush_scheduled: Cell::new(false),
@@ -148,6 +151,7 @@ impl Connection {
         let before = queue.len();
         encode(&mut queue);
         self.budget.add(queue.len() - before);
+        self.largest_frame.update(|largest| largest.max(queue.len() - before));
         !self.flush_scheduled.replace(true)
     }
 
@@ -162,6 +166,7 @@ impl Connection {
         if self.closed.get() {
             return false;
         }
+        self.largest_frame.update(|largest| largest.max(frame.len()));
         self.bulk.borrow_mut().push(frame, may_split);
         !self.flush_scheduled.replace(true)
     }
@@ -173,6 +178,12 @@ impl Connection {
 
     pub(super) fn queued_bytes(&self) -> usize {
         self.urgent_bytes() + self.bulk.borrow().bytes()
+    }
+
+    /// True if more than `bytes_max` are queued. A small limit stretches for very large frames, since a round sends its batch twice.
+    pub(super) fn is_overflowing(&self, bytes_max: usize) -> bool {
+        let stretched = (bytes_max + 2 * self.largest_frame.get()).min(2 * limits::FRAME_BYTES_MAX);
+        self.queued_bytes() > bytes_max.max(stretched)
     }
 
     /// The part of the queued bytes that a new frame would not overtake.
@@ -197,6 +208,7 @@ impl Connection {
             return;
         }
         if self.try_write() {
+            self.largest_frame.set(0);
             self.resume();
         } else {
             self.blocked.set(true);

@@ -9,8 +9,6 @@ use tokio::time::sleep;
 
 /// The usual `--memory` of each peer.
 const MEMORY_BYTES: u64 = 256 << 20;
-/// The resident code of the tests' binary beyond that of a release, for which the least `--memory` is sized.
-const DEBUG_CODE_BYTES: u64 = 6 << 20;
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A cluster that serves Redis and HTTP with a small `--memory`.
@@ -36,13 +34,7 @@ impl Budget {
 
     /// Like [`Budget::form`], with the least `--memory`.
     pub async fn form_with_least_memory(name: &str, count: usize, flags: &[&str]) -> Budget {
-        let budget = Budget::form_with_memory(name, count, MEMORY_BYTES_MIN, flags).await;
-        Budget { peak_bytes_max: MEMORY_BYTES_MIN + DEBUG_CODE_BYTES, ..budget }
-    }
-
-    /// Lets the peers exceed the least `--memory` by a tenth, for a load that fills it by design.
-    pub fn allowing_a_tenth_more(self) -> Budget {
-        Budget { peak_bytes_max: MEMORY_BYTES_MIN / 10 * 11, ..self }
+        Budget::form_with_memory(name, count, MEMORY_BYTES_MIN, flags).await
     }
 
     async fn form_with_memory(name: &str, count: usize, memory_bytes: u64, flags: &[&str]) -> Budget {
@@ -51,14 +43,13 @@ impl Budget {
         Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await, peak_bytes_max: memory_bytes }
     }
 
-    /// Forms three peers with the least `--memory`, whose keys under `cache:` are a cache. Since that fills the memory by design, they
-    /// may briefly exceed it by a tenth.
+    /// Forms three peers with the least `--memory`, whose keys under `cache:` are a cache.
     pub async fn form_cache(name: &str, partitions: usize) -> Budget {
         let memory = format!("{}MiB", MEMORY_BYTES_MIN >> 20);
         let flags = ["--memory", &memory, "--sync", "never", "--evict", "cache:"];
         let cluster = Cluster::new(name, 3).serving(&[Frontend::Resp]).flags(&flags);
         let cluster = cluster.form_with(&["--partitions", &partitions.to_string()]).await;
-        Budget { cluster, peak_bytes_max: MEMORY_BYTES_MIN }.allowing_a_tenth_more()
+        Budget { cluster, peak_bytes_max: MEMORY_BYTES_MIN }
     }
 
     /// A client of the first peer.

@@ -97,7 +97,7 @@ async fn one_database_can_be_a_cache() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_near_its_memory_and_refuses_no_write() {
+async fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_within_its_memory_and_refuses_no_write() {
     use crate::harness::budget::Budget;
     use crate::harness::until;
 

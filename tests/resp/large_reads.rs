@@ -219,10 +219,9 @@ async fn large_reads_from_several_owners_stay_within_the_memory_also_while_one_i
 }
 
 #[tokio::test]
-async fn large_writes_stay_near_the_least_memory_while_a_peer_is_frozen() {
+async fn large_writes_stay_within_the_least_memory_while_a_peer_is_frozen() {
     const KEYS: usize = 20;
-    // The link to the frozen peer queues a quarter of this memory before it is closed.
-    let mut budget = Budget::form_with_least_memory("resp-large-frozen", 3, &["--sync", "never"]).await.allowing_a_tenth_more();
+    let mut budget = Budget::form_with_least_memory("resp-large-frozen", 3, &["--sync", "never"]).await;
     let value = "y".repeat(900_000);
 
     let write_all = async |mut redis: Redis| {

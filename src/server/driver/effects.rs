@@ -232,7 +232,7 @@ impl Driver {
 
     #[inline]
     fn close_if_overflowing(&self, member: MemberId, connection: &Connection) {
-        if connection.queued_bytes() > self.link_queue_bytes_max {
+        if connection.is_overflowing(self.link_queue_bytes_max) {
             tracing::warn!(%member, "closed a link: the peer is not reading its messages");
             connection.close();
         }

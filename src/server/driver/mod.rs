@@ -97,7 +97,7 @@ pub(super) struct Driver {
     disk: Option<DiskThreads>,
     /// Hashes of the refusal reasons already logged.
     logged_refusals: BTreeSet<u64>,
-    /// A link with more unsent bytes is closed.
+    /// A link with more unsent bytes is closed, unless its frames are very large.
     link_queue_bytes_max: usize,
     /// When resident memory was last measured, in monotonic milliseconds.
     measured_ms: u64,
@@ -204,7 +204,7 @@ impl Driver {
             phase: Phase::Serving,
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),
-            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit.max(2 * limits::FRAME_BYTES_MAX)),
+            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
             measured_ms: 0,
             reported_ms: 0,
             unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
@@ -446,7 +446,8 @@ impl Driver {
         let Some(delay) = self.zone_delay else { return };
         let zone_of = |member| self.peer.members().iter().find(|known| known.member == member).map(|known| &known.zone);
         let is_distant = zone_of(self.me) != zone_of(member);
-        input.set_delay(if is_distant { delay } else { Duration::ZERO }, self.link_queue_bytes_max);
+        input
+            .set_delay(if is_distant { delay } else { Duration::ZERO }, self.link_queue_bytes_max.max(2 * limits::FRAME_BYTES_MAX));
     }
 
     /// True while this link has not been replaced.
