@@ -17,6 +17,8 @@ mod eviction;
 mod expiry;
 mod expiry_cost;
 mod fairness;
+#[cfg(target_os = "linux")]
+mod full_memory;
 mod hashes;
 mod hot_keys;
 mod info;
@@ -53,6 +55,8 @@ mod serial;
 mod servers;
 #[cfg(target_os = "linux")]
 mod slow_disk;
+#[cfg(target_os = "linux")]
+mod slow_readers;
 mod snapshots;
 mod sorted_sets;
 mod threads;

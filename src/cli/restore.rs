@@ -5,6 +5,7 @@
 mod bookmark;
 mod input;
 mod parts;
+mod serial_memory;
 mod tally;
 
 use super::backup::summary::{self, Summary, quoted};
@@ -25,6 +26,7 @@ use bookmark::FileCursor;
 use bytes::Bytes;
 use input::{Batch, Destination, Input, Item};
 use serde_json::json;
+use serial_memory::SerialMemory;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
@@ -139,6 +141,7 @@ impl Target {
         let mut batches = JoinSet::new();
         let mut window = BATCHES_IN_FLIGHT_MAX / 4;
         let mut end = None;
+        let mut serial_memory = SerialMemory::default();
 
         while end.is_none() || !batches.is_empty() {
             tokio::select! {
@@ -162,7 +165,12 @@ impl Target {
                         Ok(Some(restored)) => tally.add(&large.key, Ok(restored)),
                         Ok(None) => {}
                     },
-                    Item::Serial(database, dataset) => self.restore_serial(database, &dataset, tally).await?,
+                    Item::Serial(database, dataset) => if serial_memory.admit(&self.client, &dataset).await {
+                        match self.restore_serial(database, &dataset, tally).await {
+                            Err(failure) if failure.kind == FailureKind::TooLarge => serial_memory.refusal = Some(failure.message),
+                            result => result?,
+                        }
+                    },
                     Item::Skipped(key, result) => tally.add(&key, result),
                     Item::OtherDatabases(databases) => tally.other_databases = databases,
                     Item::End(read) => end = Some(read),
@@ -170,6 +178,7 @@ impl Target {
                 },
             }
         }
+        serial_memory.finish()?;
         Ok(end.expect("the loop has ended"))
     }
 

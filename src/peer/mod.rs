@@ -376,6 +376,9 @@ impl Peer {
     /// The cost of a call if it is a [large read](request::large_read), in bytes. This may leave a WAL write to take.
     #[inline]
     pub(crate) fn large_read_cost(&mut self, call: &Call) -> Option<usize> {
+        if let Call::Channels(call) = call {
+            return request::large_read::cost_of_channel_call(call, self.channels.stats().memory_bytes);
+        }
         request::large_read::large_read_cost(&self.env.cluster, &mut self.replica, call)
     }
 

@@ -3,7 +3,8 @@
 use super::effect::{Effect, Mismatch};
 use crate::msgpack;
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use rmp_serde::decode::Error as DecodeError;
+use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use twox_hash::XxHash3_64;
@@ -97,6 +98,19 @@ impl Record {
     /// A fragment that begins a record, and has none of its data.
     pub const EMPTY_START: Bytes = Bytes::from_static(&[FIRST]);
 
+    /// Decodes the time of a record, and then one effect at a time. Together they can take ten times their encoded size.
+    pub fn read(encoded: &[u8]) -> Result<(u64, impl Iterator<Item = Result<Effect, FormatError>>), FormatError> {
+        let mut rest = body_of(encoded)?;
+        let fields = rmp::decode::read_array_len(&mut rest).map_err(DecodeError::from)?;
+        if fields != 2 {
+            return Err(DecodeError::LengthMismatch(fields).into());
+        }
+
+        let time_ms = take_value(&mut rest)?;
+        let count = rmp::decode::read_array_len(&mut rest).map_err(DecodeError::from)?;
+        Ok((time_ms, (0..count).map(move |_| take_value(&mut rest))))
+    }
+
     /// Its encoding, cut into entries or parts with at most this much data each.
     pub fn fragments(&self, bytes_max: usize) -> Vec<Bytes> {
         let encoded = encode(self);
@@ -111,6 +125,11 @@ impl Record {
     }
 }
 
+/// True if this is the first fragment of its record.
+pub(crate) fn begins_record(fragment: &[u8]) -> bool {
+    fragment.first().is_some_and(|flags| flags & FIRST != 0)
+}
+
 /// True if this is the last fragment of its record.
 pub(crate) fn ends_record(fragment: &[u8]) -> bool {
     fragment.first().is_some_and(|flags| flags & LAST != 0)
@@ -123,8 +142,18 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatError> {
+    take_value(&mut body_of(encoded)?)
+}
+
+/// Decodes the first value of `input`, and advances past it. The value's lengths are checked before anything is allocated.
+fn take_value<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, FormatError> {
+    let rest = msgpack::skip_values(input, 1).ok_or_else(|| DecodeError::custom("invalid or truncated MessagePack"))?;
+    Ok(rmp_serde::from_slice(std::mem::replace(input, rest))?)
+}
+
+fn body_of(encoded: &[u8]) -> Result<&[u8], FormatError> {
     match encoded {
-        [VERSION, body @ ..] => Ok(msgpack::decode(body)?),
+        [VERSION, body @ ..] => Ok(body),
         [other, ..] => Err(FormatError::Version(*other)),
         [] => Err(FormatError::Incomplete),
     }

@@ -21,7 +21,7 @@ pub use dataset::Dataset;
 pub(crate) use dataset::Item;
 pub(crate) use effect::{Effect, KeyChange};
 pub use format::FormatError;
-pub(crate) use format::{Catalog, Floor, Head, Record, Snapshot, decode, encode, ends_record};
+pub(crate) use format::{Catalog, Floor, Head, Record, Snapshot, begins_record, decode, encode, ends_record};
 pub(crate) use hold::{End, Hold, HoldId, Popped};
 pub(crate) use map::Members;
 pub(crate) use notifications::{Class, Notifications};

@@ -1,6 +1,6 @@
 //! Rebuilds a dataset from the parts of a snapshot, and from the entries after it.
 
-use super::format::{FIRST, FormatError, Head, Record, decode, ends_record};
+use super::format::{FIRST, FormatError, Head, Record, ends_record};
 use super::{Dataset, Effect};
 use crate::broken::mutant;
 use bytes::Bytes;
@@ -43,12 +43,16 @@ impl Replay {
             return Ok(Vec::new());
         }
 
-        let record: Record = decode(&std::mem::take(&mut self.unfinished).concat())?;
-        for effect in &record.effects {
+        let (time_ms, effects) = {
+            let encoded = std::mem::take(&mut self.unfinished).concat();
+            let (time_ms, effects) = Record::read(&encoded)?;
+            (time_ms, effects.collect::<Result<Vec<_>, _>>()?)
+        };
+        for effect in &effects {
             self.dataset.apply(effect)?;
         }
-        self.dataset.time_ms = record.time_ms;
-        Ok(record.effects)
+        self.dataset.time_ms = time_ms;
+        Ok(effects)
     }
 
     /// Its writer has lost the race for the head, or has failed.

@@ -7,6 +7,7 @@ use super::connection::Connection;
 use super::driver::{Driver, NATIVE, SharedDriver};
 use super::frontends::yield_to_eviction;
 use super::handshake::{Established, write_refused};
+use super::imports::check_import;
 use super::older_backups::{backup_quorum, check_no_serial_databases};
 use super::reader::FrameReader;
 use super::requester::{on_behalf_of, watch_connection};
@@ -16,7 +17,8 @@ use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::released::PROTOCOL_DISMISSAL;
-use crate::message::{FailureKind, PlainRequest, Quorum, RequestError};
+use crate::message::{FailureKind, PlainRequest, Quorum, RequestError, TransactionRequest};
+use crate::ops::redis::{Import, ImportedEntry};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
 use crate::wire::{
@@ -126,6 +128,7 @@ async fn serve_requests(
 ) -> Ending {
     let mut has_waited = false;
     let mut backlog = Backlog::default();
+    let mut import = Import::default();
     let pauses = driver.borrow().pause_detector();
     while !connection.is_closed() {
         // This task may be the first to run after a pause.
@@ -166,6 +169,18 @@ async fn serve_requests(
                 }
                 driver.end_request(client.id, |_| Ok(()));
             }
+            NextAction::CheckImport(id, call, entry) => {
+                let peer = driver.borrow().frontends.client(NATIVE);
+                driver.borrow_mut().begin_request(client.id);
+                let checked = Box::pin(check_import(&peer, &mut import, entry)).await;
+
+                let mut driver = driver.borrow_mut();
+                match checked {
+                    Ok(()) => driver.on_client_call(client.id, client.watch, id, *call),
+                    Err(failure) => driver.answer(client.id, id, call.fail(failure)),
+                }
+                driver.end_request(client.id, |_| Ok(()));
+            }
             NextAction::Close(error) => return Ending::Refused(Refused { code: RefusalCode::NoHello, message: error.to_string() }),
         }
     }
@@ -188,6 +203,8 @@ enum NextAction {
     Access(u64, Box<AccessRequest>),
     /// Submit the request with this ID, an older backup's first read, once the journals have been read with this quorum.
     CheckBackup(u64, Box<PlainRequest>, Quorum),
+    /// Submit the call with this ID, which appends this entry to a journal, once that is known to fit the memory.
+    CheckImport(u64, Box<Call>, ImportedEntry),
     /// Close the connection after a framing error.
     Close(WireError),
 }
@@ -229,15 +246,25 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
 
 /// `None` if the next frame may follow at once.
 fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
-    let Client { id: client, protocol, watch, may_back_up, .. } = client;
+    let Client { id: client, protocol, principal, watch, may_back_up } = client;
     let submit = |driver: &mut Driver, call| {
         driver.count_call(client, &call, frame.bytes().len());
         driver.on_client_call(client, watch, frame.id(), call);
     };
 
     if ExtensionKind::Transaction.matches(frame, protocol) {
-        match decode_transaction(frame) {
-            Ok(transaction) => submit(driver, Call::Transaction(transaction.into())),
+        match decode_transaction(frame).map(TransactionRequest::from) {
+            Ok(transaction) if let Some(entry) = ImportedEntry::of(&transaction) => {
+                match principal.authorize_transaction(&transaction) {
+                    Ok(()) => {
+                        let call = Box::new(Call::Transaction(transaction));
+                        driver.count_call(client, &call, frame.bytes().len());
+                        return Some(NextAction::CheckImport(frame.id(), call, entry));
+                    }
+                    Err(denied) => driver.answer(client, frame.id(), Response::Transaction(Err(denied))),
+                }
+            }
+            Ok(transaction) => submit(driver, Call::Transaction(transaction)),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {

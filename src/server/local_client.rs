@@ -23,7 +23,7 @@ use crate::message::{
     DatabaseId, PlainReply, PlainRequest, Reply, Request, RequestError, Transaction, TransactionReply, TransactionRequest,
     TransactionResult,
 };
-use crate::ops::redis::SerialUsage;
+use crate::ops::redis::{SerialDatabases, SerialUsage};
 use crate::peer::Call;
 use crate::ring::MemberId;
 use crate::ring::database::DatabaseSize;
@@ -71,7 +71,7 @@ struct Common {
     monitor: Arc<Monitor>,
     last_lock_id: AtomicU64,
     bytes_max: usize,
-    serial_usage: OnceLock<Arc<SerialUsage>>,
+    serial_databases: OnceLock<Arc<SerialDatabases>>,
 }
 
 /// The response to a request that has been submitted.
@@ -169,7 +169,7 @@ impl LocalClient {
             mailboxes,
             last_lock_id: AtomicU64::new(0),
             bytes_max,
-            serial_usage: OnceLock::new(),
+            serial_databases: OnceLock::new(),
         });
         LocalClient {
             name: "",
@@ -227,6 +227,10 @@ impl LocalClient {
     /// Makes each large read wait until the gate admits it.
     pub(crate) fn with_read_gate(self, gate: Arc<dyn ReadGate>) -> LocalClient {
         LocalClient { read_gate: Some(gate), ..self }
+    }
+
+    pub(crate) fn read_gate(&self) -> Option<&Arc<dyn ReadGate>> {
+        self.read_gate.as_ref()
     }
 
     /// Waits until the gate admits replies of this many bytes. The caller must hold no lock.
@@ -330,7 +334,7 @@ impl LocalClient {
         let publishes = matches!(call, ChannelCall::Publish(_) | ChannelCall::PublishLocally(_));
 
         let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Channels(call))));
-        let completion = poll_fn(|context| ticket.poll(context)).await;
+        let completion = poll_fn(|context| self.poll_ticket(&mut ticket, context)).await;
         if publishes {
             self.mailboxes().catch_up().await;
         }
@@ -488,12 +492,16 @@ impl LocalClient {
     }
 
     /// Lets the peer account for its serial databases.
-    pub(crate) fn set_serial_usage(&self, usage: Arc<SerialUsage>) {
-        self.common.serial_usage.get_or_init(|| usage);
+    pub(crate) fn set_serial_databases(&self, databases: Arc<SerialDatabases>) {
+        self.common.serial_databases.get_or_init(|| databases);
+    }
+
+    pub(super) fn serial_databases(&self) -> Option<&Arc<SerialDatabases>> {
+        self.common.serial_databases.get()
     }
 
     pub(super) fn serial_usage(&self) -> Option<&Arc<SerialUsage>> {
-        self.common.serial_usage.get()
+        Some(&self.serial_databases()?.usage)
     }
 
     fn redis_port(&self) -> RedisPort {

@@ -23,6 +23,7 @@ pub mod file_disk;
 pub(crate) mod file_sync;
 mod frontends;
 mod handshake;
+mod imports;
 mod last_backup;
 mod lifecycle;
 mod link_input;

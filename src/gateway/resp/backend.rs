@@ -9,7 +9,7 @@ use crate::message::{
     DatabaseId, Failure, Manifest, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult,
 };
 use crate::object::{Publication, Published};
-use crate::ops::redis::{Authority, Authorizer, RedisBackend, Uploaded};
+use crate::ops::redis::{Authority, Authorizer, RedisBackend, ReplyBudget, Uploaded};
 use crate::ops::s3::{self, UploadId};
 use crate::server::{LocalClient, Principal, Source, Stored};
 use bytes::Bytes;
@@ -60,6 +60,10 @@ impl RedisBackend for LocalClient {
 
     fn reserve_replies(&self, bytes: usize) -> impl Future<Output = ()> {
         self.wait_for_room(bytes)
+    }
+
+    fn reply_budget(&self) -> Option<Arc<dyn ReplyBudget>> {
+        Some(self.read_gate()?.clone())
     }
 
     fn call_channels(&self, call: ChannelCall) -> impl Future<Output = ChannelReply> {

@@ -42,7 +42,9 @@ pub(super) struct Shared {
     pub(super) reply_overdraft: Arc<Semaphore>,
     /// Has a permit for each byte of a further budget, for the replies of blocks. Their size is known in advance.
     pub(super) block_overdraft: Arc<Semaphore>,
-    /// Notified repeatedly while a reply waits for either of those.
+    /// Like `block_overdraft`, for replies of one ordinary value, which must not wait behind much larger ones.
+    pub(super) value_overdraft: Arc<Semaphore>,
+    /// Notified repeatedly while a reply waits for any of those.
     pub(super) overdraft_wanted: Notify,
     last_http_warning: Mutex<Option<Instant>>,
     last_client_id: AtomicI64,
@@ -117,6 +119,7 @@ impl Shared {
             overdraft: AtomicI64::new(0),
             reply_overdraft: Arc::new(Semaphore::new(1)),
             block_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
+            value_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
             overdraft_wanted: Notify::new(),
             last_http_warning: Mutex::new(None),
             last_client_id: AtomicI64::new(0),
@@ -143,6 +146,12 @@ impl Shared {
         if now != before {
             self.buffered_bytes.fetch_add(now.wrapping_sub(before), Relaxed);
         }
+    }
+
+    /// True if a reply of this size needs no overdraft. Replies may take twice the budget: at the budget itself, one client that is
+    /// slow to take one reply would delay the others.
+    pub(super) fn fits_reply(&self, bytes: usize) -> bool {
+        self.buffered_bytes() + bytes <= 2 * self.budget
     }
 
     /// True if a connection may buffer input that cannot run yet. An eighth stays free for clients that read their replies.

@@ -1,13 +1,13 @@
 //! Decides when a connection has room for a large reply: that of a read, a write that returns a value, or a block.
 //!
 //! Its oldest command may start one, and later ones as far as a small window allows, so that replies do not pile up. Far above the
-//! buffer budget, a connection must also have sent its earlier replies. A reply of several large values then needs an *overdraft*.
-//! Blocks share one of a limited size. The other is for one reply of any size.
+//! buffer budget, a connection must also have sent its earlier replies. Its reply then needs an *overdraft*. Single
+//! values share one of a limited size, and so do the replies whose size is known. The third is for one reply of any size.
 
 use super::frontend::Shared;
 use crate::abandonment::ConnectionWatch;
 use crate::limits::{REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES, VALUE_BYTES_MAX};
-use crate::ops::redis::Turn;
+use crate::ops::redis::{ReplyBudget, ReplyCharge, Turn};
 use crate::server::ReadGate;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -16,12 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
-/// Large reads start freely up to this multiple of the buffer budget. At the budget itself, one client that is slow to take one
-/// reply would delay the others.
-const BUDGET_FACTOR: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The purpose of a reservation.
@@ -33,6 +30,8 @@ enum Need {
     Values,
     /// All replies of a block.
     Block,
+    /// A reply that has been measured.
+    Measured,
 }
 
 /// The room for one reply.
@@ -41,6 +40,20 @@ struct Reservation {
     bytes: usize,
     /// True if it was last made for a block's replies, so that the read of the block's keys is next.
     covers_read: bool,
+}
+
+/// A connection's shares of the three overdrafts.
+#[derive(Default)]
+struct Overdraft {
+    values: Vec<OwnedSemaphorePermit>,
+    sized: Vec<OwnedSemaphorePermit>,
+    unlimited: Vec<OwnedSemaphorePermit>,
+}
+
+impl Overdraft {
+    fn is_large(&self) -> bool {
+        !self.sized.is_empty() || !self.unlimited.is_empty()
+    }
 }
 
 /// The large reads of one connection.
@@ -56,7 +69,7 @@ pub(super) struct LargeReads {
     next_reply: AtomicUsize,
     is_sending: AtomicBool,
     /// The right to collect a reply although the buffers are full. It lasts until that reply has been sent.
-    overdraft: Mutex<Option<OwnedSemaphorePermit>>,
+    overdraft: Mutex<Overdraft>,
     /// Wakes the connection while a read waits for the buffers of other connections.
     timer: Mutex<Option<Pin<Box<Sleep>>>>,
 }
@@ -94,57 +107,69 @@ impl LargeReads {
     pub(super) fn on_drained(&self) {
         if self.is_sending.load(Relaxed) {
             self.is_sending.store(false, Relaxed);
-            *lock(&self.overdraft) = None;
+            *lock(&self.overdraft) = Overdraft::default();
         }
     }
 
     /// True if other connections may have to wait until the client has taken the reply that is being sent.
     #[inline]
     pub(super) fn is_sending_overdraft(&self) -> bool {
-        self.is_sending.load(Relaxed) && lock(&self.overdraft).is_some()
+        self.is_sending.load(Relaxed) && lock(&self.overdraft).is_large()
     }
 
     fn has_room_ahead(&self, bytes: usize) -> bool {
         self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
 
-    fn fits(&self, bytes: usize) -> bool {
-        self.shared.buffered_bytes() + bytes <= BUDGET_FACTOR * self.shared.budget
+    /// The number of the reply of the command that is being polled.
+    fn polled_reply(&self) -> usize {
+        self.next_reply.load(Relaxed) + self.turn.ahead()
+    }
+
+    fn polled_reservation(&self) -> Reservation {
+        lock(&self.reservations).get(&self.polled_reply()).copied().unwrap_or_default()
     }
 
     fn has_room_for_oldest(&self, bytes: usize, need: Need) -> bool {
-        if self.fits(bytes) {
+        if self.shared.fits_reply(bytes) {
             return true;
         }
         if self.is_sending.load(Relaxed) {
             return false;
         }
 
-        // The holder of the overdraft may be a client that does not read, which must not hold up ordinary replies.
-        let earlier = lock(&self.reservations).get(&self.next_reply.load(Relaxed)).copied();
+        let has_room = self.overdraw(bytes, need);
+        if !has_room {
+            self.watch.on_lack_of_memory();
+            self.shared.overdraft_wanted.notify_waiters();
+        }
+        has_room
+    }
+
+    /// Takes memory for the oldest command from an overdraft. False if none has enough.
+    fn overdraw(&self, bytes: usize, need: Need) -> bool {
+        let earlier = self.polled_reservation();
+        let mut overdraft = lock(&self.overdraft);
+        let is_sized = matches!(need, Need::Block | Need::Measured);
         let is_one_value = need == Need::Value || bytes <= VALUE_BYTES_MAX;
-        let may_grow =
-            |earlier: Reservation| earlier.covers_read || earlier.bytes + bytes <= REPLY_BYTES_PER_COST * VALUE_BYTES_MAX;
-        if is_one_value && earlier.is_none_or(may_grow) {
+
+        // A reservation for a whole reply includes the reads that make it.
+        let is_included = !is_sized && ((is_one_value && earlier.covers_read) || !overdraft.sized.is_empty());
+        if is_included || !overdraft.unlimited.is_empty() {
+            return true;
+        }
+
+        // The holder of a large overdraft may be a client that does not read, which must not hold up ordinary replies.
+        let is_ordinary = is_one_value && (earlier.bytes == 0 || earlier.bytes + bytes <= REPLY_BYTES_PER_COST * VALUE_BYTES_MAX);
+        if is_ordinary && acquire(&self.shared.value_overdraft, bytes, &mut overdraft.values) {
+            return true;
+        }
+        if is_sized && acquire(&self.shared.block_overdraft, bytes, &mut overdraft.sized) {
             return true;
         }
 
         // Without an exception, unfinished replies could fill the buffers and wait for each other.
-        let mut overdraft = lock(&self.overdraft);
-        if overdraft.is_none()
-            && need == Need::Block
-            && let Ok(bytes) = u32::try_from(bytes)
-        {
-            *overdraft = self.shared.block_overdraft.clone().try_acquire_many_owned(bytes).ok();
-        }
-        if overdraft.is_none() {
-            *overdraft = self.shared.reply_overdraft.clone().try_acquire_owned().ok();
-        }
-        if overdraft.is_none() {
-            self.watch.on_lack_of_memory();
-            self.shared.overdraft_wanted.notify_waiters();
-        }
-        overdraft.is_some()
+        acquire(&self.shared.reply_overdraft, 1, &mut overdraft.unlimited)
     }
 
     fn wake_later(&self, waker: &Waker) {
@@ -169,9 +194,18 @@ impl LargeReads {
         true
     }
 
+    /// Like [`LargeReads::reserve`], for data that exists already. Making it again is costly, so the window does not apply.
+    fn keep(&self, bytes: usize, need: Need, waker: &Waker) -> bool {
+        if self.shared.fits_reply(bytes) {
+            self.charge(bytes, need);
+            return true;
+        }
+        self.reserve(bytes, need, waker)
+    }
+
     fn charge(&self, bytes: usize, need: Need) {
         let mut reservations = lock(&self.reservations);
-        let reservation = reservations.entry(self.next_reply.load(Relaxed) + self.turn.ahead()).or_default();
+        let reservation = reservations.entry(self.polled_reply()).or_default();
         reservation.bytes += bytes;
         reservation.covers_read = need == Need::Block;
 
@@ -195,16 +229,28 @@ impl ReadGate for LargeReads {
     }
 
     fn keeps_response(&self, bytes: usize, waker: &Waker) -> bool {
-        if self.turn.writes() {
-            return true;
-        }
+        self.turn.writes() || self.keep(bytes, Need::Values, waker)
+    }
+}
 
-        // Fetching it again is costly, so the window does not apply.
-        if self.fits(bytes) {
-            self.charge(bytes, Need::Values);
-            return true;
+impl ReplyBudget for LargeReads {
+    fn take(&self, bytes: usize) -> Option<ReplyCharge> {
+        if self.shared.fits_reply(bytes) { Some(Box::new(self.shared.clone().charge(bytes))) } else { None }
+    }
+
+    fn covers(&self, bytes: usize, waker: &Waker) -> bool {
+        let missing = bytes.saturating_sub(self.polled_reservation().bytes);
+        missing == 0 || self.keep(missing, Need::Measured, waker)
+    }
+
+    fn release(&self) {
+        if let Some(Reservation { bytes, .. }) = lock(&self.reservations).remove(&self.polled_reply()) {
+            self.reserved_bytes.fetch_sub(bytes, Relaxed);
+            self.shared.update_buffered(bytes, 0);
         }
-        self.reserve(bytes, Need::Values, waker)
+        if self.turn.is_oldest() && !self.is_sending.load(Relaxed) {
+            *lock(&self.overdraft) = Overdraft::default();
+        }
     }
 }
 
@@ -212,6 +258,14 @@ impl Drop for LargeReads {
     fn drop(&mut self) {
         self.shared.update_buffered(self.reserved_bytes.load(Relaxed), 0);
     }
+}
+
+/// Adds permits to `held`, if that many are free.
+fn acquire(pool: &Arc<Semaphore>, permits: usize, held: &mut Vec<OwnedSemaphorePermit>) -> bool {
+    let Ok(permits) = u32::try_from(permits) else { return false };
+    let Ok(permit) = pool.clone().try_acquire_many_owned(permits) else { return false };
+    held.push(permit);
+    true
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -107,7 +107,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
         if let Some(databases) = &databases {
             // The peer answers probes before this frontend begins to serve.
             databases.usage.condition.set_loading(true);
-            client.set_serial_usage(databases.usage.clone());
+            client.set_serial_databases(databases.clone());
         }
 
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();

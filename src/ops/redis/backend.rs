@@ -1,5 +1,6 @@
 //! The access to a cluster that Redis commands need, beyond that of other operations.
 
+use super::reply_budget::ReplyBudget;
 use crate::auth::Action;
 use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
@@ -67,6 +68,11 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Waits until the connection has room for replies of this many bytes. The caller must hold no lock.
     fn reserve_replies(&self, _bytes: usize) -> impl Future<Output = ()> {
         async {}
+    }
+
+    /// The memory of the connection's replies. `None` if they have no limit.
+    fn reply_budget(&self) -> Option<Arc<dyn ReplyBudget>> {
+        None
     }
 
     /// Runs a call that has been authorized. Calls take effect in the order of their first polls.

@@ -119,7 +119,7 @@ impl Response {
 
     /// `None` unless it is an error.
     #[inline]
-    pub(super) fn error_code(&self) -> Option<ErrorCode> {
+    pub(crate) fn error_code(&self) -> Option<ErrorCode> {
         if let Response::Error(error) = self { Some(error.code) } else { None }
     }
 

@@ -117,6 +117,20 @@ impl Response {
         if let Response::Array(items) = self { items } else { std::slice::from_ref(self) }
     }
 
+    /// Approximate memory in bytes, both before and after encoding. Short elements take several times their encoded size.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let nested = |element: &Response| size_of::<Response>() + element.memory_bytes();
+        match self {
+            Response::Array(items) | Response::Set(items) => items.iter().map(nested).sum(),
+            Response::Map(pairs) | Response::Pairs(pairs) | Response::Keyed(pairs) => {
+                pairs.iter().map(|(name, value)| nested(name) + nested(value)).sum()
+            }
+            Response::Held(response, _) => response.memory_bytes(),
+            other => other.bytes(),
+        }
+    }
+
     /// Approximate encoded size in bytes, without the data of objects.
     pub(crate) fn bytes(&self) -> usize {
         /// Framing overhead per element.

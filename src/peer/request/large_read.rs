@@ -11,6 +11,7 @@ use super::operation::ReplyTo;
 use super::read_mode::ReadMode;
 use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, SILENCE_MS};
+use crate::message::channel::ChannelCall;
 use crate::message::values::BriefReply;
 use crate::message::{Lsn, OperationId, Part, PlainReply, PlainRequest, TransactionRequest, is_chunk_key};
 use crate::peer::cluster::Cluster;
@@ -86,6 +87,15 @@ pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica,
         Call::Request(PlainRequest::Read(read)) => cost_of_part(cluster, replica, &read.key, || read.part.clone()),
         _ => cost_of_transaction(cluster, replica, call.transaction()?),
     }
+}
+
+/// The cost of a call that lists many topics, and otherwise `None`. `subscription_bytes` is the memory of all subscriptions.
+pub(in crate::peer) fn cost_of_channel_call(call: &ChannelCall, subscription_bytes: usize) -> Option<usize> {
+    /// A list shares its names with the subscriptions, and takes about 1/n of their memory.
+    const LIST_SHARE: usize = 4;
+
+    let cost = subscription_bytes / LIST_SHARE / REPLY_BYTES_PER_COST;
+    (matches!(call, ChannelCall::ListTopics) && cost >= LARGE_READ_COST_MIN).then_some(cost)
 }
 
 /// The id, the cost and the timeout (milliseconds, or 0) of a large read that another peer forwards in this message.

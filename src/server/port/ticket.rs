@@ -1,6 +1,7 @@
 //! A caller's handle on its slot.
 
 use super::{Completion, Port, Slot, Stage, wake_relay};
+use crate::ops::redis::ReplyBudget;
 use slotmap::{DefaultKey, Key};
 use std::fmt;
 use std::ops::Deref;
@@ -9,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Decides when a client has room for a large response. After a refusal, the caller must be polled again when that may have
 /// changed.
-pub(crate) trait ReadGate: Send + Sync {
+pub(crate) trait ReadGate: ReplyBudget {
     /// True if a read of this cost may start now.
     fn admits_read(&self, cost: usize, waker: &Waker) -> bool;
 

@@ -49,6 +49,11 @@ impl Connection {
     /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with
     /// the backlog takes at most twice the smaller size.
     pub(super) fn can_buffer_response(&self) -> bool {
+        // Otherwise each of any number of slow readers could collect its own megabytes of small replies.
+        if self.out.owned_len() >= limits::PARTIAL_FRAME_BYTES_EXEMPT && !self.streamed.is_active() && !self.shared.fits_reply(0) {
+            return false;
+        }
+
         let pause_bytes = if self.streamed.is_active() { limits::STREAM_PIECE_BYTES } else { limits::CLIENT_PAUSE_BYTES };
         self.out.len() < pause_bytes || (self.out.len() < self.input.backlog_len() && self.shared.has_spare_budget())
     }

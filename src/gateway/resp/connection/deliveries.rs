@@ -78,6 +78,10 @@ impl Deliveries {
         self.unwritten.clear();
     }
 
+    pub(super) fn undo_written(&mut self) {
+        self.written.clear();
+    }
+
     /// Undoes the written pops if the connection has timed out or been reset. Requires: this end has not shut it down.
     pub(super) fn undo_if_aborted(&mut self, tcp: &TcpStream) {
         if !self.written.is_empty() && tcp.peer_addr().is_err() {

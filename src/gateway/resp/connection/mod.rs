@@ -7,6 +7,7 @@
 mod bounds;
 mod commands;
 mod deliveries;
+mod handover;
 mod pipeline;
 mod replies;
 mod unanswered;
@@ -59,6 +60,8 @@ struct Connection {
     streamed: StreamedReply,
     out: ChunkedBuffer,
     deliveries: Deliveries,
+    /// True while the written pops wait for the result of the client's next request, which may be their record.
+    awaits_record: bool,
     /// Set on the serial port once the peer is stopping. Until then the connection stays open, and serves all but blocking commands.
     closes_at: Option<Instant>,
     /// Set while commands are rejected: the number of refusals that follow the replies in `queue`.
@@ -128,6 +131,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         streamed: StreamedReply::default(),
         out: ChunkedBuffer::default(),
         deliveries: Deliveries::default(),
+        awaits_record: false,
         closes_at: None,
         rejected: None,
         buffered_bytes: 0,
@@ -184,6 +188,7 @@ impl Connection {
             self.queue_messages();
             let needs_input = self.dispatch_buffered();
             self.encode_responses();
+            self.confirm_recorded_pops();
             // Before the client has a reply, or its next command at another thread could find the memory still free.
             self.update_budget();
             self.write()?;
@@ -278,7 +283,7 @@ impl Connection {
                     match received {
                         Ok(true) => {
                             self.blocked_since = None;
-                            self.settle_deliveries();
+                            self.confirm_pops_on_input();
                             self.deliveries.on_input();
                         }
                         Ok(false) => {}

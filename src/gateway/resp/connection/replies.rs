@@ -73,6 +73,7 @@ impl Connection {
             self.unanswered.on_reply(&response, &self.session, &self.shared);
             if matches!(response, Response::Error(_)) {
                 add(&self.shared.stats.errors, 1);
+                self.undo_unrecorded_pops(&response);
             }
             if self.is_reset {
                 continue;

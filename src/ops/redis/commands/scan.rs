@@ -13,6 +13,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
+use crate::ops::redis::reply_budget::cover;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, response_too_large, syntax_error};
 use crate::ops::{Page, Runtime, Scan};
 use crate::vclock::{PageRequest, member_position};
@@ -183,6 +184,7 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         }
 
         let Some(next) = page.next else { return Ok(Response::Array(keys)) };
+        cover(&*db.backend, bytes).await;
         page = fetch_page(db, &next).await?;
     }
 }

@@ -16,7 +16,9 @@ impl<B: RedisBackend> Command<B> {
 
     pub(super) fn access(&self, shared: &Shared, db: &Database<B>, args: &Args) -> KeyAccess {
         match self.handler {
-            Handler::Channel(_) => KeyAccess::Channels,
+            Handler::Channel(_) if self.has(Flag::Publishes) => KeyAccess::Channels,
+            // PUBSUB may wait for memory, and no later subscription may overtake it.
+            Handler::Channel(_) => KeyAccess::All { writes: false },
             Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
             _ if self.has(Flag::Blocking) || self.has(Flag::AllDatabases) => KeyAccess::All { writes: true },
             _ if db.is_serial() => KeyAccess::Serial(db.selected),

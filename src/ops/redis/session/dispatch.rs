@@ -1,6 +1,6 @@
 //! Checks a connection's commands, and starts or queues them.
 
-use super::command::{Args, Command, Handler, Local};
+use super::command::{Args, Command, Handler, Local, Run};
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
 use super::property::Flag;
@@ -17,6 +17,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::quorums::Quorums;
+use crate::ops::redis::reply_budget::read_within_budget;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
 use bytes::Bytes;
 use std::rc::Rc;
@@ -263,7 +264,7 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
             let Session { db, env, multi, .. } = connection.session();
             let access = command.access(&env.shared, db, &args);
             let db = multi.attach_watches(db);
-            Step::Async(multi::wrap_in_block(env, &db, command, &args).unwrap_or_else(|| run(db, args)), access)
+            Step::Async(multi::wrap_in_block(env, &db, command, &args).unwrap_or_else(|| run_alone(db, command, run, args)), access)
         }
         Handler::Script => {
             let Session { db, env, multi, .. } = connection.session();
@@ -272,6 +273,14 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
     }
+}
+
+/// Creates the future of a command that needs no block. A write that returns a large value waits for memory at the peer's port.
+fn run_alone<B: RedisBackend>(db: Rc<Database<B>>, command: &Command<B>, run: Run<B>, args: Args) -> CommandFuture {
+    if command.may_write() || command.has(Flag::Publishes) {
+        return run(db, args);
+    }
+    Box::pin(async move { read_within_budget(&*db.backend, || run(db.clone(), args.clone())).await })
 }
 
 fn unknown(args: &Args) -> Response {

@@ -115,7 +115,7 @@ enum State {
 impl<T> Slot<T> {
     /// The slot for one response of a run of reads.
     fn of_run(response: Response, tag: T, runner: &Rc<dyn Runner>) -> Slot<T> {
-        let bytes = response.bytes();
+        let bytes = response.memory_bytes();
         let Response::Unread(key, read_as) = response else {
             return Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None };
         };
@@ -227,7 +227,7 @@ impl<T: Clone> Queue<T> {
 
     /// Queues an immediate response.
     pub fn push_response(&mut self, response: Response, tag: T) {
-        let bytes = response.bytes();
+        let bytes = response.memory_bytes();
         self.with_objects += usize::from(response.has_object());
         self.push_slot(Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None });
     }
@@ -295,7 +295,7 @@ impl<T: Clone> Queue<T> {
         let response = responses.pop()?;
         let tag = tag.clone();
 
-        let freed = if responses.is_empty() { *bytes } else { response.bytes() };
+        let freed = if responses.is_empty() { *bytes } else { response.memory_bytes() };
         *bytes -= freed;
         if responses.is_empty() {
             self.weight -= access.weight();
@@ -364,7 +364,7 @@ impl<T: Clone> Queue<T> {
 
             self.bytes -= std::mem::take(&mut slot.bytes);
             for response in responses.iter().rev() {
-                let bytes = response.bytes();
+                let bytes = response.memory_bytes();
                 self.response_bytes_estimate = bytes.max(self.response_bytes_estimate - self.response_bytes_estimate / 8);
                 self.bytes += bytes;
                 slot.bytes += bytes;

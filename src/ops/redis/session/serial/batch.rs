@@ -1,8 +1,11 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
+use super::holds;
 use super::new_entries::NewEntries;
-use super::program::{Room, Runner};
+use super::program::Runner;
+use super::reply_room::NoRoom;
 use super::request::{Program, Reply, Request};
+use super::room::{Purpose, Room};
 use super::sequencer::Sequencer;
 use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
@@ -12,10 +15,11 @@ use crate::message::RequestError;
 use crate::message::channel::ChannelCall;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::wait::Wait;
-use crate::ops::redis::execution::workspace::{Outputs, Workspace};
-use crate::ops::redis::response::CommandResult;
+use crate::ops::redis::execution::workspace::{Outputs, Savepoint, Workspace};
+use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::session::script::{Detached, Fetched};
 use crate::serial::{Dataset, HoldId, Record};
 use crate::vclock::CheckedTime;
@@ -65,6 +69,15 @@ pub(super) struct Outcome {
     pub wait: Option<Wait>,
     pub hold: Option<HoldId>,
     pub has_effects: bool,
+    /// If true, a blocked command returns to the queue instead of replying, and waits there for the memory of its reply.
+    pub is_postponed: bool,
+}
+
+impl Outcome {
+    /// The result of a request that has been undone.
+    fn undone(response: Response) -> Outcome {
+        Outcome { reply: response.into(), wait: None, hold: None, has_effects: false, is_postponed: false }
+    }
 }
 
 struct Builder<'a, B> {
@@ -109,7 +122,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         builder.serve_satisfied_reads(time).await;
         builder.serve_waiters().await;
-        for request in &self.queue {
+        for request in self.queue.iter().take_while(|request| !request.is_paused()) {
             let Some(outcome) = builder.run_queued(request).await else { break };
             builder.results.queued.push(outcome);
             builder.serve_waiters().await;
@@ -124,9 +137,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     fn room(&self) -> Room {
         self.report_usage();
-        let usage = &self.databases.usage;
-        let elsewhere = usage.memory_bytes() - self.copy.dataset.memory_bytes();
-        Room { bytes_max: usage.memory_bytes_max, elsewhere }
+        self.databases.usage.room_of(self.journal.database)
     }
 }
 
@@ -141,7 +152,7 @@ impl<B: RedisBackend> Builder<'_, B> {
     async fn serve_satisfied_reads(&mut self, time: CheckedTime) {
         for (id, request, dataset) in self.sequencer.waiters.satisfied_reads() {
             let current = self.workspace.replace(Workspace::new(dataset.clone(), time.at_most(dataset.time_ms)));
-            let outcome = self.run(request).await;
+            let outcome = self.run_blocked(request).await;
             self.workspace.replace(current);
 
             self.results.served.insert(id, Outcome { wait: None, has_effects: false, ..outcome });
@@ -151,10 +162,15 @@ impl<B: RedisBackend> Builder<'_, B> {
         }
     }
 
+    /// Runs a blocked command, and postpones it if its reply has no memory.
+    async fn run_blocked(&mut self, request: &Request) -> Outcome {
+        self.run(request).await.unwrap_or_else(|_| Outcome { is_postponed: true, ..Outcome::undone(Response::Null) })
+    }
+
     /// Runs a request of the queue. Returns `None`, and undoes the request, if it must wait for the next batch.
     async fn run_queued(&mut self, request: &Request) -> Option<Outcome> {
         let start = self.workspace.borrow().savepoint();
-        let outcome = self.run(request).await;
+        let outcome = self.run(request).await.map_err(|no_room| request.reply_room.ask(no_room)).ok()?;
         mutant!(BatchHidesEntries, return Some(outcome));
 
         let mut workspace = self.workspace.borrow_mut();
@@ -187,7 +203,7 @@ impl<B: RedisBackend> Builder<'_, B> {
                         return;
                     }
 
-                    let outcome = self.run(request).await;
+                    let outcome = self.run_blocked(request).await;
                     if outcome.wait.is_none() {
                         self.results.served.insert(id, outcome);
                     }
@@ -205,7 +221,8 @@ impl<B: RedisBackend> Builder<'_, B> {
         self.results.unserved_keys.pop_first()
     }
 
-    async fn run(&mut self, request: &Request) -> Outcome {
+    /// Runs a request, and undoes it unless both its data and its reply have memory.
+    async fn run(&mut self, request: &Request) -> Result<Outcome, NoRoom> {
         let start = self.workspace.borrow().savepoint();
         let (mut result, uncounted) = self.attempt(request);
         if !uncounted.is_empty() && self.count_receivers(uncounted).await {
@@ -222,12 +239,28 @@ impl<B: RedisBackend> Builder<'_, B> {
         }
 
         let response = match result {
+            Ok(_) if request.discards_reply() => Response::Null,
             Ok(response) => response,
             Err(refusal) => {
                 workspace.roll_back(start);
-                return Outcome { reply: refusal.into(), wait: None, hold: None, has_effects: false };
+                return Ok(Outcome::undone(refusal));
             }
         };
+
+        let purpose = self.purpose_of(request, &workspace, start);
+        if let Err(shortage) = self.room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes()) {
+            workspace.roll_back(start);
+            if purpose == Purpose::RecordsJob {
+                // The worker will drop its job, and nothing tells which of the held ones that is.
+                self.results.returned_pops += holds::return_all(&mut workspace, self.next_hold.position);
+            }
+            return Ok(Outcome::undone(ErrorCode::OutOfMemory.reply(shortage.advice())));
+        }
+
+        let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
+        if purpose == Purpose::TakesJob && has_effects {
+            self.expect_record(request, hold);
+        }
 
         self.reply_bytes += response.bytes();
         if has_effects {
@@ -235,8 +268,32 @@ impl<B: RedisBackend> Builder<'_, B> {
         }
 
         let wait = wait.filter(|_| matches!(request.program, Program::Command(_)));
+        if wait.is_some() {
+            request.reply_room.give_back();
+        }
         self.next_hold.number += u64::from(hold.is_some());
-        Outcome { reply: Reply { response, messages }, wait, hold, has_effects }
+        Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects, is_postponed: false })
+    }
+
+    /// The purpose of a request that has run since `start`.
+    fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
+        let holds = workspace.dataset().holds();
+        if request.sender.last_hold().is_some_and(|id| holds.get(&id).is_some()) {
+            return Purpose::TakesJob;
+        }
+
+        let is_compound = matches!(request.program, Program::Block(..) | Program::Script(..));
+        let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
+        Purpose::of(&workspace.effects()[start.effects..], is_compound && (!holds.is_empty() || expects_record()))
+    }
+
+    /// Notes that a request has taken a job, so that the record of that job gets the memory of the workers.
+    fn expect_record(&self, request: &Request, hold: Option<HoldId>) {
+        let until = self.sequencer.runtime().monotonic() + self.sequencer.databases.settings.hold_timeout;
+        self.sequencer.holds.expects_record_until.set(until);
+        if hold.is_some() {
+            *request.sender.last_hold() = hold;
+        }
     }
 
     /// A pop inside a block or script is not held.
@@ -259,8 +316,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         let db = Rc::new(Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) });
 
         self.workspace.borrow_mut().next_hold = self.hold_for(request);
-        let start = self.workspace.borrow().savepoint();
-        let runner = Runner { shared, clock, workspace: &self.workspace, db, room: self.room, start };
+        let runner = Runner { shared, clock, workspace: &self.workspace, db };
         (runner.run(&request.program), runner.db.backend.uncounted.take())
     }
 

@@ -1,10 +1,11 @@
 //! A connection's side of the serial databases.
 
 use super::SerialDatabases;
+use super::reply_room::ReplyRoom;
 use super::request::{Program, Reply, Request, Sender};
 use super::watches::Watch;
 use crate::auth::Action;
-use crate::limits::{SERIAL_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::DatabaseId;
 use crate::message::channel::ChannelCall;
 use crate::message::journal_key::{PROTOCOL_SERIAL, needs_upgrade};
@@ -18,6 +19,8 @@ use crate::ops::redis::session::script::Script;
 use crate::serial::Notifications;
 use bytes::Bytes;
 use futures_channel::oneshot;
+use futures_util::FutureExt;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -107,30 +110,46 @@ impl SerialClient {
         Ok(Response::OK)
     }
 
+    /// Waits until this peer's copy of a database has every earlier write.
+    pub(super) async fn synchronize(&self, backend: &impl RedisBackend, database: DatabaseId) -> CommandResult {
+        self.submit(backend, database, Program::Configure(None), false).await
+    }
+
     async fn submit(&self, backend: &impl RedisBackend, database: DatabaseId, program: Program, may_write: bool) -> CommandResult {
         if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SERIAL) {
             return Err(needs_upgrade().into());
         }
 
-        let (reply, replied) = oneshot::channel();
+        let (reply, mut replied) = oneshot::channel();
         let sender = self.sender.clone();
         sender.database.store(database.index(), Ordering::Relaxed);
-        let request =
-            Request { program, may_write, authorizer: backend.authorizer(), requester: backend.requester(), sender, reply };
-        self.databases.inboxes[database.index()].update(|mail| mail.requests.push(request));
+        let room = Arc::new(ReplyRoom::new(backend.reply_budget()));
+        let request = Request {
+            program,
+            may_write,
+            authorizer: backend.authorizer(),
+            requester: backend.requester(),
+            sender,
+            reply_room: room.clone(),
+            reply,
+        };
+        let inbox = &self.databases.inboxes[database.index()];
+        inbox.update(|mail| mail.requests.push(request));
 
+        let replied = poll_fn(|context| {
+            if room.poll(context.waker()) {
+                inbox.update(|_| {});
+            }
+            replied.poll_unpin(context)
+        });
         let stopped = |_| ErrorCode::Unknown.reply("this peer is stopping; it is not known whether the command took effect");
-        let Reply { response, messages } = replied.await.map_err(stopped)?;
+        let Reply { response, messages, charge } = replied.await.map_err(stopped)?;
         if !messages.is_empty() {
             // This fails only if the peer has stopped. The request has committed all the same, and delivery is at most once.
             _ = Box::pin(backend.call_channels(ChannelCall::Publish(messages))).await;
         }
 
-        // A reply shares its values with the database until it is encoded, which copies them for each client.
-        let bytes = response.bytes();
-        if bytes > VALUE_BYTES_MAX {
-            Box::pin(backend.reserve_replies(bytes)).await;
-        }
+        drop(charge);
         if let Response::Error(_) = response { Err(response) } else { Ok(response) }
     }
 }

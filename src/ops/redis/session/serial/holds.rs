@@ -3,6 +3,7 @@
 use crate::broken::mutant;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::serial::{Dataset, Effect, HoldId, Replay};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub(super) struct Holds {
     fates: BTreeMap<HoldId, Fate>,
     /// In monotonic time.
     first_seen: BTreeMap<HoldId, Duration>,
+    /// Until this monotonic time, a worker of this peer may still have to record a job whose pop is no longer held.
+    pub expects_record_until: Cell<Duration>,
 }
 
 impl Holds {
@@ -68,4 +71,11 @@ impl Holds {
         }
         returned
     }
+}
+
+/// Undoes every unconfirmed pop from before the batch at `position`, and returns their number.
+pub(super) fn return_all(workspace: &mut Workspace, position: u64) -> u64 {
+    let earlier = workspace.dataset().holds().iter().filter(|(id, _)| id.position < position);
+    let fates = earlier.map(|(id, _)| (*id, Fate::Undelivered)).collect();
+    Holds { fates, ..Holds::default() }.settle(workspace)
 }

@@ -9,6 +9,7 @@ mod batch;
 pub(super) mod client;
 mod condition;
 mod holds;
+mod import;
 mod inbox;
 mod new_entries;
 mod notice;
@@ -16,7 +17,9 @@ mod notifier;
 mod program;
 mod recovery;
 mod relay;
+mod reply_room;
 mod request;
+mod room;
 mod round;
 mod sequencer;
 mod time;
@@ -24,6 +27,7 @@ mod usage;
 mod waiters;
 pub(super) mod watches;
 
+pub(crate) use import::{Import, ImportedEntry};
 pub use notice::notice_channel;
 pub(crate) use usage::{DatabaseUsage, SerialUsage};
 
@@ -71,6 +75,12 @@ pub struct SerialDatabases {
     settings: SerialSettings,
     inboxes: [Arc<Inbox>; DatabaseId::COUNT],
     pub(crate) usage: Arc<SerialUsage>,
+}
+
+impl std::fmt::Debug for SerialDatabases {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SerialDatabases").field("usage", &self.usage).finish_non_exhaustive()
+    }
 }
 
 impl SerialDatabases {

@@ -1,9 +1,8 @@
 //! Runs one request on a workspace, through the usual handlers.
 
 use super::request::Program;
-use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::workspace::{Savepoint, Workspace};
+use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, bounded};
 use crate::ops::redis::session::command::{Args, Command};
 use crate::ops::redis::session::multi::Replies;
@@ -14,37 +13,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The memory limit of all databases, and the bytes that the others use.
-#[derive(Clone, Copy)]
-pub(super) struct Room {
-    pub bytes_max: usize,
-    pub elsewhere: usize,
-}
-
-impl Room {
-    /// The bytes to which a request with these effects may grow its database. Workers write locks and receipts as they take a job,
-    /// or right afterwards. If that were refused, nothing would free memory.
-    fn for_request(self, effects: &[Effect]) -> usize {
-        let bytes = if effects.iter().any(Effect::consumes) {
-            self.bytes_max.saturating_add(self.bytes_max / 4)
-        } else if effects.iter().any(Effect::enqueues) {
-            self.bytes_max / 10 * 9
-        } else {
-            self.bytes_max
-        };
-        bytes.saturating_sub(self.elsewhere)
-    }
-}
-
 pub(super) struct Runner<'a> {
     pub shared: &'a Shared,
     pub clock: &'a Rc<dyn Clock>,
     pub workspace: &'a RefCell<Workspace>,
     /// On that workspace, with the rights of the request.
     pub db: Rc<Database<Detached>>,
-    pub room: Room,
-    /// The state before the request.
-    pub start: Savepoint,
 }
 
 impl Runner<'_> {
@@ -85,7 +59,6 @@ impl Runner<'_> {
             }
         };
 
-        self.check_memory()?;
         Ok(response)
     }
 
@@ -108,15 +81,5 @@ impl Runner<'_> {
         let reply = Detached::complete(run(self.db.clone(), args.clone())).unwrap_or_else(|error| error);
         meter.check_effects(&self.workspace.borrow())?;
         Ok(reply)
-    }
-
-    fn check_memory(&self) -> Result<(), Response> {
-        let workspace = self.workspace.borrow();
-        let room = self.room.for_request(&workspace.effects()[self.start.effects..]);
-        if workspace.dataset().memory_bytes() > room.max(self.start.memory_bytes) {
-            let advice = "the serial databases are full: remove jobs or keys, or raise --serial-memory; nothing was written";
-            return Err(ErrorCode::OutOfMemory.reply(advice));
-        }
-        Ok(())
     }
 }

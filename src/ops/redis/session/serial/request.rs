@@ -1,5 +1,6 @@
 //! A command, block or script on its way to a sequencer, and its reply.
 
+use super::reply_room::ReplyRoom;
 use super::watches::Watch;
 use crate::abandonment::SharedRequester;
 use crate::auth::Action;
@@ -7,13 +8,14 @@ use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::channel::Published;
 use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::commands::flush::check_options;
+use crate::ops::redis::reply_budget::ReplyCharge;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::Args;
 use crate::ops::redis::session::script::Script;
-use crate::serial::Notifications;
+use crate::serial::{HoldId, Notifications};
 use futures_channel::oneshot;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(super) struct Request {
     pub program: Program,
@@ -21,6 +23,7 @@ pub(super) struct Request {
     pub authorizer: Authorizer,
     pub requester: Option<SharedRequester>,
     pub sender: Arc<Sender>,
+    pub reply_room: Arc<ReplyRoom>,
     pub reply: oneshot::Sender<Reply>,
 }
 
@@ -33,6 +36,14 @@ pub(super) struct Sender {
     pub reply_bytes: AtomicUsize,
     /// The index of the database of its running requests.
     pub database: AtomicUsize,
+    last_hold: Mutex<Option<HoldId>>,
+}
+
+impl Sender {
+    /// The hold of the connection's latest pop, which may have ended.
+    pub fn last_hold(&self) -> MutexGuard<'_, Option<HoldId>> {
+        self.last_hold.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Its commands have been admitted.
@@ -50,6 +61,8 @@ pub(super) struct Reply {
     pub response: Response,
     /// The connection publishes them, so that they keep their place among its others.
     pub messages: Vec<Published>,
+    /// The memory of the response, until the connection's queue counts it.
+    pub charge: Option<ReplyCharge>,
 }
 
 impl Request {
@@ -57,9 +70,15 @@ impl Request {
         self.reply.is_canceled() || self.requester.as_ref().is_some_and(|requester| requester.has_given_up())
     }
 
+    /// True if nobody will read the reply.
+    pub fn discards_reply(&self) -> bool {
+        self.sender.discards_replies.load(Ordering::Relaxed) || self.reply.is_canceled()
+    }
+
+    /// True while the request must not run, because its reply would have no memory.
     pub fn is_paused(&self) -> bool {
-        self.sender.reply_bytes.load(Ordering::Relaxed) >= SERIAL_REPLY_BYTES_MAX
-            && !self.sender.discards_replies.load(Ordering::Relaxed)
+        let is_behind = self.sender.reply_bytes.load(Ordering::Relaxed) >= SERIAL_REPLY_BYTES_MAX;
+        (is_behind || self.reply_room.is_awaited()) && !self.discards_reply()
     }
 
     pub fn is_flush(&self) -> bool {
@@ -82,6 +101,6 @@ impl Request {
 
 impl From<Response> for Reply {
     fn from(response: Response) -> Reply {
-        Reply { response, messages: Vec::new() }
+        Reply { response, messages: Vec::new(), charge: None }
     }
 }

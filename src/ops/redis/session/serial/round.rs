@@ -181,7 +181,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Attempt::Done
     }
 
-    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, .. }: Outcome) {
+    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, is_postponed, .. }: Outcome) {
+        if is_postponed {
+            return self.queue.push(request);
+        }
         if let Some(wait) = wait {
             return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }

@@ -1,6 +1,7 @@
 //! The size and the activity of a peer's copies, for the memory limit, INFO and metrics.
 
 use super::condition::Condition;
+use super::room::Room;
 use crate::activity::{KeyName, Largest};
 use crate::message::DatabaseId;
 use crate::serial::Dataset;
@@ -26,9 +27,13 @@ pub(crate) struct SerialUsage {
     /// The sum over `databases`, which the core's thread reads in every step.
     memory_bytes: AtomicUsize,
     is_in_use: AtomicBool,
+    /// True once the peer keeps all of `memory_bytes_max` for the databases.
+    is_set_aside: AtomicBool,
+    /// The part of `memory_bytes_max` that the keys of the sharded port leave to the databases.
+    available_bytes: AtomicUsize,
     databases: Mutex<[DatabaseUsage; DatabaseId::COUNT]>,
     /// Where the databases put their copies, while somebody waits for them.
-    wanted_copies: Mutex<Weak<Copies>>,
+    wanted_copies: Mutex<Vec<Weak<Copies>>>,
     pub condition: Condition,
 }
 
@@ -37,6 +42,11 @@ pub(crate) struct SerialUsage {
 pub(crate) struct Copies(Mutex<[Option<Dataset>; DatabaseId::COUNT]>);
 
 impl Copies {
+    /// The latest copy of a database, if it has offered one.
+    pub(super) fn take(&self, database: DatabaseId) -> Option<Dataset> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)[database.index()].take()
+    }
+
     /// Looks at every key that has been copied so far. Sizes are those of MEMORY USAGE.
     pub fn largest_keys(&self, limit: usize) -> Largest<KeyName> {
         let copies = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -60,6 +70,8 @@ impl SerialUsage {
             memory_bytes_max,
             memory_bytes: AtomicUsize::new(0),
             is_in_use: AtomicBool::new(false),
+            is_set_aside: AtomicBool::new(false),
+            available_bytes: AtomicUsize::new(memory_bytes_max),
             databases: Mutex::default(),
             wanted_copies: Mutex::default(),
             condition: Condition::default(),
@@ -74,28 +86,60 @@ impl SerialUsage {
         self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    /// The part of `--memory` that the keys of the first port must leave free.
-    pub fn reserved_bytes(&self) -> usize {
-        if self.is_in_use.load(Ordering::Relaxed) { self.memory_bytes().max(self.memory_bytes_max) } else { 0 }
+    /// Returns the part of `--memory` that the keys of the sharded port must leave to the databases. `free_bytes` is what the
+    /// peer has left for new keys, beside the last result.
+    ///
+    /// The whole limit is set aside only if that leaves room for such keys. Until then, both ports draw on what is free.
+    pub fn reserve(&self, free_bytes: usize) -> usize {
+        let used = self.memory_bytes();
+        if self.is_set_aside.load(Ordering::Relaxed) {
+            return used.max(self.memory_bytes_max);
+        }
+
+        let available = used.saturating_add(free_bytes);
+        self.available_bytes.store(available.min(self.memory_bytes_max), Ordering::Relaxed);
+
+        let leaves_room = available.saturating_sub(self.memory_bytes_max) >= self.memory_bytes_max / 8;
+        self.is_set_aside.store(leaves_room && self.is_in_use.load(Ordering::Relaxed), Ordering::Relaxed);
+        used
     }
 
-    /// It comes at 80% of the limit, before writes are refused.
+    /// The limits of one database, given the latest reports of the others.
+    pub(super) fn room_of(&self, database: DatabaseId) -> Room {
+        let sizes = self.databases().map(|usage| usage.memory_bytes);
+        Room {
+            bytes_max: self.memory_bytes_max,
+            available: self.available_bytes.load(Ordering::Relaxed),
+            elsewhere: sizes.iter().sum::<usize>() - sizes[database.index()],
+        }
+    }
+
+    /// True from 80% of the available memory, which is before writes are refused.
+    pub fn is_nearly_full(&self) -> bool {
+        self.memory_bytes() > self.available_bytes.load(Ordering::Relaxed) / 10 * 8
+    }
+
     pub fn alarm(&self) -> Option<String> {
-        (self.memory_bytes() >= self.memory_bytes_max / 10 * 8).then(|| {
-            "the serial databases are full or nearly so: let the workers drain them, delete keys, or raise --serial-memory".into()
-        })
+        if !self.is_nearly_full() {
+            return None;
+        }
+        let flag =
+            if self.available_bytes.load(Ordering::Relaxed) < self.memory_bytes_max { "--memory" } else { "--serial-memory" };
+        Some(format!("the serial databases are full or nearly so: let the workers drain them, delete keys, or raise {flag}"))
     }
 
     /// Each database that is in use adds its copy with its next report.
     pub fn request_copies(&self) -> Arc<Copies> {
         let copies = Arc::default();
-        *self.wanted_copies.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&copies);
+        let mut wanted = self.wanted_copies.lock().unwrap_or_else(PoisonError::into_inner);
+        wanted.retain(|earlier| earlier.strong_count() > 0);
+        wanted.push(Arc::downgrade(&copies));
         copies
     }
 
     pub(super) fn offer_copy(&self, database: DatabaseId, dataset: &Dataset) {
-        if let Some(copies) = self.wanted_copies.lock().unwrap_or_else(PoisonError::into_inner).upgrade() {
-            copies.0.lock().unwrap_or_else(PoisonError::into_inner)[database.index()].get_or_insert_with(|| dataset.clone());
+        for copies in self.wanted_copies.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade) {
+            copies.0.lock().unwrap_or_else(PoisonError::into_inner)[database.index()] = Some(dataset.clone());
         }
     }
 

@@ -1,0 +1,151 @@
+//! Applies the memory limit to a writer that appends to the journals itself, as a restore and a load do.
+//!
+//! The peer that receives an entry tries its record on a clone of the database, before the entry is proposed. The sequencer cannot
+//! do that, since it may be waiting for the end of this very record.
+
+use super::SerialDatabases;
+use super::client::SerialClient;
+use super::room::{Purpose, Room, Shortage};
+use crate::message::journal_key::JournalKey;
+use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionRequest};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::response::Response;
+use crate::serial::{self, Dataset, Head, Record};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::sync::Arc;
+
+/// An entry that a transaction appends to a journal.
+pub(crate) struct ImportedEntry {
+    database: DatabaseId,
+    position: u64,
+    fragment: Bytes,
+}
+
+/// The appends of one connection.
+#[derive(Default)]
+pub(crate) struct Import {
+    /// The database of the last record. The sizes of all others were current when its first record began.
+    database: Option<DatabaseId>,
+    unfinished: Option<ImportedRecord>,
+}
+
+/// A record as far as it has arrived, and the database before it.
+pub(crate) struct ImportedRecord {
+    dataset: Dataset,
+    room: Room,
+    encoded: Vec<u8>,
+    /// The position of its latest entry, and where the data of that entry begins in `encoded`.
+    latest: (u64, usize),
+}
+
+impl ImportedEntry {
+    /// `None` unless the transaction moves the head of a journal, and writes the entry there.
+    pub fn of(transaction: &TransactionRequest) -> Option<ImportedEntry> {
+        let database = transaction.keys().find_map(|key| JournalKey::database(key))?;
+        let written = |key: JournalKey| {
+            let key = key.of(database);
+            let body = transaction.steps.iter().rfind(|step| step.key == key)?.body()?;
+            if let Body::Bytes(value) = body { Some(value) } else { None }
+        };
+
+        let Head { position, .. } = serial::decode(written(JournalKey::Head)?).ok()?;
+        Some(ImportedEntry { database, position, fragment: written(JournalKey::Entry(position))?.clone() })
+    }
+}
+
+impl Import {
+    /// Adds an entry to its record. Returns the record if that is now whole; it must then pass [`ImportedRecord::check`].
+    pub async fn push(
+        &mut self,
+        databases: &Arc<SerialDatabases>,
+        backend: &impl RedisBackend,
+        entry: ImportedEntry,
+    ) -> Result<Option<ImportedRecord>, RequestError> {
+        let mut record = match self.unfinished.take() {
+            // The other writers may be waiting for this one, so the clone is kept even if the record begins again.
+            Some(record) if self.database == Some(entry.database) => record,
+            _ if serial::begins_record(&entry.fragment) => self.begin(databases, backend, entry.database).await?,
+            _ => return Err(lacks_start()),
+        };
+
+        record.extend(&entry)?;
+        if serial::ends_record(&entry.fragment) {
+            return Ok(Some(record));
+        }
+        self.unfinished = Some(record);
+        Ok(None)
+    }
+
+    async fn begin(
+        &mut self,
+        databases: &Arc<SerialDatabases>,
+        backend: &impl RedisBackend,
+        database: DatabaseId,
+    ) -> Result<ImportedRecord, RequestError> {
+        let synchronize = async |database| SerialClient::new(databases.clone()).synchronize(backend, database).await;
+        if self.database != Some(database) {
+            // A database that cannot be read takes no memory, and must not keep the others from being restored.
+            join_all(DatabaseId::all().map(&synchronize)).await;
+            self.database = Some(database);
+        }
+
+        let copies = databases.usage.request_copies();
+        if let Err(Response::Error(error)) = synchronize(database).await {
+            return Err(RequestError::new(FailureKind::Unavailable, error.message.into_owned()));
+        }
+        let dataset = copies.take(database).expect("every batch offers its copy");
+        Ok(ImportedRecord { dataset, room: databases.usage.room_of(database), encoded: Vec::new(), latest: (0, 0) })
+    }
+}
+
+impl ImportedRecord {
+    /// Fails unless the database has room for the record. This takes as long as applying the record does.
+    pub fn check(mut self) -> Result<(), RequestError> {
+        let before = self.dataset.memory_bytes();
+        let invalid = |error| RequestError::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
+
+        let (_, effects) = Record::read(&self.encoded).map_err(invalid)?;
+        for effect in effects {
+            self.dataset.apply(&effect.map_err(invalid)?).map_err(|mismatch| invalid(mismatch.into()))?;
+            check_size(self.room, before, self.dataset.memory_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn extend(&mut self, entry: &ImportedEntry) -> Result<(), RequestError> {
+        let (latest_position, latest_start) = self.latest;
+        if serial::begins_record(&entry.fragment) {
+            self.encoded.clear();
+        } else if entry.position == latest_position {
+            self.encoded.truncate(latest_start);
+        } else if entry.position != latest_position.wrapping_add(1) {
+            return Err(lacks_start());
+        }
+
+        // Every peer keeps the entries of an unfinished record in memory. At best, the record replaces the whole database.
+        check_size(self.room, self.dataset.memory_bytes(), self.encoded.len())?;
+        self.latest = (entry.position, self.encoded.len());
+        self.encoded.extend_from_slice(entry.fragment.get(1..).unwrap_or_default());
+        Ok(())
+    }
+}
+
+fn check_size(room: Room, before: usize, after: usize) -> Result<(), RequestError> {
+    let Err(shortage) = room.check(Purpose::StoresData, before, after) else { return Ok(()) };
+    let mebibytes = room.available >> 20;
+    let message = match shortage {
+        Shortage::SerialMemory => format!("the keys exceed the --serial-memory of {mebibytes}MiB: raise it, or delete keys"),
+        Shortage::PeerMemory => format!("the keys exceed the {mebibytes}MiB that the sharded port leaves: raise --memory"),
+    };
+
+    // After `OutOfMemory` the client would ask another peer, although every peer has to hold the keys.
+    Err(RequestError::new(FailureKind::TooLarge, message))
+}
+
+fn lacks_start() -> RequestError {
+    RequestError::new(
+        FailureKind::Unavailable,
+        "the journal entry continues a record of another connection; begin the record again",
+    )
+}

@@ -1,0 +1,135 @@
+//! Full memory refuses new data, whoever writes it. It loses no job, and leaves a way to free it.
+
+use super::{assert_replies, last_reply};
+use crate::harness::{Cluster, Frontend, assert_contains, henge};
+use crate::resp_client::Redis;
+use std::collections::BTreeSet;
+
+const JOBS: usize = 50;
+
+async fn start(name: &str, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(flags);
+    cluster.form_with(&["--replicas", "1", "--partitions", "64"]).await
+}
+
+async fn connect(cluster: &Cluster) -> Redis {
+    Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await
+}
+
+/// Runs numbered commands until one is refused for lack of memory, and returns its number.
+async fn fill(redis: &mut Redis, command: impl Fn(usize) -> String) -> usize {
+    for first in (0..100_000).step_by(100) {
+        let replies = redis.pipeline(&Vec::from_iter((first..first + 100).map(&command))).await;
+        if let Some(index) = replies.iter().position(|reply| reply.starts_with('-')) {
+            assert_contains(&replies[index], &["-OOM"]);
+            return first + index;
+        }
+    }
+    panic!("the memory has no limit");
+}
+
+/// A key that takes much of the sharded port's memory.
+fn long_key(number: usize) -> String {
+    format!("{number:08}").repeat(500)
+}
+
+#[tokio::test]
+async fn the_first_push_beside_a_nearly_full_sharded_port_stops_neither() {
+    let mut cluster = start("full-both", &["--memory", "128MiB", "--sync", "never"]).await;
+    let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
+    for first in (0..16_000).step_by(100) {
+        let commands = Vec::from_iter((first..first + 100).map(|number| format!("SET {} v", long_key(number))));
+        assert_eq!(sharded.pipeline(&commands).await, ["+OK"; 100]);
+    }
+
+    let mut serial = connect(&cluster).await;
+    assert_replies(&mut serial, &[("RPUSH jobs a b c", ":3"), ("LPOP jobs", "a"), ("SET other v", "+OK")]).await;
+    assert_eq!(sharded.call("SET new v").await, "+OK");
+
+    // The queue gets what is free, which is far less than its own limit of 32 MiB.
+    let push = format!("RPUSH jobs {}", "x".repeat(20_000));
+    let pushed = fill(&mut serial, |_| push.clone()).await;
+    assert!((1..1_000).contains(&pushed), "{pushed}");
+    assert_replies(&mut serial, &[("LPOP jobs", "b"), ("EXISTS other", ":1")]).await;
+
+    // A cache takes memory of its own, which puts the peer beyond the point at which it refuses even the keys of a repair.
+    assert!(cluster.peers[0].stop().await.success());
+    cluster.peers[0].add_flags(&["--evict", "cache:"]);
+    cluster.peers[0].start().await;
+    cluster.linked().await;
+
+    let mut serial = connect(&cluster).await;
+    assert_contains(&serial.call("SET more v").await, &["-OOM", "raise --memory"]);
+    assert_replies(&mut serial, &[("LPOP jobs", "c"), ("DEL other", ":1"), ("FLUSHDB", "+OK"), ("DBSIZE", ":0")]).await;
+}
+
+/// Lets a worker pop jobs beside a full cache, and record each in a block. Returns the numbers of recorded and of queued jobs.
+async fn record_jobs(name: &str, record_bytes: usize, has_second_connection: bool) -> (usize, usize) {
+    let cluster = start(name, &["--serial-memory", "1MiB"]).await;
+    let mut worker = connect(&cluster).await;
+    let mut second = connect(&cluster).await;
+    worker.pipeline(&Vec::from_iter((0..JOBS).map(|job| format!("RPUSH jobs {job}")))).await;
+
+    let mut cache = connect(&cluster).await;
+    cache.call("SELECT 1").await;
+    fill(&mut cache, |number| format!("SET {number} {}", "x".repeat(1_000))).await;
+
+    for _ in 0..JOBS {
+        let job = worker.call("LPOP jobs").await;
+        let recorder = if has_second_connection { &mut second } else { &mut worker };
+        let record = format!("HSET active {job} {}", "x".repeat(record_bytes));
+        assert_replies(recorder, &[("MULTI", "+OK"), (&record, "+QUEUED")]).await;
+
+        let reply = recorder.call("EXEC").await;
+        assert!(reply == "[:1]" || reply.starts_with("-OOM"), "{reply}");
+    }
+
+    let recorded = worker.call("HKEYS active").await;
+    let queued = worker.call("LRANGE jobs 0 -1").await;
+    let [recorded, queued] = [&recorded, &queued].map(|jobs| Vec::from_iter(jobs.trim_matches(['[', ']']).split_whitespace()));
+    assert_eq!(BTreeSet::from_iter(recorded.iter().chain(&queued)).len(), JOBS, "{recorded:?} {queued:?}");
+    (recorded.len(), queued.len())
+}
+
+#[tokio::test]
+async fn workers_record_their_jobs_although_a_cache_has_filled_the_limit() {
+    assert_eq!(record_jobs("full-record-one", 2_000, false).await, (JOBS, 0));
+    assert_eq!(record_jobs("full-record-two", 2_000, true).await, (JOBS, 0));
+}
+
+#[tokio::test]
+async fn a_job_that_cannot_be_recorded_stays_in_its_queue() {
+    assert_eq!(record_jobs("full-return-one", 50_000, false).await, (5, JOBS - 5));
+    assert_eq!(record_jobs("full-return-two", 50_000, true).await, (5, JOBS - 5));
+}
+
+#[tokio::test]
+async fn a_restore_that_does_not_fit_is_refused_with_the_memory_that_it_needs() {
+    let source = start("full-restore-source", &[]).await;
+    let push = format!("RPUSH ids{}", " 1234567890123456".repeat(25_000));
+    assert_eq!(connect(&source).await.call(&push).await, ":25000");
+    let file = source.folder.path().join("backup").display().to_string();
+    assert_eq!(henge(&["--peer", &source.peers[0].address, "backup", &file]).await.code, Some(0));
+
+    let restore = async |target: &Cluster, code| {
+        let output = henge(&["--peer", &target.peers[0].address, "restore", "--overwrite", &file]).await;
+        assert_eq!(output.code, Some(code), "{output:?}");
+        output.stderr
+    };
+    let small = start("full-restore-small", &["--serial-memory", "2MiB"]).await;
+    assert_contains(&restore(&small, 4).await, &["--serial-memory of 2MiB", "need 3MiB"]);
+    assert_eq!(connect(&small).await.call("DBSIZE").await, ":0");
+
+    // Only the peer knows what its other databases take.
+    let target = start("full-restore-target", &["--serial-memory", "4MiB"]).await;
+    let mut redis = connect(&target).await;
+    assert_eq!(last_reply(&mut redis, "SELECT 1; SETRANGE cache 2000000 x; SELECT 0").await, "+OK");
+    assert_contains(&restore(&target, 4).await, &["--serial-memory of 4MiB", "need 3MiB"]);
+    assert_replies(&mut redis, &[("DBSIZE", ":0"), ("FLUSHALL", "+OK")]).await;
+
+    // A key that replaces another needs only the difference.
+    for _ in 0..2 {
+        restore(&target, 0).await;
+        assert_eq!(redis.call("RPUSH ids more").await, ":25001");
+    }
+}
