@@ -25,7 +25,7 @@ use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A page or range of up to this many members is small, whatever the size of its collection.
+/// A page or range of up to this many members is small, unless the members themselves are large.
 const SMALL_MEMBERS_MAX: u32 = 256;
 
 /// The latest large value that each owner has sent for a frontend's reads of whole values.
@@ -159,6 +159,7 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: imp
         return Some(cost);
     }
 
+    let members = members_read(&mode);
     let is_large = match mode {
         ReadMode::Value => path.is_root(),
         ReadMode::Snapshot { .. } => false,
@@ -166,7 +167,24 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: imp
         ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members > SMALL_MEMBERS_MAX,
         ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => is_long_range(cluster, replica, partition, key, *query),
     };
-    is_large.then_some(cost)
+    if is_large {
+        return Some(cost);
+    }
+
+    // A few long members cost as much as a string of their size.
+    let bytes = replica.store().largest_leaf(partition, key).map_or(cost, |largest| cost.min(members.saturating_mul(largest)));
+    Some(bytes / REPLY_BYTES_PER_COST).filter(|cost| *cost >= LARGE_READ_COST_MIN)
+}
+
+/// The most members that a read of a few of them returns, with the one that shows the collection's type.
+fn members_read(mode: &ReadMode) -> usize {
+    let named = match mode {
+        ReadMode::Value | ReadMode::Snapshot { .. } => 0,
+        ReadMode::Sample(paths) => paths.len(),
+        ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members as usize,
+        ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => query.limit.min(SMALL_MEMBERS_MAX) as usize,
+    };
+    named + 1
 }
 
 /// True also if the members cannot be counted now, for example because they are only on disk.

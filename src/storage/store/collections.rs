@@ -176,6 +176,11 @@ impl Store {
         Ok(newest)
     }
 
+    /// An upper bound on the bytes of one leaf of a collection. `None` unless the collection is in use.
+    pub(crate) fn largest_leaf(&self, partition: PartitionId, key: &[u8]) -> Option<usize> {
+        self.collections.get(partition, key).map(|collection| collection.versions.largest_leaf())
+    }
+
     /// A digest of all versions of a collection that is in use. Unlike the hash in its slot, it is always equal for equal states.
     pub(crate) fn collection_digest(&self, partition: PartitionId, key: &[u8]) -> Option<u64> {
         self.collections.get(partition, key).map(|collection| collection.hash_sum)

@@ -13,6 +13,7 @@ pub(crate) struct Indexer {
     dots: Vec<(Dot, u32)>,
     totals: Totals,
     path_bytes: usize,
+    largest_leaf: usize,
     has_nested_set: bool,
     nested_members: usize,
     /// The member of the last value.
@@ -34,7 +35,8 @@ impl Indexer {
             self.totals.add(versions);
         }
 
-        for Version { path, kind, .. } in versions {
+        for Version { path, kind, value, .. } in versions {
+            self.largest_leaf = self.largest_leaf.max(path.as_bytes().len() + value.len());
             self.path_bytes += path.as_bytes().len();
             self.has_nested_set |= *kind == Kind::Element && path.depth() > 1;
             if *kind != Kind::Term && (self.member.is_root() || !self.member.contains(path)) {
@@ -62,6 +64,7 @@ impl Indexer {
             added_paths: BTreeMap::new(),
             path_bytes: if self.has_nested_set { self.path_bytes } else { 0 },
             nested_members: self.nested_members,
+            largest_leaf: self.largest_leaf,
             totals: self.totals,
             positions: None,
             ranking: None,

@@ -42,6 +42,7 @@ pub(crate) struct IndexedEntry {
     added_paths: BTreeMap<Dot, Path>,
     /// The paths of the base, if the totals keep them alive.
     path_bytes: usize,
+    largest_leaf: usize,
     totals: Totals,
     /// Members with values only below their own path.
     nested_members: usize,
@@ -64,6 +65,11 @@ impl IndexedEntry {
 
     pub fn totals(&self) -> &Totals {
         &self.totals
+    }
+
+    /// An upper bound on the bytes of one leaf's path and value.
+    pub fn largest_leaf(&self) -> usize {
+        self.largest_leaf
     }
 
     /// The encoded size of the base.
@@ -232,6 +238,7 @@ impl IndexedEntry {
             }
         }
         for version in added {
+            self.largest_leaf = self.largest_leaf.max(version.path.as_bytes().len() + version.value.len());
             self.added_paths.insert(version.dot, version.path.clone());
             self.added.insert((version.path.clone(), version.dot), version.clone());
         }
