@@ -259,7 +259,8 @@ impl Driver {
             self.report_serial_losses();
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
             if let Some(resident) = metrics::resident_bytes() {
-                self.peer.set_resident_memory(resident as usize);
+                let burst = burst_margin(self.peer.store().memory().bytes_max).saturating_sub(buffers);
+                self.peer.set_resident_memory(resident as usize + burst);
             }
         }
 
@@ -519,6 +520,13 @@ impl Driver {
 /// The limit for each kind of connection buffer, given the process's memory limit. Buffer use shrinks the cache.
 pub(super) fn buffer_limit(memory_bytes: usize) -> usize {
     memory_bytes / 8
+}
+
+/// The memory that the record cache leaves to a burst of buffers, beyond its usual sixteenth of `--memory` (bytes). The cache shrinks
+/// as buffers grow, but the allocator returns that memory only after a burst has filled a small budget.
+fn burst_margin(memory_bytes: usize) -> usize {
+    const BURST_BYTES: usize = 48 << 20;
+    BURST_BYTES.saturating_sub(memory_bytes / 16)
 }
 
 /// Interval between measurements of resident memory. The allocator takes about this long to return freed memory.
