@@ -59,6 +59,11 @@ impl ConnectionWatch {
         (self.is_closed)()
     }
 
+    /// True while the peer is isolated, and just after that or a pause.
+    pub(crate) fn is_in_outage(&self) -> bool {
+        self.interruptions.is_in_outage()
+    }
+
     /// Tells one pause or isolation of the peer from the next.
     pub(crate) fn last_outage_ms(&self) -> u64 {
         self.interruptions.last_outage_ms()

@@ -101,6 +101,11 @@ impl Interruptions {
         now_ms < self.outage_until_ms.load(SeqCst) || now_ms.saturating_sub(BACKLOG_MS) < self.cut_until_ms.load(SeqCst)
     }
 
+    /// True while the peer hears no other member, and during the backlog of that or of a pause.
+    pub(super) fn is_in_outage(&self) -> bool {
+        self.now_ms() < self.outage_until_ms.load(SeqCst)
+    }
+
     /// A time that is different for each pause and each isolation.
     pub(super) fn last_outage_ms(&self) -> u64 {
         self.opened_before_ms.load(SeqCst)

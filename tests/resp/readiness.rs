@@ -4,6 +4,7 @@ use super::serial::{connect, run, start};
 use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, tools, until};
 use crate::resp_client::Redis;
+use rustix::process::Signal;
 
 async fn wait_for_reply(redis: &mut Redis, command: &str, part: &str) -> String {
     until(part, async || Some(redis.call(command).await).filter(|reply| reply.contains(part))).await
@@ -48,6 +49,34 @@ async fn a_cut_off_peer_fails_ping_and_closes_only_connections_whose_commands_ha
     let mut serial = connect(&cluster, 0).await;
     wait_for_reply(&mut serial, "PING", "+PONG").await;
     assert_eq!(serial.call("GET count").await, "1");
+}
+
+#[tokio::test]
+async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
+    let mut cluster = start("ready-unrecorded", 3, &[]).await;
+    let mut worker = connect(&cluster, 0).await;
+    assert_replies(&mut worker, &[("RPUSH jobs job", ":1"), ("LPOP jobs", "job")]).await;
+    for peer in &mut cluster.peers[1..] {
+        peer.signal(Signal::STOP);
+    }
+
+    // As Celery does, the worker uses a second connection. Its failure takes longer than the handover of a pop.
+    let mut recorder = connect(&cluster, 0).await;
+    recorder.send(b"HSET unacked 1 job\r\n").await;
+    assert!(recorder.next().await.is_none_or(|reply| reply.starts_with("-UNKNOWN")));
+    worker.finish().await;
+    worker.skip_to_end().await;
+    drop(worker);
+
+    for peer in &mut cluster.peers[1..] {
+        peer.signal(Signal::CONT);
+    }
+    let has_returned = async || {
+        let mut redis = connect(&cluster, 0).await;
+        redis.send(b"LLEN jobs\r\n").await;
+        redis.next().await.filter(|reply| reply == ":1")
+    };
+    until("the job returns", has_returned).await;
 }
 
 #[tokio::test]

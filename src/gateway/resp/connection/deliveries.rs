@@ -97,6 +97,14 @@ impl Deliveries {
     /// Like [`Deliveries::settle`], for the pops whose handover has ended.
     pub(super) fn settle_due(&mut self, tcp: &TcpStream, client: &ConnectionWatch) {
         self.undo_if_aborted(tcp);
+
+        // No worker can record its job during an outage, so the handover begins again. One that gives up closes its connection.
+        if client.is_in_outage() {
+            for (written_at, _) in &mut self.written {
+                *written_at = Instant::now();
+            }
+        }
+
         let due = self.written.partition_point(|(written_at, _)| written_at.elapsed() >= self.handover());
         self.settle_first(due, client);
     }
