@@ -7,6 +7,7 @@ use crate::anti_entropy::PartnerStatus;
 use crate::membership::{Agent, Impairments, MemberReport, RingReport, RoundTrips, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Change, MemberId, MemberInfo, Placement};
+use std::collections::BTreeSet;
 
 /// A peer's in-flight work and temporary state. `limits` defines the bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -143,6 +144,11 @@ impl Peer {
             cannot_catch_up: store.lacks_memory_to_catch_up(),
             is_loading: false,
         }
+    }
+
+    /// The linked members that have been silent since this monotonic time or longer.
+    pub(crate) fn members_silent_since(&self, since_ms: u64) -> BTreeSet<MemberId> {
+        self.env.cluster.heartbeats.silent_since(since_ms)
     }
 
     /// Logs an alarm, and shows it in the status until the process ends.

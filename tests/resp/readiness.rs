@@ -67,6 +67,7 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     worker.finish().await;
     worker.skip_to_end().await;
     drop(worker);
+    wait_for_reply(&mut connect(&cluster, 0).await, "PING", "-LOADING the peer is cut off").await;
 
     for peer in &mut cluster.peers[1..] {
         peer.signal(Signal::CONT);

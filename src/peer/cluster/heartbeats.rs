@@ -177,6 +177,12 @@ impl Heartbeats {
         silent.map(|pulse| pulse.silent_ms).any(|since_ms| now_ms < since_ms + REQUEST_DEADLINE_MS)
     }
 
+    /// The members that have been silent since this monotonic time or longer.
+    pub fn silent_since(&self, since_ms: u64) -> BTreeSet<MemberId> {
+        let is_that_long = |member: &MemberId| self.pulses.get(member).is_some_and(|pulse| pulse.silent_ms <= since_ms);
+        self.silent.iter().copied().filter(is_that_long).collect()
+    }
+
     /// The faults in a member's last heartbeat, if it had any.
     pub(super) fn faults_of(&self, member: MemberId) -> Option<&Faults> {
         self.faults.get(&member)

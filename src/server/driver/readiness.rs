@@ -4,9 +4,15 @@ use super::Driver;
 use crate::membership::{AdminReply, Impairments, PROTOCOL_IMPAIRMENTS};
 use crate::server::Readiness;
 
+/// A member that is silent for this long counts as unreachable. When packets are dropped, its link stays up, and the gossip of a
+/// peer that hears nobody takes over 15 s to declare it dead.
+const UNREACHABLE_AFTER_MS: u64 = 3_000;
+
 impl Driver {
     pub(in crate::server) fn readiness(&self) -> Readiness {
-        Readiness::new(&self.peer.status(self.clock.now()), self.impairments(), self.peer.topology())
+        let now = self.clock.now();
+        let silent = self.peer.members_silent_since(now.monotonic_ms.saturating_sub(UNREACHABLE_AFTER_MS));
+        Readiness::new(&self.peer.status(now), self.impairments(), self.peer.topology()).without(&silent)
     }
 
     /// Adds the impairments to a report for a client of this protocol version.
