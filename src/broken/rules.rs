@@ -821,6 +821,8 @@ rules! {
     TruncationAsksMajority("truncation_asks_majority", "ops", Gate),
     /// A damaged journal is truncated although another peer has a whole copy.
     WholeCopyIgnored("whole_copy_ignored", "ops", Gate),
+    /// A damaged journal is truncated at its first gap, although a copy in memory is further.
+    EarlierCopyDropped("earlier_copy_dropped", "ops", Gate),
     /// Replicas whose disks have filled up refuse the batch that is under way, however often they are asked.
     FullReplicaBlocksBatch("full_replica_blocks_batch", "peer", Gate),
     /// A full disk refuses the head, catalog and floor of a journal.

@@ -52,7 +52,7 @@ impl SerialSource<'_> {
             match journal.catch_up(&mut copy, &mut |_, _| {}).await {
                 Ok(()) => Ok((copy.dataset, None)),
                 Err(CatchUpError::Failed(failure)) if !matches!(r, Quorum::Exactly(_)) => Err(failure),
-                Err(_) => journal.salvage(r).await.map(|salvage| (salvage.dataset, salvage.damage)),
+                Err(_) => journal.salvage(r).await.map(|salvage| (salvage.copy.dataset, salvage.damage)),
             }
         };
 

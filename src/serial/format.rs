@@ -34,6 +34,13 @@ pub enum FormatError {
     Diverged,
 }
 
+impl FormatError {
+    /// True if data is missing. Otherwise data is present that makes no sense, which another release may be able to read.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, FormatError::Incomplete | FormatError::Diverged)
+    }
+}
+
 /// The end of a journal.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Head {

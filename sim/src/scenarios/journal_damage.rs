@@ -10,7 +10,7 @@ use crate::world::serial::journal_prefix;
 use henge::unstable::redis::Response::Integer;
 
 /// Longer than a peer waits for another's snapshot, and then takes to truncate the journal.
-const RECOVERY: u64 = 10 * SECOND;
+const RECOVERY: u64 = 22 * SECOND;
 
 /// Deletes an entry (`e`) or a part (`p`) at all owners.
 fn lose(world: &mut World, kind: u8, number: u64) {
@@ -66,6 +66,24 @@ pub(super) fn part_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
     let sizes = [c, b].map(|node| call(&mut world, node, "DBSIZE"));
     let has_some_keys = matches!(sizes[0], Some(Integer(1..14))) && sizes[0] == sizes[1];
     expect(&mut world, "serial", has_some_keys, &format!("the copies have {sizes:?} keys"));
+    expect_one_truncation(&mut world);
+    finish(world)
+}
+
+/// The copy of b has the second entry, which the disks have lost, but not the fifth.
+pub(super) fn copy_is_behind(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    push_four_jobs(&mut world, b);
+    check(&mut world, c, "LPUSH jobs job", Integer(5));
+    lose(&mut world, b'e', 5);
+    lose(&mut world, b'e', 2);
+    world.go_down_for(c, Down::Kill, SECOND);
+    wait(&mut world, 3 * SECOND);
+
+    check_fails(&mut world, a, "LLEN jobs", "unreadable");
+    check_fails(&mut world, b, "LLEN jobs", "unreadable");
+    wait(&mut world, RECOVERY);
+    check(&mut world, a, "LLEN jobs", Integer(4));
     expect_one_truncation(&mut world);
     finish(world)
 }

@@ -69,6 +69,17 @@ impl<B: Backend> Journal<'_, B> {
     /// Makes a copy include every entry from before the call. `observe` gets their effects, or a flush if the copy is replaced.
     /// After an error, the copy is that of some earlier position.
     pub(crate) async fn catch_up(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), CatchUpError> {
+        self.catch_up_keeping(copy, &mut None, observe).await
+    }
+
+    /// Like [`Journal::catch_up`]. A copy that cannot be continued moves to `earlier`, unless a later snapshot is readable.
+    pub(crate) async fn catch_up_keeping(
+        &self,
+        copy: &mut Replay,
+        earlier: &mut Option<Replay>,
+        observe: &mut Observer<'_>,
+    ) -> Result<(), CatchUpError> {
+        let had_copy = copy.position() > 0;
         let mut loaded = None;
         let mut result = if copy.position() == 0 { self.load_first(copy, observe).await } else { self.follow(copy, observe).await };
 
@@ -79,6 +90,9 @@ impl<B: Backend> Journal<'_, B> {
                 Err(ReplayError::Broken(error)) => error,
             };
 
+            if had_copy && loaded.is_none() && error.is_loss() && earlier.is_none() {
+                *earlier = Some(copy.clone());
+            }
             *copy = Replay::default();
             observe(copy, &[Effect::Flush]);
             let catalog: Catalog = self.read(JournalKey::Catalog).await?;
@@ -86,6 +100,12 @@ impl<B: Backend> Journal<'_, B> {
                 let is_newer = matches!(error, FormatError::Version(_));
                 let failure = self.unreadable(error);
                 return Err(if is_newer { failure.into() } else { CatchUpError::Damaged(failure, Box::new(catalog)) });
+            }
+
+            // Usually the copy has only fallen behind a trim, and must not take memory beside its replacement.
+            let is_superseded = earlier.as_ref().is_some_and(|earlier| earlier.position() < catalog.snapshot.head.position);
+            if is_superseded && self.has_all_parts(&catalog.snapshot).await? {
+                *earlier = None;
             }
             result = self.load_from(loaded.insert(catalog.snapshot), copy, observe).await;
         }

@@ -15,8 +15,9 @@ const READ_KEYS: usize = 16;
 
 /// The readable part of a database.
 pub(crate) struct Salvage {
-    pub dataset: Dataset,
-    /// Why the rest is unreadable. `None` if the dataset is whole.
+    /// Its position is 0 if it has only some keys of a snapshot.
+    pub copy: Replay,
+    /// Why the rest is unreadable. `None` if the copy is whole.
     pub damage: Option<FormatError>,
     catalog: Catalog,
     head: Head,
@@ -28,11 +29,12 @@ impl<B: Backend> Journal<'_, B> {
         let catalog: Catalog = self.read_pointer(JournalKey::Catalog, r).await?;
         let head: Head = self.read_pointer(JournalKey::Head, r).await?;
 
-        let (dataset, damage) = match self.salvage_parts(catalog.snapshot.parts.clone(), r).await? {
+        let (copy, damage) = match self.salvage_parts(catalog.snapshot.parts.clone(), r).await? {
             (dataset, None) => self.salvage_entries(Replay::at(catalog.snapshot.head, dataset), head, r).await?,
             (first_keys, damage) => match self.salvage_from_floor(&catalog.snapshot, head, r).await? {
-                (whole, None) => (whole, damage),
-                (earlier, Some(_)) => (std::cmp::max_by_key(first_keys, earlier, Dataset::memory_bytes), damage),
+                (whole, None) => (whole, None),
+                (earlier, _) if earlier.dataset.memory_bytes() >= first_keys.memory_bytes() => (earlier, damage),
+                _ => (Replay::at(Head::default(), first_keys), damage),
             },
         };
 
@@ -40,29 +42,41 @@ impl<B: Backend> Journal<'_, B> {
         if damage.is_some() && self.read_pointer::<Catalog>(JournalKey::Catalog, r).await?.snapshot != catalog.snapshot {
             return Err(self.changes_too_fast());
         }
-        Ok(Salvage { dataset, damage, catalog, head })
+        Ok(Salvage { copy, damage, catalog, head })
     }
 
-    /// Replaces the journal of `catalog` by a snapshot of its readable part, if every owner lacks the rest. Calls `report_loss` if
-    /// that has happened, or may have.
-    pub(crate) async fn truncate(&self, catalog: &Catalog, report_loss: impl FnOnce()) -> Result<(), RequestError> {
+    /// Replaces the damaged journal of `catalog` by a snapshot of what all its owners together can read, or of `earlier` if that copy
+    /// is further. Calls `report_loss` if changes have been discarded, or may have been.
+    pub(crate) async fn truncate(
+        &self,
+        catalog: &Catalog,
+        earlier: Option<Replay>,
+        report_loss: impl FnOnce(),
+    ) -> Result<(), RequestError> {
         mutant!(DamagedJournalStays, return Ok(()));
         let mut r = Quorum::All;
         mutant!(TruncationAsksMajority, r = Quorum::Default);
-        let Salvage { dataset, damage, catalog: mut current, head } = self.salvage(r).await?;
+        let Salvage { copy, damage, catalog: mut current, head } = self.salvage(r).await?;
 
-        // A record that is present but makes no sense may be readable by another release, so only an operator may discard it.
-        let is_lost = matches!(damage, Some(FormatError::Incomplete | FormatError::Diverged));
-        if !is_lost || current != *catalog {
+        // Only an operator may discard a record that is present.
+        if damage.as_ref().is_some_and(|damage| !damage.is_loss()) || current != *catalog {
             return Ok(());
         }
 
+        let mut further = earlier.filter(|earlier| damage.is_some() && earlier.position() > copy.position());
+        mutant!(EarlierCopyDropped, further = None);
+        let dataset = further.unwrap_or(copy).dataset;
+
         let Some(snapshot) = self.upload(&mut current, &dataset).await? else { return Ok(()) };
         let result = self.restart_from(snapshot, head, current).await;
-        if matches!(result, Ok(()) | Err(RequestError { kind: FailureKind::Unknown, .. })) {
+        if damage.is_some() && matches!(result, Ok(()) | Err(RequestError { kind: FailureKind::Unknown, .. })) {
             report_loss();
         }
         result
+    }
+
+    pub(super) async fn has_all_parts(&self, snapshot: &Snapshot) -> Result<bool, RequestError> {
+        Ok(self.visit(JournalKey::Part, snapshot.parts.clone(), Quorum::Default, |_| Ok(())).await?.is_continue())
     }
 
     /// Reads what precedes the current snapshot, and has not been trimmed. An owner that was behind has that part in full.
@@ -71,7 +85,7 @@ impl<B: Backend> Journal<'_, B> {
         current: &Snapshot,
         head: Head,
         r: Quorum,
-    ) -> Result<(Dataset, Option<FormatError>), RequestError> {
+    ) -> Result<(Replay, Option<FormatError>), RequestError> {
         let floor: Floor = self.read_pointer(JournalKey::Floor, r).await?;
         if floor == Floor::default() {
             return self.salvage_entries(Replay::default(), head, r).await;
@@ -79,7 +93,7 @@ impl<B: Backend> Journal<'_, B> {
 
         // The position of an earlier snapshot is not stored, so no entry can be applied to it.
         let (dataset, _) = self.salvage_parts(floor.part..current.parts.start, r).await?;
-        Ok((dataset, Some(FormatError::Incomplete)))
+        Ok((Replay::at(Head::default(), dataset), Some(FormatError::Incomplete)))
     }
 
     /// Reads one snapshot, up to the first part that is missing or belongs to another.
@@ -113,12 +127,12 @@ impl<B: Backend> Journal<'_, B> {
         mut copy: Replay,
         head: Head,
         r: Quorum,
-    ) -> Result<(Dataset, Option<FormatError>), RequestError> {
+    ) -> Result<(Replay, Option<FormatError>), RequestError> {
         let positions = copy.position().saturating_add(1)..head.position.saturating_add(1);
-        let mut readable = copy.dataset.clone();
+        let mut readable = copy.clone();
         let apply = |entry: &Bytes| {
             copy.push(entry)?;
-            readable = copy.dataset.clone();
+            readable = copy.clone();
             Ok(())
         };
 

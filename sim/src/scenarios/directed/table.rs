@@ -929,6 +929,7 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "every owner lacks a journal part", run: journal_damage::part_is_lost, detects: &[Rule::DamagedJournalStays] },
     Directed { name: "a copy outlasts a journal entry", run: journal_damage::copy_survives, detects: &[Rule::WholeCopyIgnored] },
+    Directed { name: "a copy lacks only a lost entry", run: journal_damage::copy_is_behind, detects: &[Rule::EarlierCopyDropped] },
     Directed {
         name: "a stale serial copy answers",
         run: serial::stale_copy_answers,

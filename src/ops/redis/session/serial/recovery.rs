@@ -6,7 +6,7 @@
 use super::notice::Notice;
 use super::sequencer::Sequencer;
 use crate::broken::mutant;
-use crate::message::RequestError;
+use crate::message::{PlainReply, PlainRequest, RequestError, ViewState};
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::serial::Catalog;
@@ -14,36 +14,48 @@ use std::time::Duration;
 
 /// The first protocol whose notices report damage.
 const PROTOCOL_DAMAGE_NOTICES: u16 = 8;
-/// How long the catalog must stay unchanged before the journal is truncated. Each part of another peer's snapshot changes it.
-const RESCUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long all members must be up, and the catalog unchanged, before the journal is truncated. Each part of another peer's snapshot
+/// changes the catalog, but that peer may first have to finish a long script.
+const RESCUE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout at a peer with an earlier copy in memory. That peer goes first, since it may have more than any disk.
+const RESCUE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(10);
 /// The pause between two loads that no client has asked for. Each reads the journal up to the damage.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A sequencer's knowledge of its damaged journal. Times are monotonic.
 pub(super) struct Damage {
     catalog: Catalog,
-    unchanged_since: Duration,
+    /// Since when every member could have rescued the journal of `catalog`.
+    waiting_since: Duration,
     pub retry_at: Duration,
 }
 
 impl<B: RedisBackend> Sequencer<'_, B> {
     /// Handles a load that has found the journal of this catalog damaged.
     pub(super) async fn recover(&mut self, catalog: Catalog) {
+        // An older peer cannot be asked for its copy, so nothing may be discarded.
+        let is_upgraded = self.journal.backend.cluster_protocol() >= Some(PROTOCOL_DAMAGE_NOTICES);
+        if is_upgraded {
+            self.ask_for_snapshot(&catalog);
+        }
+
+        let has_asked_all = is_upgraded && self.are_all_members_up().await;
         let now = self.runtime().monotonic();
-        let unchanged_since = match &self.damage {
-            Some(known) if known.catalog == catalog => known.unchanged_since,
+        let mut waiting_since = match &self.damage {
+            Some(known) if has_asked_all && known.catalog == catalog => known.waiting_since,
             _ => now,
         };
 
-        self.ask_for_snapshot(&catalog);
-        if now >= unchanged_since + RESCUE_TIMEOUT
-            && let Err(failure) = self.truncate(&catalog).await
-        {
-            tracing::debug!(db = %self.journal.database, %failure, "a damaged journal was not truncated; trying again");
+        let timeout = if self.earlier_copy.is_some() { RESCUE_TIMEOUT_WITH_COPY } else { RESCUE_TIMEOUT };
+        if now >= waiting_since + timeout {
+            if let Err(failure) = self.truncate(&catalog).await {
+                tracing::debug!(db = %self.journal.database, %failure, "a damaged journal was not truncated; trying again");
+            }
+            waiting_since = self.runtime().monotonic();
         }
 
         let retry_at = self.runtime().monotonic() + RETRY_INTERVAL;
-        self.set_damage(Some(Damage { catalog, unchanged_since, retry_at }));
+        self.set_damage(Some(Damage { catalog, waiting_since, retry_at }));
     }
 
     pub(super) fn set_damage(&mut self, damage: Option<Damage>) {
@@ -53,15 +65,21 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     fn ask_for_snapshot(&mut self, catalog: &Catalog) {
         mutant!(WholeCopyIgnored, return);
-        if self.journal.backend.cluster_protocol() >= Some(PROTOCOL_DAMAGE_NOTICES) {
-            let notice = Notice { damaged: Some(catalog.snapshot.clone()), ..Notice::new(self.journal.database, self.copy.head) };
-            self.outbox.send(self.journal.backend, &notice);
-        }
+        let notice = Notice { damaged: Some(catalog.snapshot.clone()), ..Notice::new(self.journal.database, self.copy.head) };
+        self.outbox.send(self.journal.backend, &notice);
+    }
+
+    /// Any member may have a copy, whether or not it owns the journal.
+    async fn are_all_members_up(&self) -> bool {
+        mutant!(TruncationAsksMajority, return true);
+        let PlainReply::Status(status) = self.journal.backend.call(PlainRequest::Status).await else { return false };
+        status.links.iter().all(|link| link.up) && status.gossip.others.iter().all(|view| view.state == ViewState::Alive)
     }
 
     async fn truncate(&mut self, catalog: &Catalog) -> Result<(), RequestError> {
         let journal = self.journal;
         let condition = &self.databases.usage.condition;
-        self.await_peer(journal.truncate(catalog, || condition.record_loss(journal.database))).await
+        let earlier = self.earlier_copy.clone();
+        self.await_peer(journal.truncate(catalog, earlier, || condition.record_loss(journal.database))).await
     }
 }

@@ -68,6 +68,8 @@ pub(super) struct Sequencer<'a, B> {
     refreshes: Vec<oneshot::Sender<()>>,
     /// Set while the journal cannot be loaded.
     pub damage: Option<Damage>,
+    /// The copy that could not be continued, until another has been loaded.
+    pub earlier_copy: Option<Replay>,
     /// A snapshot from which another peer cannot reach the head, until the compactor has been told.
     damaged_snapshot: Option<Snapshot>,
     /// True if keys are to be deleted or holds to be ended, even if no request writes.
@@ -104,6 +106,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             outbox: Outbox::default(),
             refreshes: Vec::new(),
             damage: None,
+            earlier_copy: None,
             damaged_snapshot: None,
             needs_upkeep: false,
             returned_pops: 0,
@@ -326,8 +329,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             observe(&mut waiters.borrow_mut(), &mut self.watches, copy, effects);
             self.notifier.observe(copy, effects);
         };
-        with_timeouts(&waiters, self.journal.backend.runtime(), self.journal.catch_up(&mut self.copy, &mut observer)).await?;
+        let catching_up = self.journal.catch_up_keeping(&mut self.copy, &mut self.earlier_copy, &mut observer);
+        with_timeouts(&waiters, self.journal.backend.runtime(), catching_up).await?;
 
+        self.earlier_copy = None;
         self.notifier.on_caught_up(&self.copy);
         self.is_behind = false;
         self.confirmed_at = self.runtime().monotonic();
