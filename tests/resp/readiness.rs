@@ -83,7 +83,7 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
 #[tokio::test]
 async fn a_restarted_peer_loads_its_databases_unasked_and_is_ready_afterwards() {
     let cluster = Cluster::new("ready-loading", 2).serving(&[Frontend::Http, Frontend::Resp, Frontend::Serial]);
-    let flags = ["--resp-r", "1", "--resp-w", "1"];
+    let flags = ["--resp-r", "1"];
     let mut cluster = cluster.flags(&flags).form_with(&["--replicas", "2", "--partitions", "16"]).await;
     let pairs = String::from_iter((0..5_000).map(|key| format!(" {key} v")));
     assert_eq!(last_reply(&mut connect(&cluster, 0).await, &format!("SELECT 7; MSET{pairs}")).await, "+OK");

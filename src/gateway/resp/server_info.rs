@@ -5,7 +5,7 @@ use crate::limits;
 use crate::message::DatabaseId;
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
 use crate::ops::redis::{self, Args, CommandFuture, CommandResult, ErrorCode, KeyAccess, Response, Step, syntax_error};
-use crate::server::{LocalClient, Obstacle, SLOW_LOG_ENTRIES_MAX, Usage};
+use crate::server::{Ability, LocalClient, Obstacle, SLOW_LOG_ENTRIES_MAX, Usage};
 use crate::system::wall_ms;
 use bytes::Bytes;
 use std::rc::Rc;
@@ -25,11 +25,15 @@ pub(super) fn ping(args: &Args) -> CommandResult {
 }
 
 /// `PING [text]` at a peer that may not be ready. Load balancers take an error as the sign to use another.
-pub(super) async fn checked_ping(thread: Rc<PerThread>, args: Args) -> CommandResult {
+pub(super) async fn checked_ping(thread: Rc<PerThread>, quorums: redis::Quorums, args: Args) -> CommandResult {
     let pong = ping(&args)?;
-    match thread.shared.sentinel.monitor.check(thread.authenticator.unrestricted()).await {
+    // The monitor's checks spare later PINGs this one, for as long as they pass.
+    thread.shared.sentinel.monitor.start();
+
+    let ability = if thread.shared.serial.is_some() { Ability::ServeSerial } else { Ability::ServeShardedInPart(quorums) };
+    match thread.authenticator.unrestricted().can(ability).await {
         // A stopping peer takes no new connections, and workers check their open ones before they record their last jobs.
-        Ok(_) | Err(Obstacle::Stopping) => Ok(pong),
+        Ok(()) | Err(Obstacle::Stopping) => Ok(pong),
         Err(obstacle) => Err(ErrorCode::Loading.reply(format!("the peer {obstacle}; wait, or try another peer"))),
     }
 }

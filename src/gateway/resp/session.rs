@@ -97,7 +97,8 @@ impl Connection for Session {
             }
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
             Local::Ping if self.is_probing() && !self.thread.shared.sentinel.monitor.was_ready() => {
-                return Step::Async(Box::pin(server_info::checked_ping(self.thread.clone(), args)), KeyAccess::Nothing);
+                let ping = server_info::checked_ping(self.thread.clone(), self.commands.quorums(), args);
+                return Step::Async(Box::pin(ping), KeyAccess::Nothing);
             }
             Local::Ping => server_info::ping(&args),
             Local::Psubscribe => return self.subscribe(Kind::Pattern, &args),
@@ -225,10 +226,9 @@ impl Session {
         details.patterns = self.subscriptions.count(Kind::Pattern);
     }
 
-    /// True if the current PING asks whether this peer can serve. A subscriber, a READONLY connection and a block need less, or
-    /// find out for themselves.
+    /// True if the current PING asks whether this peer can serve. A subscriber only tests its connection, and a block fails whole.
     fn is_probing(&self) -> bool {
-        self.last_command.get() == "ping" && self.subscriptions.is_empty() && !self.commands.has_own_quorums()
+        self.last_command.get() == "ping" && self.subscriptions.is_empty()
     }
 
     fn subscribe(&mut self, kind: Kind, args: &Args) -> Step {

@@ -24,6 +24,8 @@ pub(crate) enum Ability {
     ServeS3,
     /// Take clients at the sharded Redis port, whose plain commands have these quorums.
     ServeSharded(Quorums),
+    /// Serve at least the reads or the writes of a client at the sharded Redis port, which may know no other peer.
+    ServeShardedInPart(Quorums),
     /// Take clients at the serial port.
     ServeSerial,
     /// Count towards a majority, and take over clients, while another member is stopped.
@@ -74,12 +76,14 @@ impl Ability {
         use Obstacle::*;
 
         let serves_clients = match self {
-            ServeAll | ServeKeys(_) | ServeS3 | ServeSharded(_) | ServeSerial => true,
+            ServeAll | ServeKeys(_) | ServeS3 | ServeSharded(_) | ServeShardedInPart(_) | ServeSerial => true,
             StandIn | TakeNewKeys => false,
         };
         match obstacle {
             Stopping | NoCluster => true,
-            Leaving | WrongClock(_) | CutOff | LacksQuorums { .. } | SkewedOwners => serves_clients,
+            // Such a peer forwards most plain commands.
+            WrongClock(_) => serves_clients && !matches!(self, ServeShardedInPart(_)),
+            Leaving | CutOff | LacksQuorums { .. } | SkewedOwners => serves_clients,
             Loading => matches!(self, ServeAll | ServeSerial | StandIn),
             // Every batch of a serial database needs a checked time.
             DoubtfulClock => matches!(self, ServeSerial | StandIn),
@@ -195,6 +199,9 @@ impl Readiness {
             Ability::ServeKeys(quorum) => self.check_quorum(quorum),
             Ability::ServeS3 => self.check_quorum(Quorum::Default).and_then(|()| self.check_clocks_of_owners()),
             Ability::ServeSharded(quorums) => self.check_side(quorums),
+            Ability::ServeShardedInPart(Quorums { r, w }) => {
+                self.check_side(Quorums { r, w: r }).or_else(|_| self.check_side(Quorums { r: w, w }))
+            }
             Ability::ServeSerial => self.check_side(Quorums::default()),
             Ability::StandIn | Ability::TakeNewKeys => Ok(()),
         }

@@ -272,7 +272,9 @@ impl Connection {
                     }
                     if self.queue.is_empty() && self.input.len() == 0 {
                         self.watch.on_first_request();
-                        self.pipeline = Pipeline::default();
+                        if self.out.is_empty() {
+                            self.pipeline = Pipeline::default();
+                        }
                     }
 
                     let received = if has_capacity {

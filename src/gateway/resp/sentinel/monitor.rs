@@ -56,6 +56,7 @@ impl Monitor {
 
     /// Checks that this peer may name itself to a client, and records that it does. Returns the reachable members.
     pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
+        self.start();
         let members = self.check(client).await?;
         self.has_been_named.store(true, Relaxed);
         Ok(members)
@@ -114,8 +115,7 @@ impl Monitor {
     }
 
     /// Checks that this peer can serve the listener's clients. Returns the reachable members.
-    pub(in crate::gateway::resp) async fn check(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
-        self.start();
+    async fn check(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
         let readiness = client.readiness().await?;
         let verdict = readiness.can(self.ability);
         self.was_ready.store(verdict.is_ok(), Relaxed);

@@ -158,11 +158,6 @@ impl<B: RedisBackend> Session<B> {
         self.db.quorums
     }
 
-    /// True if READONLY has replaced the listener's quorums. The serial port always needs a majority.
-    pub(crate) fn has_own_quorums(&self) -> bool {
-        !self.db.is_serial() && self.db.quorums != self.db.listener.policy.quorums
-    }
-
     /// `READONLY`: later commands that only read ask one replica.
     pub fn read_one_replica(&mut self) {
         self.set_quorums(Quorums { r: Quorum::Exactly(1), ..self.db.quorums });
