@@ -54,6 +54,25 @@ async fn the_largest_value_passes_through_scripts_blocks_and_channels_at_scale()
 }
 
 #[tokio::test]
+async fn blocks_that_exceed_the_buffers_take_turns() {
+    // The buffers of all clients have 8 MiB.
+    let cluster = start("backlogs-blocks", 1, &["--memory", "128MiB"]).await;
+    let publish = encoded(&["PUBLISH", "results", &"x".repeat(3_000_000)]);
+    let blocks = [encoded(&["MULTI"]), encoded(&["INCR", "done"]), publish.repeat(3), encoded(&["EXEC"])].concat().repeat(2);
+
+    let send = async |_| {
+        let mut redis = connect(&cluster, 0).await;
+        redis.send(&blocks).await;
+        for _ in 0..12 {
+            let reply = redis.next().await.unwrap();
+            assert!(!reply.starts_with('-'), "{reply}");
+        }
+    };
+    futures_util::future::join_all((0..4).map(send)).await;
+    assert_eq!(connect(&cluster, 0).await.call("GET done").await, "8");
+}
+
+#[tokio::test]
 async fn one_script_moves_all_due_jobs_at_scale() {
     const MOVE: &str = "local due = redis.call('zrangebyscore', 'delayed', 0, 1) \
         redis.call('zremrangebyrank', 'delayed', 0, #due - 1) \

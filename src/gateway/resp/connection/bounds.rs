@@ -32,16 +32,47 @@ impl Connection {
     }
 
     /// True if the budget allows reading the next command. Commands already received run regardless, or no memory would be freed.
-    pub(super) fn may_read(&self) -> bool {
+    pub(super) fn may_read(&mut self) -> bool {
+        let is_in_serial_block = self.shared.serial.is_some() && self.session.commands.multi.is_open() && self.rejected.is_none();
+        if is_in_serial_block {
+            return self.may_read_block();
+        }
+
         let id = self.session.info.id;
         // Rejected commands add nothing to the pending replies. A MULTI block is freed only by further input.
         let buffered_bytes =
             if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes - self.session.commands.multi.bytes() };
         if self.shared.buffered_bytes() <= self.shared.budget || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
-            self.shared.release_overdraft(id);
+            self.release_overdraft();
             return true;
         }
         buffered_bytes == self.input.len() && self.shared.claim_overdraft(id)
+    }
+
+    /// While the budget is exceeded, large blocks are read one at a time, each up to its EXEC.
+    fn may_read_block(&mut self) -> bool {
+        if self.shared.buffered_bytes() <= self.shared.budget || self.buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
+            self.release_overdraft();
+            return true;
+        }
+
+        // The blocks of a pipeline take their turns like those of other clients.
+        if self.queue.bytes() > limits::PARTIAL_FRAME_BYTES_EXEMPT {
+            self.release_overdraft();
+            return false;
+        }
+        if !self.shared.claim_overdraft(self.session.info.id) {
+            // The wait is not the client's fault.
+            self.partial_since = None;
+            return false;
+        }
+        self.block_overdraft_since.get_or_insert_with(Instant::now);
+        true
+    }
+
+    pub(super) fn release_overdraft(&mut self) {
+        self.block_overdraft_since = None;
+        self.shared.release_overdraft(self.session.info.id);
     }
 
     /// True while the output buffer can take another response.
@@ -83,6 +114,13 @@ impl Connection {
             + self.session.commands.multi.bytes();
         self.shared.update_buffered(self.buffered_bytes, now);
         self.buffered_bytes = now;
+
+        if self.block_overdraft_since.is_some()
+            && !self.session.commands.multi.is_open()
+            && self.queue.bytes() <= limits::PARTIAL_FRAME_BYTES_EXEMPT
+        {
+            self.release_overdraft();
+        }
     }
 
     /// The time of the next timeout, lease renewal or memory budget poll.
@@ -97,10 +135,12 @@ impl Connection {
         self.timers().into_iter().find_map(|timer| has_expired(timer.since, timer.timeout_ms).then_some(timer.reason))
     }
 
-    fn timers(&self) -> [Timer; 3] {
+    fn timers(&self) -> [Timer; 4] {
+        let block_since = if self.session.commands.multi.is_open() { self.block_overdraft_since } else { None };
         let blocked_since = if self.may_stall() { None } else { self.blocked_since };
         [
             Timer { since: self.partial_since, timeout_ms: limits::FRAME_DEADLINE_MS, reason: "timed out reading a command" },
+            Timer { since: block_since, timeout_ms: limits::FRAME_DEADLINE_MS, reason: "timed out reading a block" },
             Timer {
                 since: blocked_since,
                 timeout_ms: limits::DRAIN_DEADLINE_MS,

@@ -16,7 +16,9 @@ impl Connection {
         if dispatched > 0 {
             add(&self.shared.stats.commands, dispatched as u64);
             self.session.record_activity();
-            self.shared.release_overdraft(self.session.info.id);
+            if self.block_overdraft_since.is_none() {
+                self.release_overdraft();
+            }
         }
         needs_input
     }

@@ -75,6 +75,8 @@ struct Connection {
     /// Timer starts: `partial_since` for a partial command, `blocked_since` for blocked responses.
     partial_since: Option<Instant>,
     blocked_since: Option<Instant>,
+    /// Set while a block of the serial port exceeds the buffer budget. It keeps the overdraft until it has run.
+    block_overdraft_since: Option<Instant>,
     /// When the leases of the objects in waiting replies are due.
     renew_at: Option<Instant>,
 }
@@ -139,6 +141,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         is_reset: false,
         partial_since: None,
         blocked_since: None,
+        block_overdraft_since: None,
         renew_at: None,
     };
     if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {

@@ -208,7 +208,8 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
     if command.has(Flag::NoBlock) {
         return multi.refuse(Some(command), Response::error("Command not allowed inside a transaction"));
     }
-    if let Err(error) = multi.admit(&env.shared, has_spare_budget, bytes) {
+    // No job queue repeats a refused block. So on the serial port, the connection waits for memory before it reads more of one.
+    if let Err(error) = multi.admit(&env.shared, has_spare_budget || env.serial.is_some(), bytes) {
         return multi.refuse(Some(command), env.shared.report_abort(error));
     }
 
