@@ -96,6 +96,8 @@ pub(crate) enum Note {
     ModuleData,
     #[error("the snapshot has no checksum, so damage to its values cannot be detected")]
     NoChecksum,
+    #[error("the snapshot is that of one node of a Redis Cluster; load that of each other master too")]
+    ClusterNode,
 }
 
 pub(crate) struct Reader<R> {
@@ -158,7 +160,10 @@ impl<R: Read> Reader<R> {
                 opcode::FREQUENCY => self.input.skip(1)?,
                 opcode::IDLE_TIME => self.input.skip_numbers(1)?,
                 opcode::TABLE_SIZES => self.input.skip_numbers(2)?,
-                opcode::SLOT_SIZES => self.input.skip_numbers(3)?,
+                opcode::SLOT_SIZES => {
+                    self.input.skip_numbers(3)?;
+                    self.note(Note::ClusterNode);
+                }
                 opcode::PROPERTY => self.read_property()?,
                 opcode::FUNCTIONS => {
                     self.input.string()?;
@@ -209,6 +214,7 @@ impl<R: Read> Reader<R> {
         let number: Option<u64> = str::from_utf8(&value).ok().and_then(|digits| digits.parse().ok());
         match (&name[..], number) {
             (b"aof-base", Some(1)) => self.is_append_only_base = true,
+            (b"slot-info", _) => self.note(Note::ClusterNode),
             (b"ctime", Some(seconds)) => self.saved_ms = seconds.saturating_mul(1_000),
             _ => {}
         }

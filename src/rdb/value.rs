@@ -57,6 +57,8 @@ pub(crate) enum Unsupported {
     FieldExpiry,
     #[error("it is too large")]
     TooLarge,
+    #[error("it was not read, since it exceeds the free memory of the server; raise its maxmemory, or load a snapshot")]
+    NoRoomAtSource,
     #[error("it has the unknown type {0}")]
     Type(u8),
     #[error("its value is damaged")]

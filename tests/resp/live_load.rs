@@ -93,7 +93,7 @@ async fn a_follower_fails_at_a_flush_at_a_gap_and_while_clients_write() {
 
     let replica = format!("redis REPLICAOF 127.0.0.1 {}", free_ports(1));
     assert_contains(&servers.shell(&format!("{replica}; henge load $URL --follow"), 4).await.stderr, &["needs the master"]);
-    assert_contains(&servers.shell("henge load $URL --serial", 0).await.stderr, &["has lost its master"]);
+    assert_contains(&servers.shell("henge load $URL --serial", 4).await.stderr, &["has lost its master"]);
 }
 
 #[tokio::test]

@@ -32,6 +32,19 @@ async fn a_cache_evicts_nothing_while_it_is_read() {
 }
 
 #[tokio::test]
+async fn a_value_that_exceeds_the_free_memory_is_named_and_not_read() {
+    let Some(mut servers) = Servers::start("load-no-room").await else { return };
+    last_reply(&mut servers.redis, "SET small 1; SETRANGE large 4000000 x").await;
+    limit_memory(&mut servers.redis, 2 << 20).await;
+
+    let output = servers.shell("henge load $URL", 4).await;
+    assert_contains(&output.stdout, &["1 acknowledged"]);
+    assert_contains(&output.stderr, &["key large: it was not read", "raise its maxmemory"]);
+    assert_contains(&servers.redis.call("INFO commandstats").await, &["cmdstat_dump:calls=1,"]);
+    servers.shell("redis CONFIG SET maxmemory 50mb; henge load $URL --dry-run", 0).await;
+}
+
+#[tokio::test]
 async fn evictions_during_a_load_are_reported() {
     let Some(mut servers) = Servers::start("load-evictions").await else { return };
     servers.redis.call("DEBUG POPULATE 100 page 10000").await;

@@ -185,6 +185,10 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
     if !args.redis.one_node {
         server.require_all_slots().await?;
     }
+    // --follow refuses every replica, with a reason of its own.
+    if !args.redis.follow {
+        server.require_current().await?;
+    }
     let mut notes = server.notes().await?;
     let progress = progress_bar(Some(server.count_keys().await?));
 

@@ -22,7 +22,17 @@ const ALL_ELEMENTS: &str = "0";
 /// A collection with a smaller estimate has no more elements than the sample.
 const EXACT_ESTIMATE_BYTES_MAX: usize = 1 << 10;
 
+/// The free memory of a server without `maxmemory`.
+const UNLIMITED: u64 = u64::MAX;
+
+pub(super) enum Pipeline<'a> {
+    Keys(&'a [Bytes]),
+    /// A key that must not be read, since its reply alone would exceed the free memory.
+    NoRoom(&'a Bytes),
+}
+
 pub(super) struct Pipelines {
+    free_bytes: u64,
     bytes_max: usize,
     /// False once the server has refused to tell a size. Each key is then read alone.
     knows_sizes: bool,
@@ -33,29 +43,36 @@ pub(super) struct Pipelines {
 impl Pipelines {
     pub async fn new(connection: &mut Connection) -> Result<Pipelines, Exit> {
         let evicted_at_start = evicted_keys(connection).await?;
-        Ok(Pipelines { bytes_max: PIPELINE_BYTES_MIN, knows_sizes: true, was_full: false, evicted_at_start })
+        Ok(Pipelines { free_bytes: 0, bytes_max: PIPELINE_BYTES_MIN, knows_sizes: true, was_full: false, evicted_at_start })
     }
 
     /// Adapts to the server's free memory, and returns the number of keys to handle before the next call.
     pub async fn next_page(&mut self, connection: &mut Connection) -> Result<usize, Exit> {
-        let share = free_bytes(&connection.info("memory").await?) / FREE_MEMORY_PARTS;
+        self.free_bytes = free_bytes(&connection.info("memory").await?);
+        let share = self.free_bytes / FREE_MEMORY_PARTS;
         self.bytes_max = share.clamp(PIPELINE_BYTES_MIN as u64, PIPELINE_BYTES_MAX as u64) as usize;
         self.was_full |= self.bytes_max == PIPELINE_BYTES_MIN;
         Ok(PAGE_KEYS_MAX.min(self.bytes_max / KEY_OVERHEAD_BYTES))
     }
 
     /// Divides a page of keys of the selected database. A key that exceeds a pipeline is read alone.
-    pub async fn divide<'a>(&mut self, connection: &mut Connection, names: &'a [Bytes]) -> Result<Vec<&'a [Bytes]>, Exit> {
+    pub async fn divide<'a>(&mut self, connection: &mut Connection, names: &'a [Bytes]) -> Result<Vec<Pipeline<'a>>, Exit> {
         // An estimate can miss a large element, but measuring a whole page of large collections at once would stall the server.
         let estimates = self.measure(connection, names, SOME_ELEMENTS).await?;
 
         let mut pipelines = Vec::new();
         for (names, estimates) in self.split(names, &estimates) {
-            if names.len() == 1 || estimates.iter().all(|bytes| *bytes <= EXACT_ESTIMATE_BYTES_MAX) {
-                pipelines.push(names);
-            } else {
-                let sizes = self.measure(connection, names, ALL_ELEMENTS).await?;
-                pipelines.extend(self.split(names, &sizes).into_iter().map(|(names, _)| names));
+            let is_exact = estimates.iter().all(|bytes| *bytes <= EXACT_ESTIMATE_BYTES_MAX);
+            if is_exact || (names.len() == 1 && self.free_bytes == UNLIMITED) {
+                pipelines.push(Pipeline::Keys(names));
+                continue;
+            }
+
+            let sizes = self.measure(connection, names, ALL_ELEMENTS).await?;
+            for (names, sizes) in self.split(names, &sizes) {
+                // A cache in its steady state has no free memory at all, and must still be readable.
+                let has_room = sizes[0] <= PIPELINE_BYTES_MAX || sizes[0] as u64 <= self.free_bytes;
+                pipelines.push(if has_room { Pipeline::Keys(names) } else { Pipeline::NoRoom(&names[0]) });
             }
         }
         Ok(pipelines)
@@ -91,7 +108,7 @@ impl Pipelines {
         let mut sizes = Vec::with_capacity(names.len());
         for reply in connection.pipeline(commands).await? {
             sizes.push(match reply {
-                Reply::Integer(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX).min(self.bytes_max),
+                Reply::Integer(bytes) => usize::try_from(bytes).unwrap_or(self.bytes_max),
                 Reply::Null => 0,
                 _ => {
                     self.knows_sizes = false;
@@ -106,10 +123,11 @@ impl Pipelines {
     fn split<'a, 'b>(&self, names: &'a [Bytes], sizes: &'b [usize]) -> Vec<(&'a [Bytes], &'b [usize])> {
         let mut runs = Vec::new();
         let mut first = 0;
-        let mut bytes = 0;
+        let mut bytes: usize = 0;
         for (index, size) in sizes.iter().enumerate() {
             bytes += size + KEY_OVERHEAD_BYTES;
-            let fits_next = sizes.get(index + 1).is_some_and(|next| bytes + next + KEY_OVERHEAD_BYTES <= self.bytes_max);
+            let fits_next =
+                sizes.get(index + 1).is_some_and(|next| bytes.saturating_add(next + KEY_OVERHEAD_BYTES) <= self.bytes_max);
             if !fits_next {
                 runs.push((&names[first..=index], &sizes[first..=index]));
                 first = index + 1;
@@ -122,7 +140,7 @@ impl Pipelines {
 
 fn free_bytes(memory: &Info) -> u64 {
     match number_in(memory, "maxmemory") {
-        None | Some(0) => u64::MAX,
+        None | Some(0) => UNLIMITED,
         Some(limit) => limit.saturating_sub(number_in(memory, "used_memory").unwrap_or(limit)),
     }
 }

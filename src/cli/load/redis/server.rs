@@ -2,11 +2,11 @@
 
 use super::connection::{Command, Connection, command, number_in};
 use super::endpoint::{Endpoint, Url, sentinel_refusal};
-use super::pipelines::Pipelines;
+use super::pipelines::{Pipeline, Pipelines};
 use super::reply::Reply;
 use super::{Batch, Exit, KeyName};
 use crate::cli::clock::RemoteClock;
-use crate::rdb::{Entry, payload};
+use crate::rdb::{Entry, Unsupported, payload};
 use crate::wire::escaped;
 use bytes::Bytes;
 use indicatif::ProgressBar;
@@ -83,6 +83,16 @@ impl Server {
         Err(Exit::new(Exit::REFUSED, format!("{problem}. Run this command with --one-node for each master: {addresses}")))
     }
 
+    /// Fails for a replica without its master, which may lack any number of keys.
+    pub async fn require_current(&mut self) -> Result<(), Exit> {
+        if self.connection.info("replication").await?.get("master_link_status").is_some_and(|status| status != "up") {
+            let problem = "the server is a replica that has lost its master, or has yet to copy it, and so may lack keys";
+            let advice = "Load from the master, or run BGSAVE at the replica and load that file";
+            return Err(Exit::new(Exit::REFUSED, format!("{problem}. {advice}")));
+        }
+        Ok(())
+    }
+
     /// Lets each key keep the time that it has left by the server's clock. Returns a note if that moves the expiries.
     pub fn adapt_expiries(&mut self, cluster: &RemoteClock) -> Option<String> {
         self.cluster_lead_ms = cluster.lead_ms(&self.clock);
@@ -121,9 +131,6 @@ impl Server {
         let mut notes = Vec::new();
         if self.databases().await?.into_keys().any(|database| !self.url.covers(database)) {
             notes.push("the server has keys in other databases than that of the URL, which are left out".into());
-        }
-        if self.connection.info("replication").await?.get("master_link_status").is_some_and(|status| status != "up") {
-            notes.push("the server is a replica that has lost its master, and may lack recent writes".into());
         }
         if !self.connection.try_call("FUNCTION LIST").await?.elements().is_empty() {
             notes.push("the server has Redis functions, which henge does not run".into());
@@ -206,8 +213,13 @@ impl Server {
         batch: &mut Batch,
         sender: &mpsc::Sender<Batch>,
     ) -> Result<(), Exit> {
-        for names in self.pipelines.divide(&mut self.connection, names).await? {
-            self.fetch(database, names, batch).await?;
+        for pipeline in self.pipelines.divide(&mut self.connection, names).await? {
+            match pipeline {
+                Pipeline::Keys(names) => self.fetch(database, names, batch).await?,
+                Pipeline::NoRoom(name) => {
+                    batch.push(Entry { database, name: name.clone(), expiry_ms: None, contents: Err(Unsupported::NoRoomAtSource) });
+                }
+            }
             if batch.is_full() {
                 forward(batch, sender).await?;
             }
