@@ -330,6 +330,8 @@ rules! {
     RenewalReportedLate("renewal_reported_late", "peer", Gate),
     /// A holder keeps its turn while its commit cannot advance.
     StuckHolderRenews("stuck_holder_renews", "peer", Gate),
+    /// A sequencer keeps its lock while it loads its whole database.
+    ReloadKeepsTurn("reload_keeps_turn", "ops", Gate),
     /// The two ends of a cut link have no lock server in common.
     LockIgnoresBridge("lock_ignores_bridge", "peer", Gate),
     /// The two ends of a cut link choose different proposers.

@@ -73,6 +73,31 @@ pub(super) fn copy_falls_behind_a_trim(seed: u64, print_trace: bool) -> Vec<Viol
     finish(world)
 }
 
+/// Peer c has the lock when it finds its copy behind a trim. Each of its reads then takes three seconds.
+pub(super) fn holder_reloads(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "SADD members first", Integer(1));
+    for member in 0..14 {
+        check(&mut world, b, &format!("SADD members {member}"), Integer(1));
+    }
+    world.poll_until(3 * SECOND, "serial", "the journal is trimmed", |world| world.internal_keys_at(a) < 8);
+
+    hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
+    let slow = send(&mut world, c, "SREM members 0");
+    wait(&mut world, SECOND / 10);
+    let other = send(&mut world, b, "INCR count");
+    wait(&mut world, 3 * SECOND);
+    release(&mut world);
+    wait(&mut world, 3 * SECOND);
+    expect(&mut world, "fairness", other.is_resolved(), "a write waits for the reload of another peer");
+
+    world.stop_intercepting();
+    release(&mut world);
+    expect_reply(&mut world, slow, Integer(1));
+    expect_reply(&mut world, other, Integer(1));
+    finish(world)
+}
+
 /// The subscriber at b gets the events of all peers in one order, until a snapshot replaces some that b has not read.
 pub(super) fn events_are_trimmed(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);

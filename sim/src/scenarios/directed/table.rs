@@ -61,6 +61,7 @@ pub const DIRECTED: &[Directed] = &[
         run: fairness::batch_outlasts_all_timeouts,
         detects: &[Rule::WorkingHolderPassedOver],
     },
+    Directed { name: "a holder reloads its database", run: serial::holder_reloads, detects: &[Rule::ReloadKeepsTurn] },
     Directed { name: "a working holder fails", run: fairness::working_holder_fails, detects: &[] },
     Directed {
         name: "a holder waits for its own disk",

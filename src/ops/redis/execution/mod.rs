@@ -11,7 +11,7 @@ pub(super) mod database;
 pub(super) mod document_limits;
 pub(super) mod events;
 pub(super) mod listener;
-mod lock;
+pub(super) mod lock;
 pub(super) mod members;
 pub(super) mod objects;
 mod older_proposer;

@@ -10,7 +10,7 @@ use super::sequencer::Sequencer;
 use super::waiters::with_timeouts;
 use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
-use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
+use crate::limits::{LOCK_HOLD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::message::{FailureKind, RequestError};
@@ -18,11 +18,15 @@ use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::lock::Locked;
 use crate::ops::redis::receipt::Receipt;
 use crate::ops::redis::response::Response;
 use crate::serial::{Effect, Head, Replay};
+use futures_util::future::{Either, select};
 use std::cell::RefCell;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(PartialEq)]
 enum Attempt {
@@ -49,7 +53,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let needs_lock = may_write || self.needs_upkeep || attempt > 0;
             let mut lock = None;
             if needs_lock {
-                // The limits of blocks and scripts bound the turn. A batch that lost it would only run again.
+                // The limits of blocks and scripts bound a batch, and one that lost its turn would only run again.
                 let locking = db.lock_for_work([JournalKey::Head.of(self.journal.database)], LockMode::Exclusive, u32::MAX);
                 lock.insert(self.await_peer(locking).await).count_commands(0);
             }
@@ -58,7 +62,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.read_mail();
             let is_current = !needs_lock || attempt > 0 || self.is_behind;
             if is_current {
-                self.catch_up().await?;
+                self.catch_up_in_turn(&mut lock).await?;
                 mutant!(BatchClosedAfterRead, self.read_mail());
             }
 
@@ -67,8 +71,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
 
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
-            let result =
-                if batch.record.effects.is_empty() { self.confirm(batch, is_current).await } else { self.commit(batch).await };
+            let result = if batch.record.effects.is_empty() {
+                self.confirm(batch, is_current, &mut lock).await
+            } else {
+                self.commit(batch).await
+            };
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
                 return Ok(());
@@ -84,6 +91,22 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Err(RequestError::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
     }
 
+    /// Catches up, and releases the lock if that takes long, as a reload does. Unlike a batch, it loses nothing to other writers.
+    async fn catch_up_in_turn(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), RequestError> {
+        let runtime = self.runtime();
+        let mut catching_up = pin!(self.catch_up());
+        mutant!(ReloadKeepsTurn, return catching_up.await);
+
+        if lock.is_some() {
+            let timeout = pin!(runtime.sleep(Duration::from_millis(LOCK_HOLD_MS_MAX)));
+            if let Either::Left((result, _)) = select(catching_up.as_mut(), timeout).await {
+                return result;
+            }
+            *lock = None;
+        }
+        catching_up.await
+    }
+
     pub(super) async fn await_peer<T>(&mut self, call: impl Future<Output = T>) -> T {
         let runtime = self.runtime();
         with_timeouts(&RefCell::new(&mut self.waiters), runtime, call).await
@@ -96,12 +119,12 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     /// Ends a batch without effects. `is_current` is true if the copy has caught up since the batch was closed.
-    async fn confirm(&mut self, batch: Batch, is_current: bool) -> Result<Attempt, RequestError> {
+    async fn confirm(&mut self, batch: Batch, is_current: bool, lock: &mut Option<Locked<B>>) -> Result<Attempt, RequestError> {
         let head = self.copy.head;
         let has_replies = !batch.results.queued.is_empty() || !batch.results.served.is_empty();
         mutant!(IdleBatchUnconfirmed, return Ok(self.finish(batch)));
         if has_replies && !is_current {
-            self.catch_up().await?;
+            self.catch_up_in_turn(lock).await?;
         }
         Ok(if self.copy.head == head { self.finish(batch) } else { Attempt::Discarded })
     }
