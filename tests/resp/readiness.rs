@@ -55,14 +55,15 @@ async fn a_cut_off_peer_fails_ping_and_closes_only_connections_whose_commands_ha
 async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     let mut cluster = start("ready-unrecorded", 3, &[]).await;
     let mut worker = connect(&cluster, 0).await;
-    assert_replies(&mut worker, &[("RPUSH jobs job", ":1"), ("LPOP jobs", "job")]).await;
+    assert_replies(&mut worker, &[("RPUSH jobs a b", ":2"), ("LPOP jobs", "a")]).await;
+    let mut recorder = connect(&cluster, 0).await;
+    assert_eq!(recorder.call("LPOP jobs").await, "b");
     for peer in &mut cluster.peers[1..] {
         peer.signal(Signal::STOP);
     }
 
-    // As Celery does, the worker uses a second connection. Its failure takes longer than the handover of a pop.
-    let mut recorder = connect(&cluster, 0).await;
-    recorder.send(b"HSET unacked 1 job\r\n").await;
+    // Job a is recorded through a second connection, as by Celery, and b through its own. The failure outlasts their handover.
+    recorder.send(b"HSET unacked 1 a 2 b\r\n").await;
     assert!(recorder.next().await.is_none_or(|reply| reply.starts_with("-UNKNOWN")));
     worker.finish().await;
     worker.skip_to_end().await;
@@ -75,9 +76,9 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     let has_returned = async || {
         let mut redis = connect(&cluster, 0).await;
         redis.send(b"LLEN jobs\r\n").await;
-        redis.next().await.filter(|reply| reply == ":1")
+        redis.next().await.filter(|reply| reply == ":2")
     };
-    until("the job returns", has_returned).await;
+    until("the jobs return", has_returned).await;
 }
 
 #[tokio::test]

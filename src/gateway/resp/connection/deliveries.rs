@@ -20,6 +20,8 @@ const SMALL_OUTPUT_BYTES_MAX: u64 = 32 << 10;
 const LARGE_HANDOVER: Duration = Duration::from_millis(SERIAL_HOLD_MS).saturating_sub(SERIAL_HANDOVER);
 /// The kernel's timeout is this much shorter than a handover, since it begins only with the first retransmission.
 const RETRANSMISSION_MARGIN: Duration = Duration::from_secs(1);
+/// How much longer a handover lasts, each time that it would end during an outage.
+const OUTAGE_EXTENSION: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Deliveries {
@@ -98,10 +100,11 @@ impl Deliveries {
     pub(super) fn settle_due(&mut self, tcp: &TcpStream, client: &ConnectionWatch) {
         self.undo_if_aborted(tcp);
 
-        // No worker can record its job during an outage, so the handover begins again. One that gives up closes its connection.
+        // No worker can record its job during an outage, so the handover is extended. One that gives up closes its connection.
         if client.is_in_outage() {
+            let elapsed_max = self.handover() - OUTAGE_EXTENSION;
             for (written_at, _) in &mut self.written {
-                *written_at = Instant::now();
+                *written_at += written_at.elapsed().saturating_sub(elapsed_max);
             }
         }
 

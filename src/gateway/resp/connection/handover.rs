@@ -1,6 +1,6 @@
 //! Keeps a popped job from being lost because there is no memory to record it.
 //!
-//! A client's next input usually confirms its pops. While the serial databases are nearly full, the result of that input decides.
+//! The result of a client's next request decides, since that request may be the record.
 
 use super::Connection;
 use crate::ops::redis::{ErrorCode, Response};
@@ -8,19 +8,21 @@ use crate::ops::redis::{ErrorCode, Response};
 impl Connection {
     /// Handles input from the client, which shows that it has read the replies of its pops.
     pub(super) fn confirm_pops_on_input(&mut self) {
-        if self.deliveries.due_at().is_none() {
+        self.awaits_record = self.deliveries.due_at().is_some();
+    }
+
+    /// Returns the popped elements to their keys, if the request after the pop has failed for lack of memory or of a majority.
+    pub(super) fn undo_unrecorded_pops(&mut self, reply: &Response) {
+        if !self.awaits_record {
             return;
         }
 
-        self.awaits_record = self.shared.serial.as_ref().is_some_and(|serial| serial.usage.is_nearly_full());
-        if !self.awaits_record {
-            self.settle_deliveries();
-        }
-    }
-
-    /// Returns the popped elements to their keys, if this reply refuses the request after the pop for lack of memory.
-    pub(super) fn undo_unrecorded_pops(&mut self, reply: &Response) {
-        if self.awaits_record && reply.error_code() == Some(ErrorCode::OutOfMemory) {
+        let is_unrecorded = match reply.error_code() {
+            Some(ErrorCode::OutOfMemory) => self.shared.serial.as_ref().is_some_and(|serial| serial.usage.is_nearly_full()),
+            Some(ErrorCode::Unavailable | ErrorCode::Unknown) => true,
+            _ => false,
+        };
+        if is_unrecorded {
             self.deliveries.undo_written();
         }
     }

@@ -49,6 +49,7 @@ impl Connection {
                 self.abandon_reply("the peer is stopping");
                 return;
             }
+            self.undo_unrecorded_pops(&response);
             if let Response::Error(error) = &mut response
                 && self.closes_instead_of(&mut error.code)
             {
@@ -73,7 +74,6 @@ impl Connection {
             self.unanswered.on_reply(&response, &self.session, &self.shared);
             if matches!(response, Response::Error(_)) {
                 add(&self.shared.stats.errors, 1);
-                self.undo_unrecorded_pops(&response);
             }
             if self.is_reset {
                 continue;
