@@ -68,7 +68,7 @@ async fn record_jobs(name: &str, record_bytes: usize, has_second_connection: boo
     let cluster = start(name, &["--serial-memory", "1MiB"]).await;
     let mut worker = connect(&cluster).await;
     let mut second = connect(&cluster).await;
-    worker.pipeline(&Vec::from_iter((0..JOBS).map(|job| format!("RPUSH jobs {job}")))).await;
+    worker.pipeline(&Vec::from_iter((0..JOBS).map(|id| format!("RPUSH jobs task-{id:016}")))).await;
 
     let mut cache = connect(&cluster).await;
     cache.call("SELECT 1").await;
@@ -76,8 +76,9 @@ async fn record_jobs(name: &str, record_bytes: usize, has_second_connection: boo
 
     for _ in 0..JOBS {
         let job = worker.call("LPOP jobs").await;
+        let id = job.strip_prefix("task-").unwrap();
         let recorder = if has_second_connection { &mut second } else { &mut worker };
-        let record = format!("HSET active {job} {}", "x".repeat(record_bytes));
+        let record = format!("HSET active {id} {}", "x".repeat(record_bytes));
         assert_replies(recorder, &[("MULTI", "+OK"), (&record, "+QUEUED")]).await;
 
         let reply = recorder.call("EXEC").await;
@@ -85,7 +86,7 @@ async fn record_jobs(name: &str, record_bytes: usize, has_second_connection: boo
     }
 
     let recorded = worker.call("HKEYS active").await;
-    let queued = worker.call("LRANGE jobs 0 -1").await;
+    let queued = worker.call("LRANGE jobs 0 -1").await.replace("task-", "");
     let [recorded, queued] = [&recorded, &queued].map(|jobs| Vec::from_iter(jobs.trim_matches(['[', ']']).split_whitespace()));
     assert_eq!(BTreeSet::from_iter(recorded.iter().chain(&queued)).len(), JOBS, "{recorded:?} {queued:?}");
     (recorded.len(), queued.len())
@@ -101,6 +102,19 @@ async fn workers_record_their_jobs_although_a_cache_has_filled_the_limit() {
 async fn a_job_that_cannot_be_recorded_stays_in_its_queue() {
     assert_eq!(record_jobs("full-return-one", 50_000, false).await, (5, JOBS - 5));
     assert_eq!(record_jobs("full-return-two", 50_000, true).await, (5, JOBS - 5));
+}
+
+#[tokio::test]
+async fn the_refusal_of_other_data_repeats_no_job() {
+    let cluster = start("full-unrelated", &["--serial-memory", "1MiB"]).await;
+    let mut worker = connect(&cluster).await;
+    let mut other = connect(&cluster).await;
+    assert_eq!(last_reply(&mut worker, "RPUSH jobs mail; SETRANGE cache 1000000 x; LPOP jobs").await, "mail");
+
+    let value = "x".repeat(250_000);
+    assert_contains(&last_reply(&mut other, &format!("MULTI; HSET session data {value}; EXEC")).await, &["-OOM"]);
+    assert_contains(&worker.call(&format!("SET result {value}")).await, &["-OOM"]);
+    assert_eq!(other.call("LLEN jobs").await, ":0");
 }
 
 #[tokio::test]

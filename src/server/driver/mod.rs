@@ -245,7 +245,8 @@ impl Driver {
         let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
-        let serial = self.frontends.serial_usage().map_or(0, |usage| usage.reserve(self.peer.store().memory_for_new_keys()));
+        let serial =
+            self.frontends.serial_usage().map_or(0, |usage| usage.reserve(|used| self.peer.store().memory_available_to(used)));
         self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + eviction + connections + serial, buffers);
 
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {

@@ -77,7 +77,12 @@ impl Budget {
         self.pinned_max().saturating_sub(self.usage.lasting)
     }
 
-    /// The part of that which buffers do not take.
+    /// How far the lasting memory is beyond the point at which new keys are refused.
+    pub fn deficit_bytes(&self) -> usize {
+        self.usage.lasting.saturating_sub(self.pinned_max())
+    }
+
+    /// The part of the free memory that buffers do not take.
     pub fn spare_bytes(&self) -> usize {
         self.pinned_max().saturating_sub(self.pinned())
     }

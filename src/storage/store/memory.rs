@@ -101,6 +101,11 @@ impl Store {
         self.budget.free_bytes()
     }
 
+    /// The size that something outside the store may have before new keys are refused, given that it now counts with `bytes`.
+    pub(crate) fn memory_available_to(&self, bytes: usize) -> usize {
+        bytes.saturating_add(self.budget.free_bytes()).saturating_sub(self.budget.deficit_bytes())
+    }
+
     /// Memory usage at the last accounting pass.
     pub fn memory(&self) -> Memory {
         self.budget.memory(self.cached_bytes())

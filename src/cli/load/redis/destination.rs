@@ -149,7 +149,7 @@ impl Sink for Destination {
         }
         result.map_err(|failure| Failure { message: format!("{failure}; not all keys were processed"), ..failure })?;
 
-        // No peer can refuse these writes, and each would have to hold the keys in its memory.
+        // The peer that has taken these writes may lack the serial port, or have a higher limit than another.
         match summary.serial_memory_bytes.zip(self.memory_bytes_max) {
             Some((bytes, bytes_max)) if bytes > bytes_max => {
                 let limit = format_size(bytes_max);

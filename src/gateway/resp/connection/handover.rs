@@ -1,4 +1,4 @@
-//! Keeps a popped job from being lost because there is no memory to record it.
+//! Keeps a popped job from being lost because its worker cannot record it.
 //!
 //! The result of a client's next request decides, since that request may be the record.
 
@@ -11,18 +11,10 @@ impl Connection {
         self.awaits_record = self.deliveries.due_at().is_some();
     }
 
-    /// Returns the popped elements to their keys, if the request after the pop has failed for lack of memory or of a majority.
+    /// Returns the popped elements to their keys, if the request after the pop has failed for lack of a majority. If memory is
+    /// lacking, the database itself returns the job whose record it refuses.
     pub(super) fn undo_unrecorded_pops(&mut self, reply: &Response) {
-        if !self.awaits_record {
-            return;
-        }
-
-        let is_unrecorded = match reply.error_code() {
-            Some(ErrorCode::OutOfMemory) => self.shared.serial.as_ref().is_some_and(|serial| serial.usage.is_nearly_full()),
-            Some(ErrorCode::Unavailable | ErrorCode::Unknown) => true,
-            _ => false,
-        };
-        if is_unrecorded {
+        if self.awaits_record && matches!(reply.error_code(), Some(ErrorCode::Unavailable | ErrorCode::Unknown)) {
             self.deliveries.undo_written();
         }
     }

@@ -1,11 +1,12 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
 use super::holds;
+use super::job_records::recorded_holds;
 use super::new_entries::NewEntries;
 use super::program::Runner;
 use super::reply_room::NoRoom;
 use super::request::{Program, Reply, Request};
-use super::room::{Purpose, Room};
+use super::room::{Purpose, Room, Shortage};
 use super::sequencer::Sequencer;
 use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
@@ -248,17 +249,14 @@ impl<B: RedisBackend> Builder<'_, B> {
         };
 
         let purpose = self.purpose_of(request, &workspace, start);
-        if let Err(shortage) = self.room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes()) {
+        if let Err((shortage, unrecorded)) = self.check_room(purpose, &workspace, start) {
             workspace.roll_back(start);
-            if purpose == Purpose::RecordsJob {
-                // The worker will drop its job, and nothing tells which of the held ones that is.
-                self.results.returned_pops += holds::return_all(&mut workspace, self.next_hold.position);
-            }
+            self.results.returned_pops += holds::undo(&mut workspace, &unrecorded);
             return Ok(Outcome::undone(ErrorCode::OutOfMemory.reply(shortage.advice())));
         }
 
         let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
-        if purpose == Purpose::TakesJob && has_effects {
+        if purpose == Purpose::TakesJob {
             self.expect_record(request, hold);
         }
 
@@ -275,16 +273,28 @@ impl<B: RedisBackend> Builder<'_, B> {
         Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects, is_postponed: false })
     }
 
+    /// Checks the memory of a request that has run since `start`. A refusal comes with the pops whose record the request is.
+    fn check_room(&self, purpose: Purpose, workspace: &Workspace, start: Savepoint) -> Result<(), (Shortage, Vec<HoldId>)> {
+        let check = |purpose| self.room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
+        let Err(shortage) = check(purpose) else { return Ok(()) };
+        if purpose == Purpose::AddsJob {
+            // A new job may be equal to one that is held.
+            return Err((shortage, Vec::new()));
+        }
+
+        // No client knows the pops of this batch yet.
+        let mut recorded = recorded_holds(workspace.dataset(), &workspace.effects()[start.effects..]);
+        recorded.retain(|id| id.position < self.next_hold.position);
+        if !recorded.is_empty() && check(Purpose::TakesJob).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
+    }
+
     /// The purpose of a request that has run since `start`.
     fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
         let holds = workspace.dataset().holds();
-        if request.sender.last_hold().is_some_and(|id| holds.get(&id).is_some()) {
-            return Purpose::TakesJob;
-        }
-
+        let follows_own_pop = request.sender.last_hold().is_some_and(|id| holds.get(&id).is_some());
         let is_compound = matches!(request.program, Program::Block(..) | Program::Script(..));
         let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
-        Purpose::of(&workspace.effects()[start.effects..], is_compound && (!holds.is_empty() || expects_record()))
+        Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, is_compound && (!holds.is_empty() || expects_record()))
     }
 
     /// Notes that a request has taken a job, so that the record of that job gets the memory of the workers.

@@ -73,9 +73,8 @@ impl Holds {
     }
 }
 
-/// Undoes every unconfirmed pop from before the batch at `position`, and returns their number.
-pub(super) fn return_all(workspace: &mut Workspace, position: u64) -> u64 {
-    let earlier = workspace.dataset().holds().iter().filter(|(id, _)| id.position < position);
-    let fates = earlier.map(|(id, _)| (*id, Fate::Undelivered)).collect();
+/// Undoes these pops at once, and returns their number.
+pub(super) fn undo(workspace: &mut Workspace, ids: &[HoldId]) -> u64 {
+    let fates = ids.iter().map(|id| (*id, Fate::Undelivered)).collect();
     Holds { fates, ..Holds::default() }.settle(workspace)
 }

@@ -104,10 +104,11 @@ impl ImportedRecord {
     pub fn check(mut self) -> Result<(), RequestError> {
         let before = self.dataset.memory_bytes();
         let invalid = |error| RequestError::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
+        let outdated = |_| RequestError::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
 
         let (_, effects) = Record::read(&self.encoded).map_err(invalid)?;
         for effect in effects {
-            self.dataset.apply(&effect.map_err(invalid)?).map_err(|mismatch| invalid(mismatch.into()))?;
+            self.dataset.apply(&effect.map_err(invalid)?).map_err(outdated)?;
             check_size(self.room, before, self.dataset.memory_bytes())?;
         }
         Ok(())

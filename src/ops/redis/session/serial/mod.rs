@@ -11,6 +11,7 @@ mod condition;
 mod holds;
 mod import;
 mod inbox;
+mod job_records;
 mod new_entries;
 mod notice;
 mod notifier;

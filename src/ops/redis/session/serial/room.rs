@@ -22,8 +22,8 @@ pub(super) enum Purpose {
     StoresData,
     /// Workers write locks and receipts as they take a job, or right afterwards. If that were refused, nothing would free memory.
     TakesJob,
-    /// The write may be the record of a job that another connection has just taken, as with Celery and RQ.
-    RecordsJob,
+    /// The write may be a worker's, since it closely follows a pop. That is a guess, so it gets only half of their margin.
+    FollowsJob,
 }
 
 /// The setting that keeps a write out.
@@ -34,8 +34,9 @@ pub(super) enum Shortage {
 }
 
 impl Purpose {
-    /// `may_record_job` is true for a block or script in a database from which a job has just been taken.
-    pub fn of(effects: &[Effect], may_record_job: bool) -> Purpose {
+    /// `follows_own_pop` is true if the last pop of the writer's connection is unconfirmed. `may_record_job` is true for a block or
+    /// script in a database from which a job has just been taken.
+    pub fn of(effects: &[Effect], follows_own_pop: bool, may_record_job: bool) -> Purpose {
         // A cache writes strings, and must not use up the memory of the workers.
         let adds_member = |effect: &Effect| {
             matches!(effect, Effect::Key(_, KeyChange::SetFields(_) | KeyChange::SetScores(_) | KeyChange::AddMembers(_)))
@@ -43,10 +44,12 @@ impl Purpose {
 
         if effects.iter().any(Effect::consumes) {
             Purpose::TakesJob
+        } else if follows_own_pop {
+            Purpose::FollowsJob
         } else if effects.iter().any(Effect::enqueues) {
             Purpose::AddsJob
         } else if may_record_job && effects.iter().any(adds_member) {
-            Purpose::RecordsJob
+            Purpose::FollowsJob
         } else {
             Purpose::StoresData
         }
@@ -59,7 +62,8 @@ impl Room {
         let total_max = match purpose {
             Purpose::AddsJob => self.available.min(self.bytes_max / 10 * 9),
             Purpose::StoresData => self.available,
-            Purpose::TakesJob | Purpose::RecordsJob => self.available.saturating_add(self.bytes_max / 4),
+            Purpose::FollowsJob => self.available.saturating_add(self.bytes_max / 8),
+            Purpose::TakesJob => self.available.saturating_add(self.bytes_max / 4),
         };
 
         if after <= before || self.elsewhere + after <= total_max {

@@ -86,17 +86,17 @@ impl SerialUsage {
         self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the part of `--memory` that the keys of the sharded port must leave to the databases. `free_bytes` is what the
-    /// peer has left for new keys, beside the last result.
+    /// Returns the part of `--memory` that the keys of the sharded port must leave to the databases. `available_to` tells how
+    /// large the peer could let them be, given their current size.
     ///
     /// The whole limit is set aside only if that leaves room for such keys. Until then, both ports draw on what is free.
-    pub fn reserve(&self, free_bytes: usize) -> usize {
+    pub fn reserve(&self, available_to: impl FnOnce(usize) -> usize) -> usize {
         let used = self.memory_bytes();
         if self.is_set_aside.load(Ordering::Relaxed) {
             return used.max(self.memory_bytes_max);
         }
 
-        let available = used.saturating_add(free_bytes);
+        let available = available_to(used);
         self.available_bytes.store(available.min(self.memory_bytes_max), Ordering::Relaxed);
 
         let leaves_room = available.saturating_sub(self.memory_bytes_max) >= self.memory_bytes_max / 8;
@@ -115,7 +115,7 @@ impl SerialUsage {
     }
 
     /// True from 80% of the available memory, which is before writes are refused.
-    pub fn is_nearly_full(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.memory_bytes() > self.available_bytes.load(Ordering::Relaxed) / 10 * 8
     }
 

@@ -1,0 +1,49 @@
+//! Recognizes a write as the record of a popped job. A worker drops its job if that write is refused.
+//!
+//! Celery records a job through another connection than the one that has popped it, so only the contents can tell.
+
+use crate::serial::{Dataset, Effect, HoldId, KeyChange, Popped};
+use bytes::Bytes;
+use std::ops::RangeInclusive;
+
+/// The lengths of a job's id, such as a UUID. A shorter word could occur in a job by chance.
+const ID_BYTES: RangeInclusive<usize> = 16..=128;
+/// A record is short, so only this many words of a write are compared with the jobs.
+const WORDS_MAX: usize = 16;
+
+/// The holds with an element that these effects store, whole or by its id.
+pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect]) -> Vec<HoldId> {
+    let names = Vec::from_iter(effects.iter().flat_map(added_names).take(WORDS_MAX));
+    let values = Vec::from_iter(effects.iter().flat_map(added_values).take(WORDS_MAX));
+    let is_recorded = |job: &Bytes| {
+        values.contains(&job) || names.contains(&job) || names.iter().any(|name| has_id(job, name) || has_id(name, job))
+    };
+
+    let recorded = dataset.holds().iter().filter(|(_, hold)| match &hold.popped {
+        Popped::Elements(_, jobs) | Popped::SetMembers(jobs) => jobs.iter().any(is_recorded),
+        Popped::Members(jobs) => jobs.iter().any(|job| is_recorded(&job.name)),
+    });
+    recorded.map(|(id, _)| *id).collect()
+}
+
+fn has_id(text: &[u8], id: &[u8]) -> bool {
+    ID_BYTES.contains(&id.len()) && memchr::memmem::find(text, id).is_some()
+}
+
+fn added_names(effect: &Effect) -> Vec<&Bytes> {
+    match effect {
+        Effect::Key(_, KeyChange::SetFields(fields)) => fields.iter().map(|(name, _)| name).collect(),
+        Effect::Key(_, KeyChange::SetScores(members)) => members.iter().map(|member| &member.name).collect(),
+        Effect::Key(_, KeyChange::AddMembers(members)) => members.iter().collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn added_values(effect: &Effect) -> Vec<&Bytes> {
+    match effect {
+        Effect::Key(_, KeyChange::SetFields(fields)) => fields.iter().map(|(_, value)| value).collect(),
+        Effect::Key(_, KeyChange::Insert { elements, .. }) => elements.iter().collect(),
+        Effect::Key(_, KeyChange::Put(value)) => vec![value],
+        _ => Vec::new(),
+    }
+}
