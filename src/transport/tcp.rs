@@ -20,15 +20,10 @@ pub fn configure(stream: &TcpStream) {
 ///
 /// Gossip keeps data in flight on a link, which suspends keepalive. The kernel would retransmit for some 15 minutes, at intervals
 /// of up to two minutes, and the link would not be redialled meanwhile.
-pub fn limit_retransmission(stream: &TcpStream) {
-    set_acknowledgement_timeout(stream, Some(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES));
-}
-
-/// Makes the kernel close the connection if sent data stays unacknowledged for this long (Linux only). `None` is the default.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
-pub(crate) fn set_acknowledgement_timeout(stream: &TcpStream, timeout: Option<Duration>) {
+pub fn limit_retransmission(stream: &TcpStream) {
     #[cfg(target_os = "linux")]
-    let _ = SockRef::from(stream).set_tcp_user_timeout(timeout);
+    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES));
 }
 
 /// Makes writes block once the kernel has this many bytes that it cannot send yet (Linux only). Later data can then overtake the

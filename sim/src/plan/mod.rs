@@ -405,7 +405,8 @@ impl Plan {
         if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
             plan.add_old_peers(features);
         }
-        plan.has_serial_clients = features.has(Feature::Serial) && plan.old_peers.is_empty();
+        let allows_serial = plan.old_peers.is_empty() || (plan.is_upgraded && plan.old_protocol >= 7);
+        plan.has_serial_clients = features.has(Feature::Serial) && allows_serial;
         plan.has_web_clients = features.has(Feature::Web);
         // A calm run loses a zone, and relies on all peers of the others.
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());

@@ -54,7 +54,8 @@ impl Plan {
 
         // These have drawn their parameters for the faults of the run.
         let has_other_clients = self.transactions.is_some() || self.redis.is_some() || self.objects.is_some() || self.s3.is_some();
-        if !has_other_clients && self.ring.is_none() && self.sites.is_none() && rng.chance(LONE_FAULT_FRACTION) {
+        let is_plain_cluster = self.ring.is_none() && self.sites.is_none() && self.old_peers.is_empty();
+        if !has_other_clients && is_plain_cluster && rng.chance(LONE_FAULT_FRACTION) {
             self.keep_only(*rng.pick(&[CutLink, DeadOwner, ClockJump, ClockAtStart, FullMemory]));
         } else {
             self.serial.memory_bytes_max = rng.chance(0.3).then(|| rng.log_uniform(1 << 10, 8 << 10) as usize);
