@@ -5,11 +5,13 @@
 //! much memory while it holds none, and runs again.
 
 use super::backend::RedisBackend;
-use super::execution::database::UNRESERVED_BYTES_MAX;
 use super::response::{CommandFuture, CommandResult};
 use futures_util::FutureExt;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
+
+/// A full pipeline of commands that take this much memory fits the buffers of its connection.
+pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
 
 /// A part of the budget, which returns when this is dropped.
 pub type ReplyCharge = Box<dyn Send>;

@@ -16,15 +16,13 @@ use crate::message::{
 };
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::reply_budget::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Consistency, Lookup, Part, Read, Runtime, unexpected_reply};
 use bytes::Bytes;
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-
-/// A full pipeline of commands that take this much memory fits the buffers of its connection.
-pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
 
 /// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
 pub(crate) struct Database<B> {

@@ -6,8 +6,8 @@
 use super::job::Progress;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::ops::redis::error::ErrorCode;
-use crate::ops::redis::execution::database::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::reply_budget::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Abort;
 
