@@ -17,6 +17,8 @@ mod pem;
 #[cfg(feature = "server")]
 mod pem_files;
 #[cfg(feature = "server")]
+pub(crate) mod send_queue;
+#[cfg(feature = "server")]
 mod server_tls;
 mod session;
 mod socket;

@@ -47,10 +47,12 @@ async fn an_entry_runs_only_the_blocked_consumer_that_gets_it() {
 #[tokio::test]
 async fn a_job_returns_to_its_queue_if_the_packets_of_its_worker_are_lost() {
     use socket2::{SockFilter, SockRef};
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     /// A BPF program whose only instruction returns 0, which drops each packet before TCP can acknowledge it.
     const DROP_ALL: [SockFilter; 1] = [SockFilter::new(6, 0, 0, 0)];
+    /// Longer than the silence that confirms a pop.
+    const OUTAGE: std::time::Duration = std::time::Duration::from_millis(2_500);
 
     let cluster = start("blocked-lost", 1, &[]).await;
     let mut producer = connect(&cluster, 0).await;
@@ -65,10 +67,17 @@ async fn a_job_returns_to_its_queue_if_the_packets_of_its_worker_are_lost() {
         unreachable.push(worker);
     }
 
-    let large = "x".repeat(50_000);
-    assert_eq!(producer.call(&format!("RPUSH jobs delivered small {large}")).await, ":3");
-    until("the jobs return", async || (producer.call("LLEN jobs").await == ":2").then_some(())).await;
-    assert_eq!(producer.call("LPOS jobs delivered").await, producer.call("GET nothing").await);
+    assert_eq!(producer.call("RPUSH jobs delivered late lost").await, ":3");
+    tokio::time::sleep(OUTAGE).await;
+
+    // One worker's network returns, and a retransmission brings its job.
+    SockRef::from(&unreachable[0]).detach_filter().unwrap();
+    unreachable[0].set_read_timeout(Some(crate::harness::TIMEOUT)).unwrap();
+    let mut reply = [0; 24];
+    unreachable[0].read_exact(&mut reply).unwrap();
+    assert_eq!(&reply, b"*2\r\n$4\r\njobs\r\n$4\r\nlate\r\n");
+
+    until("the job returns", async || (producer.call("LLEN jobs").await != ":0").then_some(())).await;
     assert_eq!(silent.next().await.unwrap(), "[jobs delivered]");
-    assert_eq!(silent.call("LLEN jobs").await, ":2");
+    assert_eq!(silent.call("LRANGE jobs 0 -1").await, "[lost]");
 }

@@ -2,38 +2,39 @@
 //!
 //! The write of the reply is too early. Celery then records the job through another connection, and drops it if that fails.
 //!
-//! A client's silence is no proof either, since its packets may be lost. So while a pop is unconfirmed, the kernel closes the
-//! connection unless the client's host acknowledges the reply in time.
+//! A client's silence is no proof either, since its packets may be lost. So its host must also have acknowledged the reply.
+//! `TCP_USER_TIMEOUT` would drop the connection without a reset, and leave a blocked worker waiting forever.
 
 use crate::abandonment::{ConnectionWatch, Requester};
-use crate::limits::{SERIAL_HANDOVER, SERIAL_HOLD_MS};
+use crate::limits::SERIAL_HANDOVER;
 use crate::ops::redis::Receipt;
-use crate::transport::tcp::set_acknowledgement_timeout;
+use crate::transport::send_queue::unacknowledged_bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// Output of this size fits the client's receive buffer. Its host acknowledges more only as the client reads.
-const SMALL_OUTPUT_BYTES_MAX: u64 = 32 << 10;
-/// The handover of a larger reply. It leaves a busy client as much time as the hold allows.
-const LARGE_HANDOVER: Duration = Duration::from_millis(SERIAL_HOLD_MS).saturating_sub(SERIAL_HANDOVER);
-/// The kernel's timeout is this much shorter than a handover, since it begins only with the first retransmission.
-const RETRANSMISSION_MARGIN: Duration = Duration::from_secs(1);
-/// How much longer a handover lasts, each time that it would end during an outage.
-const OUTAGE_EXTENSION: Duration = Duration::from_millis(500);
+/// How much longer a handover lasts, each time that it cannot end yet.
+const EXTENSION: Duration = Duration::from_millis(500);
+/// A healthy host may take this long to acknowledge a reply (RFC 1122, section 4.2.3.2).
+const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Deliveries {
     /// Each with the value of `written_bytes` at the end of its reply.
     unwritten: VecDeque<(u64, Receipt)>,
     written_bytes: u64,
-    /// Each with the time of its write. They are confirmed when the client sends more or closes, or else after the handover.
-    written: VecDeque<(Instant, Receipt)>,
-    /// The value of `written_bytes` when the client last sent something.
-    earlier_bytes: u64,
-    /// The socket's current timeout for acknowledgements.
-    timeout: Option<Duration>,
+    /// These pops are confirmed when the client sends more or closes, or else after their handover.
+    written: VecDeque<WrittenPop>,
+}
+
+struct WrittenPop {
+    receipt: Receipt,
+    /// The value of `written_bytes` at the end of its reply.
+    end: u64,
+    written_at: Instant,
+    /// The end of its handover.
+    due_at: Instant,
 }
 
 impl Deliveries {
@@ -43,11 +44,7 @@ impl Deliveries {
 
     /// `None` unless a written pop awaits its confirmation.
     pub(super) fn due_at(&self) -> Option<Instant> {
-        self.written.front().map(|(written_at, _)| *written_at + self.handover())
-    }
-
-    fn handover(&self) -> Duration {
-        if self.written_bytes - self.earlier_bytes <= SMALL_OUTPUT_BYTES_MAX { SERIAL_HANDOVER } else { LARGE_HANDOVER }
+        self.written.front().map(|pop| pop.due_at)
     }
 
     /// Records a reply that ends an output of this length.
@@ -57,22 +54,9 @@ impl Deliveries {
 
     pub(super) fn on_written(&mut self, bytes: usize) {
         self.written_bytes += bytes as u64;
-        while let Some((_, receipt)) = self.unwritten.pop_front_if(|(end, _)| *end <= self.written_bytes) {
-            self.written.push_back((Instant::now(), receipt));
-        }
-    }
-
-    pub(super) fn on_input(&mut self) {
-        self.earlier_bytes = self.written_bytes;
-    }
-
-    /// Gives the socket a timeout for acknowledgements while a written pop is unconfirmed, and removes it afterwards.
-    #[inline]
-    pub(super) fn update_timeout(&mut self, tcp: &TcpStream) {
-        let timeout = (!self.written.is_empty()).then(|| self.handover() - RETRANSMISSION_MARGIN);
-        if timeout != self.timeout {
-            self.timeout = timeout;
-            set_acknowledgement_timeout(tcp, timeout);
+        while let Some((end, receipt)) = self.unwritten.pop_front_if(|(end, _)| *end <= self.written_bytes) {
+            let written_at = Instant::now();
+            self.written.push_back(WrittenPop { receipt, end, written_at, due_at: written_at + SERIAL_HANDOVER });
         }
     }
 
@@ -84,10 +68,12 @@ impl Deliveries {
         self.written.clear();
     }
 
-    /// Undoes the written pops if the connection has timed out or been reset. Requires: this end has not shut it down.
-    pub(super) fn undo_if_aborted(&mut self, tcp: &TcpStream) {
-        if !self.written.is_empty() && tcp.peer_addr().is_err() {
-            self.written.clear();
+    /// Undoes the pops whose acknowledgement is overdue, as the connection ends. Requires: this end has not shut it down.
+    pub(super) fn undo_unacknowledged(&mut self, tcp: &TcpStream) {
+        let is_overdue = |pop: &WrittenPop| pop.written_at.elapsed() > ACKNOWLEDGEMENT_DELAY;
+        if self.written.front().is_some_and(is_overdue) {
+            let acknowledged = self.acknowledged_bytes(tcp);
+            self.written.retain(|pop| pop.end <= acknowledged || !is_overdue(pop));
         }
     }
 
@@ -96,28 +82,36 @@ impl Deliveries {
         self.settle_first(self.written.len(), client);
     }
 
-    /// Like [`Deliveries::settle`], for the pops whose handover has ended.
+    /// Like [`Deliveries::settle`], for the acknowledged pops whose handover has ended.
     pub(super) fn settle_due(&mut self, tcp: &TcpStream, client: &ConnectionWatch) {
-        self.undo_if_aborted(tcp);
+        let now = Instant::now();
 
-        // No worker can record its job during an outage, so the handover is extended. One that gives up closes its connection.
-        if client.is_in_outage() {
-            let elapsed_max = self.handover() - OUTAGE_EXTENSION;
-            for (written_at, _) in &mut self.written {
-                *written_at += written_at.elapsed().saturating_sub(elapsed_max);
-            }
+        // No worker can record its job during an outage. One that gives up closes its connection.
+        if !client.is_in_outage() {
+            let acknowledged = self.acknowledged_bytes(tcp);
+            let due = self.written.iter().take_while(|pop| pop.due_at <= now && pop.end <= acknowledged).count();
+            self.settle_first(due, client);
         }
 
-        let due = self.written.partition_point(|(written_at, _)| written_at.elapsed() >= self.handover());
-        self.settle_first(due, client);
+        if let Some(pop) = self.written.front_mut()
+            && pop.due_at <= now
+        {
+            pop.due_at = now + EXTENSION;
+        }
     }
 
     fn settle_first(&mut self, count: usize, client: &ConnectionWatch) {
         let settled = self.written.drain(..count);
         if !client.has_given_up() {
-            for (_, receipt) in settled {
-                receipt.confirm();
+            for pop in settled {
+                pop.receipt.confirm();
             }
         }
+    }
+
+    /// How many of the written bytes the client's host has received: none after a reset, and all if the system cannot tell.
+    fn acknowledged_bytes(&self, tcp: &TcpStream) -> u64 {
+        let (Ok(local), Ok(remote)) = (tcp.local_addr(), tcp.peer_addr()) else { return 0 };
+        self.written_bytes.saturating_sub(unacknowledged_bytes(local, remote).unwrap_or(0).into())
     }
 }

@@ -146,7 +146,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     };
     if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {
         tracing::debug!(%address, %error, "RESP connection ended");
-        connection.deliveries.undo_if_aborted(connection.socket.tcp());
+        connection.deliveries.undo_unacknowledged(connection.socket.tcp());
     }
     connection.report_unanswered();
 
@@ -197,7 +197,6 @@ impl Connection {
             self.write()?;
             self.update_budget();
             self.renew_leases();
-            self.deliveries.update_timeout(self.socket.tcp());
 
             let is_drained = self.queue.is_empty() && !self.streamed.is_active() && self.out.is_empty();
             if is_drained && self.rejected == Some(0) && needs_input {
@@ -289,7 +288,6 @@ impl Connection {
                         Ok(true) => {
                             self.blocked_since = None;
                             self.confirm_pops_on_input();
-                            self.deliveries.on_input();
                         }
                         Ok(false) => {}
                         Err(error) => self.on_socket_error(error)?,
@@ -388,7 +386,7 @@ impl Connection {
     async fn close(&mut self) -> Result<()> {
         self.input = Input::default();
         self.update_budget();
-        self.deliveries.undo_if_aborted(self.socket.tcp());
+        self.deliveries.undo_unacknowledged(self.socket.tcp());
         self.socket.writer.shutdown().await?;
         linger(&mut self.socket.reader).await;
         Ok(())
