@@ -115,6 +115,17 @@ async fn the_refusal_of_other_data_repeats_no_job() {
     assert_contains(&last_reply(&mut other, &format!("MULTI; HSET session data {value}; EXEC")).await, &["-OOM"]);
     assert_contains(&worker.call(&format!("SET result {value}")).await, &["-OOM"]);
     assert_eq!(other.call("LLEN jobs").await, ":0");
+
+    // A short job occurs in other data by chance, and the result of a finished job has its id.
+    for (job, write) in [("1", "MULTI; HSET session visits 1 data VALUE; EXEC"), ("job-0123456789abcdef", "HSET results JOB VALUE")]
+    {
+        let pop = format!("DEL cache; RPUSH jobs {job}; SETRANGE cache 1000000 x; LPOP jobs");
+        assert_eq!(last_reply(&mut worker, &pop).await, job);
+
+        let write = write.replace("JOB", job).replace("VALUE", &value.repeat(2));
+        assert_contains(&last_reply(&mut other, &write).await, &["-OOM"]);
+        assert_eq!(other.call("LLEN jobs").await, ":0");
+    }
 }
 
 #[tokio::test]

@@ -249,7 +249,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         };
 
         let purpose = self.purpose_of(request, &workspace, start);
-        if let Err((shortage, unrecorded)) = self.check_room(purpose, &workspace, start) {
+        if let Err((shortage, unrecorded)) = self.check_room(request, purpose, &workspace, start) {
             workspace.roll_back(start);
             self.results.returned_pops += holds::undo(&mut workspace, &unrecorded);
             return Ok(Outcome::undone(ErrorCode::OutOfMemory.reply(shortage.advice())));
@@ -274,11 +274,17 @@ impl<B: RedisBackend> Builder<'_, B> {
     }
 
     /// Checks the memory of a request that has run since `start`. A refusal comes with the pops whose record the request is.
-    fn check_room(&self, purpose: Purpose, workspace: &Workspace, start: Savepoint) -> Result<(), (Shortage, Vec<HoldId>)> {
+    fn check_room(
+        &self,
+        request: &Request,
+        purpose: Purpose,
+        workspace: &Workspace,
+        start: Savepoint,
+    ) -> Result<(), (Shortage, Vec<HoldId>)> {
         let check = |purpose| self.room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
         let Err(shortage) = check(purpose) else { return Ok(()) };
-        if purpose == Purpose::AddsJob {
-            // A new job may be equal to one that is held.
+        if purpose == Purpose::AddsJob || !request.is_compound() {
+            // A new job may be equal to one that is held, and a single command with a job's id usually stores its result.
             return Err((shortage, Vec::new()));
         }
 
@@ -292,7 +298,7 @@ impl<B: RedisBackend> Builder<'_, B> {
     fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
         let holds = workspace.dataset().holds();
         let follows_own_pop = request.sender.last_hold().is_some_and(|id| holds.get(&id).is_some());
-        let is_compound = matches!(request.program, Program::Block(..) | Program::Script(..));
+        let is_compound = request.is_compound();
         let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
         Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, is_compound && (!holds.is_empty() || expects_record()))
     }

@@ -16,7 +16,8 @@ pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect]) -> Vec<HoldI
     let names = Vec::from_iter(effects.iter().flat_map(added_names).take(WORDS_MAX));
     let values = Vec::from_iter(effects.iter().flat_map(added_values).take(WORDS_MAX));
     let is_recorded = |job: &Bytes| {
-        values.contains(&job) || names.contains(&job) || names.iter().any(|name| has_id(job, name) || has_id(name, job))
+        let is_stored_whole = job.len() >= *ID_BYTES.start() && (values.contains(&job) || names.contains(&job));
+        is_stored_whole || names.iter().any(|name| has_id(job, name) || has_id(name, job))
     };
 
     let recorded = dataset.holds().iter().filter(|(_, hold)| match &hold.popped {

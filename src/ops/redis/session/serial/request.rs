@@ -81,6 +81,11 @@ impl Request {
         (is_behind || self.reply_room.is_awaited()) && !self.discards_reply()
     }
 
+    /// True for a block or script.
+    pub fn is_compound(&self) -> bool {
+        matches!(self.program, Program::Block(..) | Program::Script(..))
+    }
+
     pub fn is_flush(&self) -> bool {
         matches!(&self.program, Program::Command(args) if args[0].eq_ignore_ascii_case(b"flushdb") && check_options(args).is_ok())
     }
