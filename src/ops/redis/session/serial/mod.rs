@@ -145,7 +145,7 @@ impl SerialDatabases {
             self.inboxes[database.index()].update(|mail| mail.refreshes.push(refresh));
             refreshed.await.is_ok()
         };
-        !join_all(DatabaseId::all().map(|database| catch_up(database))).await.contains(&false)
+        !join_all(DatabaseId::all().map(catch_up)).await.contains(&false)
     }
 
     /// Takes the alarms for the journals that this peer has truncated since the last call.

@@ -25,8 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// A sequencer's knowledge of its damaged journal. Times are monotonic.
 pub(super) struct Damage {
     catalog: Catalog,
-    /// Since when every member could have rescued the journal of `catalog`.
-    waiting_since: Duration,
+    /// Since when every member could have rescued the journal of `catalog`. `None` while some member cannot be asked.
+    waiting_since: Option<Duration>,
     pub retry_at: Duration,
 }
 
@@ -42,20 +42,28 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let has_asked_all = is_upgraded && self.are_all_members_up().await;
         let now = self.runtime().monotonic();
         let mut waiting_since = match &self.damage {
-            Some(known) if has_asked_all && known.catalog == catalog => known.waiting_since,
-            _ => now,
+            _ if !has_asked_all => None,
+            Some(known) if known.catalog == catalog => known.waiting_since.or(Some(now)),
+            _ => Some(now),
         };
 
         let timeout = if self.earlier_copy.is_some() { RESCUE_TIMEOUT_WITH_COPY } else { RESCUE_TIMEOUT };
-        if now >= waiting_since + timeout {
+        if waiting_since.is_some_and(|since| now >= since + timeout) {
             if let Err(failure) = self.truncate(&catalog).await {
                 tracing::debug!(db = %self.journal.database, %failure, "a damaged journal was not truncated; trying again");
             }
-            waiting_since = self.runtime().monotonic();
+            waiting_since = Some(self.runtime().monotonic());
         }
 
         let retry_at = self.runtime().monotonic() + RETRY_INTERVAL;
         self.set_damage(Some(Damage { catalog, waiting_since, retry_at }));
+    }
+
+    /// Handles a load that has failed for another reason, such as a cut. No member could have rescued the journal meanwhile.
+    pub(super) fn postpone_truncation(&mut self) {
+        if let Some(damage) = &mut self.damage {
+            damage.waiting_since = None;
+        }
     }
 
     pub(super) fn set_damage(&mut self, damage: Option<Damage>) {

@@ -318,7 +318,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         match &result {
             Ok(()) => self.set_damage(None),
             Err(CatchUpError::Damaged(_, catalog)) => Box::pin(self.recover(Catalog::clone(catalog))).await,
-            Err(CatchUpError::Failed(_)) => {}
+            Err(CatchUpError::Failed(_)) => self.postpone_truncation(),
         }
         Ok(result?)
     }
