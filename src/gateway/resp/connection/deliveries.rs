@@ -83,16 +83,14 @@ impl Deliveries {
     }
 
     /// Like [`Deliveries::settle`], for the acknowledged pops whose handover has ended.
-    pub(super) fn settle_due(&mut self, tcp: &TcpStream, client: &ConnectionWatch) {
-        let now = Instant::now();
+    pub(super) fn settle_due(&mut self, tcp: &TcpStream, client: &ConnectionWatch, now: Instant) {
+        let acknowledged = self.acknowledged_bytes(tcp);
+        let due = self.written.iter().take_while(|pop| pop.due_at <= now && pop.end <= acknowledged).count();
+        self.settle_first(due, client);
+    }
 
-        // No worker can record its job during an outage. One that gives up closes its connection.
-        if !client.is_in_outage() {
-            let acknowledged = self.acknowledged_bytes(tcp);
-            let due = self.written.iter().take_while(|pop| pop.due_at <= now && pop.end <= acknowledged).count();
-            self.settle_first(due, client);
-        }
-
+    /// Extends the oldest handover if it has ended.
+    pub(super) fn extend_due(&mut self, now: Instant) {
         if let Some(pop) = self.written.front_mut()
             && pop.due_at <= now
         {

@@ -3,7 +3,9 @@
 //! The result of a client's next request decides, since that request may be the record.
 
 use super::Connection;
+use crate::ops::Backend;
 use crate::ops::redis::{ErrorCode, Response};
+use tokio::time::Instant;
 
 impl Connection {
     /// Handles input from the client, which shows that it has read the replies of its pops.
@@ -17,6 +19,18 @@ impl Connection {
         if self.awaits_record && matches!(reply.error_code(), Some(ErrorCode::Unavailable | ErrorCode::Unknown)) {
             self.deliveries.undo_written();
         }
+    }
+
+    /// Confirms the pops of a silent client, unless this peer could not have taken their records.
+    pub(super) fn end_due_handovers(&mut self) {
+        let peer = self.session.local_client();
+        peer.detect_pause();
+
+        let now = Instant::now();
+        if !self.watch.is_in_outage() && peer.checked_time().is_some() {
+            self.deliveries.settle_due(self.socket.tcp(), &self.watch, now);
+        }
+        self.deliveries.extend_due(now);
     }
 
     /// Confirms the pops once the requests after them have been answered, or the client has moved on to its next job.

@@ -183,8 +183,7 @@ impl Connection {
                 self.begin_close();
             }
             if self.deliveries.due_at().is_some_and(|due| due <= Instant::now()) {
-                self.session.local_client().detect_pause();
-                self.deliveries.settle_due(self.socket.tcp(), &self.watch);
+                self.end_due_handovers();
             }
 
             // First, so that a client that keeps its pipeline full still gets messages.
