@@ -241,9 +241,10 @@ fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
     let coordinator = owners[0];
     // A write that the delete's coordinator misses, timestamped far ahead of that coordinator's clock.
     cluster.filter = Box::new(move |to, _| to != coordinator);
-    cluster.now.wall_ms += 120_000;
+    // Each clock stays within the tolerated minute, or its peer would not coordinate.
+    cluster.now.wall_ms += 59_000;
     cluster.put(owners[1], "k", "1", &NONE);
-    cluster.now.wall_ms -= 120_000;
+    cluster.now.wall_ms -= 118_000;
     // The first attempt reaches no other replica, and the client retries as if its connection had failed.
     cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
     let first = cluster.begin(coordinator, blind_delete(1, None));
