@@ -15,9 +15,11 @@ use std::time::Duration;
 const UPLOAD_TIMEOUT: Duration = Duration::from_millis(2 * REQUEST_DEADLINE_MS);
 /// The timeout of an upload while the journal is damaged.
 const RESCUE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(1);
-/// The entries that one transaction deletes.
+/// A delete reads its key, so one transaction deletes only as many entries as can have this size together.
+const TRIM_BYTES: usize = 4 << 20;
+/// The most entries that one transaction deletes.
 const TRIM_ENTRIES: u64 = TRANSACTION_OPERATIONS_MAX as u64 / 4;
-/// The same for parts. They are large, and a delete reads its key.
+/// The same for parts. They are always large.
 const TRIM_PARTS: u64 = 4;
 
 /// One peer's knowledge of a journal's snapshots.
@@ -140,10 +142,11 @@ impl<B: Backend> Journal<'_, B> {
 
     /// Deletes the entries and parts below `target`. It leaves the rest to another peer that does the same.
     async fn trim(&self, target: Floor) -> Result<(), RequestError> {
+        let entries = ((TRIM_BYTES / self.settings.fragment_bytes) as u64).clamp(1, TRIM_ENTRIES);
         let mut floor: Floor = self.read(JournalKey::Floor).await?;
         while floor.entry < target.entry || floor.part < target.part {
             let next = Floor {
-                entry: target.entry.clamp(floor.entry, floor.entry.saturating_add(TRIM_ENTRIES)),
+                entry: target.entry.clamp(floor.entry, floor.entry.saturating_add(entries)),
                 part: target.part.clamp(floor.part, floor.part.saturating_add(TRIM_PARTS)),
             };
 
