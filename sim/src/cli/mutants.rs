@@ -81,6 +81,8 @@ mod enabled {
 
     /// Seeds per directed run.
     const DIRECTED_SEEDS: u64 = 3;
+    /// The seeds within which a directed run must detect its mutant. Some runs only make a race likely.
+    const DETECTING_SEEDS: u64 = 16;
     /// Exit code after a panic on the main thread.
     const PANICKED: i32 = 101;
     /// Violation messages are truncated to this many characters.
@@ -206,20 +208,32 @@ mod enabled {
         let mut runs = DIRECTED.iter().filter(|directed| directed.detects.contains(&rule)).peekable();
         let is_found = match (model, runs.peek()) {
             (None, None) => search_seeds(name, rule, seeds),
-            _ => runs.all(|directed| run_directed(name, directed)) && model.is_none_or(|(_, case)| run_model(name, case)),
+            _ => runs.all(|directed| run_directed(name, rule, directed)) && model.is_none_or(|(_, case)| run_model(name, case)),
         };
         if is_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     /// Prints the row for a directed run, and returns whether it detects the mutant.
-    fn run_directed(name: &str, directed: &Directed) -> bool {
+    fn run_directed(name: &str, rule: Rule, directed: &Directed) -> bool {
         let started = Instant::now();
-        let found = (0..DIRECTED_SEEDS).find_map(|seed| Some((seed, (directed.run)(seed, false).into_iter().next()?)));
+        let found = (0..DETECTING_SEEDS).find_map(|seed| Some((seed, (directed.run)(seed, false).into_iter().next()?)));
         let (module, seconds) = (module_of(name), started.elapsed().as_secs_f64());
         let Some((seed, violation)) = found.filter(|(_, violation)| violation.oracle != "scenario") else {
             println!("| {name} | {module} | NOT by its directed run: {} | | {seconds:.1} | |", directed.name);
             return false;
         };
+
+        // The control has not run this seed.
+        if seed >= DIRECTED_SEEDS {
+            break_rule(None);
+            let is_clean = (directed.run)(seed, false).is_empty();
+            break_rule(Some(rule));
+            if !is_clean {
+                println!("| {name} | {module} | NOT: seed {seed} fails without it: {} | | {seconds:.1} | |", directed.name);
+                return false;
+            }
+        }
+
         let description = truncate(&violation.to_string());
         println!("| {name} | {module} | directed, seed {seed}: {} | | {seconds:.1} | {description} |", directed.name);
         true
