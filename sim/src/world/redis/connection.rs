@@ -198,7 +198,9 @@ fn report(frontend: &Frontend, request: Request, response: Response, may_retry: 
         world.trace.event(world.time, format_args!("redis {node}"), describe);
         let has_run = matches!(response.clone().into(), Outcome::Replied(_));
         let is_retry = matches!(&response, Response::Error(text) if text.to_string().starts_with("RETRY "));
-        if !has_run && world.plan.is_fault_free() && (world.plan.ring.is_none() || (is_retry && !may_retry)) {
+        let is_at_limit = world.plan.serial.memory_bytes_max.is_some()
+            && matches!(&response, Response::Error(text) if text.to_string().starts_with("OOM the serial databases are full"));
+        if !has_run && !is_at_limit && world.plan.is_fault_free() && (world.plan.ring.is_none() || (is_retry && !may_retry)) {
             world.violations.push(Violation::new("redis", format!("a command failed without cause: {}", describe())));
         }
         world.stats.redis_requests += 1;
