@@ -142,8 +142,22 @@ async fn walk(name: &str, port: Frontend, known: &[&str]) {
     let calls = find_growing_calls(&mut redis, port).await;
     assert!(known.iter().all(|name| calls.contains_key(*name)), "{calls:?}");
 
+    if matches!(port, Frontend::Resp) || std::env::var_os("HENGE_LONG").is_some() {
+        return load(peer, port, calls.values()).await;
+    }
+
+    // A minute after a burst of writes, their journal is trimmed. Only the long run adds that memory to another command's.
+    for (command, call) in &calls {
+        let cluster = start(&format!("{name}-{command}"), "128MiB").await;
+        load(&cluster.peers[0], port, [call]).await;
+    }
+}
+
+/// Sends each call from many slow readers, and checks the peer's peak.
+async fn load(peer: &Peer, port: Frontend, calls: impl IntoIterator<Item = &String>) {
+    let mut redis = Redis::connect(peer.address_of(port)).await;
     let _subscriber = populate(peer, port, MANY).await;
-    for call in calls.values() {
+    for call in calls {
         let _readers = stall(peer, port, READERS, &encoded(&Vec::from_iter(call.split(' '))).repeat(PIPELINE)).await;
         assert_eq!(redis.call("GET missing").await, "nil");
         println!("{call}: {:?}", peer.process_status().lines().find(|line| line.starts_with("VmHWM")));
@@ -160,7 +174,7 @@ async fn every_growing_reply_of_the_sharded_port_stays_within_the_memory() {
 }
 
 #[tokio::test]
-async fn every_growing_reply_of_the_serial_port_stays_within_the_memory() {
+async fn every_growing_reply_of_the_serial_port_stays_within_the_memory_at_scale() {
     walk("slow-serial", Frontend::Serial, &["get", "keys", "lrange", "blmove", "xread", "xreadgroup", "zunion", "eval"]).await;
 }
 
