@@ -90,6 +90,7 @@ impl Pattern {
     #[inline]
     fn states_after(&self, text: &[u8]) -> Option<SmallVec<[u64; 2]>> {
         let mut states: SmallVec<[u64; 2]> = smallvec![0; self.words()];
+        let last_word = self.elements / 64;
         states[0] = 1;
         for byte in text {
             let steps = &self.steps[usize::from(*byte) * self.loops.len()..];
@@ -101,6 +102,10 @@ impl Pattern {
             }
             if states.iter().all(|state| *state == 0) {
                 return None;
+            }
+            // A final `*` accepts any rest.
+            if (states[last_word] & self.loops[last_word]) >> (self.elements % 64) == 1 {
+                break;
             }
         }
         Some(states)
