@@ -5,6 +5,7 @@
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Once;
 
 const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
@@ -23,8 +24,10 @@ pub(crate) fn unacknowledged_bytes(local: SocketAddr, remote: SocketAddr) -> Opt
         return None;
     }
 
+    let opened = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, Some(Protocol::from(NETLINK_SOCK_DIAG)));
+    let mut socket = opened.inspect_err(warn_once).ok()?;
+
     // The kernel has answered by the time that `send` returns.
-    let mut socket = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, Some(Protocol::from(NETLINK_SOCK_DIAG))).ok()?;
     socket.set_nonblocking(true).ok()?;
     socket.send(&request(local, remote)).ok()?;
 
@@ -34,6 +37,13 @@ pub(crate) fn unacknowledged_bytes(local: SocketAddr, remote: SocketAddr) -> Opt
         return None;
     }
     reply.last_chunk().copied().map(u32::from_ne_bytes)
+}
+
+fn warn_once(error: &std::io::Error) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(%error, "cannot open a netlink socket, so a worker whose network fails can lose a job; allow AF_NETLINK");
+    });
 }
 
 fn request(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
