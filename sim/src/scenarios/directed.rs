@@ -12,7 +12,7 @@ use crate::history::{KeyId, key_name};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::conditions::OldPeer;
-use crate::plan::{ClientPlan, EnvBug, Plan};
+use crate::plan::{ClientPlan, Plan};
 use crate::runner::case::run_plan;
 use crate::workload::crdt::{compacting_increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
@@ -455,17 +455,12 @@ fn stop_during_forward(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.violations
 }
 
-/// Random runs with frequent crashes, in which checkpoints are frequent too and take many steps.
+/// Busy clients write to few partitions, whose checkpoints are frequent and take many steps. The only faults are crashes.
 fn writes_during_checkpoints(seed: u64, print_trace: bool) -> Vec<Violation> {
-    const RUNS: u64 = 12;
-    let run = |seed| {
-        let mut plan = Plan::with_fixed_ring(seed, EnvBug::None);
-        plan.tuning.bounds.checkpoint_bytes_min = 500;
-        plan.tuning.bounds.compaction_piece_bytes = 200;
-        if plan.process.crash_interval.is_some() {
-            plan.process.crash_interval = Some(SECOND);
-        }
-        run_plan(plan, print_trace).violations
-    };
-    (RUNS * seed..RUNS * (seed + 1)).flat_map(run).collect()
+    let mut plan = Plan { partitions: 8, fault_phase: 2 * SECOND, idles_after_healing: false, ..quiet_plan(seed, 3, 400) };
+    plan.clients.count = 6;
+    plan.tuning.bounds.checkpoint_bytes_min = 500;
+    plan.tuning.bounds.compaction_piece_bytes = 20;
+    plan.process.crash_interval = Some(SECOND / 2);
+    run_plan(plan, print_trace).violations
 }
