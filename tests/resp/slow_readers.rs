@@ -22,12 +22,38 @@ const MANY: usize = 700;
 
 /// Arguments for the keys that `fill` writes.
 const FORMS: &str = "; *; 0 COUNT 1000; CHANNELS; USAGE string; return(redis.call('GET',KEYS[1])) 1 string; \
-    string; string 0; string 0 -1; json; missing; \
+    string; string 0; string 0 -1; string v GET; json; missing; \
     hash; hash f; hash 0 COUNT 1000; hash -2 WITHVALUES; \
     set; set 1000; set 0 COUNT 1000; 1 set; \
     zset; zset m; zset 1000; zset 0 -1; zset -inf +inf; zset +inf -inf; zset - +; zset + -; zset 0 COUNT 1000; \
+    1 zset MIN COUNT 1000; 1 1 zset MIN COUNT 1000; 1 list LEFT; 1 1 list LEFT; \
     list; list 0; list 0 -1; list list; list list 1; list list LEFT LEFT; list list LEFT LEFT 1; \
     stream; stream g; stream - +; stream + -; STREAMS stream 0; STREAM stream; GROUP g c STREAMS stream 0; stream g c 0 1-1";
+
+/// A command whose reply has a whole key.
+#[derive(Debug)]
+struct Call {
+    text: String,
+    writes: bool,
+    /// True if the command removes the data that it returns, as a pop does.
+    consumes: bool,
+}
+
+impl Call {
+    /// The pipeline of one reader. A call that consumes its key runs on a new copy each time.
+    fn pipeline(&self, reader: usize) -> Vec<u8> {
+        let mut words = Vec::from_iter(self.text.split(' '));
+        if !self.consumes {
+            return encoded(&words).repeat(PIPELINE);
+        }
+
+        let is_key = |word: &&mut &str| ["string", "json", "hash", "set", "zset", "list", "stream"].contains(word);
+        let key = words[1..].iter_mut().find(is_key).unwrap();
+        let copy = format!("{{{key}}}{reader}");
+        let original = std::mem::replace(key, &copy);
+        [encoded(&["COPY", original, &copy, "REPLACE"]), encoded(&words)].concat().repeat(PIPELINE)
+    }
+}
 
 async fn start(name: &str, memory: &str) -> Cluster {
     let flags = ["--memory", memory, "--sync", "never", "--resp-allow", "scripts"];
@@ -87,8 +113,8 @@ async fn reply_bytes(redis: &mut Redis, port: Frontend, command: &str) -> Option
     (!reply.trim_start_matches('[').starts_with('-')).then_some(reply.len())
 }
 
-/// For each command that can return a whole key again and again, a call that does. A pop returns its data only once.
-async fn find_growing_calls(redis: &mut Redis, port: Frontend) -> BTreeMap<String, String> {
+/// For each command that can return a whole key, a call that does.
+async fn find_growing_calls(redis: &mut Redis, port: Frontend) -> BTreeMap<String, Call> {
     let mut calls = BTreeMap::new();
     for name in redis.call("COMMAND LIST").await.trim_matches(['[', ']']).split(' ') {
         let info = redis.call(&format!("COMMAND INFO {name}")).await;
@@ -103,12 +129,14 @@ async fn find_growing_calls(redis: &mut Redis, port: Frontend) -> BTreeMap<Strin
             let Some(bytes) = reply_bytes(redis, port, &call).await else { continue };
             has_run = true;
 
-            let grows = bytes >= FEW * ELEMENT_BYTES && reply_bytes(redis, port, &call).await >= Some(FEW * ELEMENT_BYTES);
-            if info.contains("+write") {
+            let grows = bytes >= FEW * ELEMENT_BYTES;
+            let consumes = grows && reply_bytes(redis, port, &call).await < Some(FEW * ELEMENT_BYTES);
+            let writes = info.contains("+write");
+            if writes {
                 fill(redis, port, FEW, Some(&call)).await;
             }
             if grows {
-                calls.insert(name.to_string(), call);
+                calls.insert(name.to_string(), Call { text: call, writes, consumes });
                 break;
             }
         }
@@ -118,15 +146,15 @@ async fn find_growing_calls(redis: &mut Redis, port: Frontend) -> BTreeMap<Strin
 }
 
 /// Connects clients that send `input` and read nothing. Returns once the peer has done all that it will for them.
-async fn stall(peer: &Peer, port: Frontend, readers: usize, input: &[u8]) -> Vec<TcpStream> {
+async fn stall(peer: &Peer, port: Frontend, input: impl Fn(usize) -> Vec<u8>) -> Vec<TcpStream> {
     let mut streams = Vec::new();
-    for _ in 0..readers {
+    for reader in 0..READERS {
         let socket = TcpSocket::new_v4().unwrap();
         // With its usual buffers, the kernel would take megabytes from the peer for each reader.
         SockRef::from(&socket).set_tcp_mss(1 << 10).unwrap();
         socket.set_recv_buffer_size(4 << 10).unwrap();
         let mut stream = socket.connect(peer.address_of(port).parse().unwrap()).await.unwrap();
-        stream.write_all(input).await.unwrap();
+        stream.write_all(&input(reader)).await.unwrap();
         streams.push(stream);
     }
     peer.until_idle().await;
@@ -142,25 +170,29 @@ async fn walk(name: &str, port: Frontend, known: &[&str]) {
     let calls = find_growing_calls(&mut redis, port).await;
     assert!(known.iter().all(|name| calls.contains_key(*name)), "{calls:?}");
 
-    if matches!(port, Frontend::Resp) || std::env::var_os("HENGE_LONG").is_some() {
-        return load(peer, port, calls.values()).await;
-    }
-
+    let is_long = std::env::var_os("HENGE_LONG").is_some();
     // A minute after a burst of writes, their journal is trimmed. Only the long run adds that memory to another command's.
-    for (command, call) in &calls {
+    let shares_peer = |call: &Call| !call.consumes && (!call.writes || matches!(port, Frontend::Resp) || is_long);
+    load(peer, port, calls.values().filter(|call| shares_peer(call))).await;
+
+    for (command, call) in calls.iter().filter(|(_, call)| !shares_peer(call)) {
+        // The copies take seconds for each command.
+        if call.consumes && !is_long && !known.contains(&command.as_str()) {
+            continue;
+        }
         let cluster = start(&format!("{name}-{command}"), "128MiB").await;
         load(&cluster.peers[0], port, [call]).await;
     }
 }
 
 /// Sends each call from many slow readers, and checks the peer's peak.
-async fn load(peer: &Peer, port: Frontend, calls: impl IntoIterator<Item = &String>) {
+async fn load(peer: &Peer, port: Frontend, calls: impl IntoIterator<Item = &Call>) {
     let mut redis = Redis::connect(peer.address_of(port)).await;
     let _subscriber = populate(peer, port, MANY).await;
     for call in calls {
-        let _readers = stall(peer, port, READERS, &encoded(&Vec::from_iter(call.split(' '))).repeat(PIPELINE)).await;
+        let _readers = stall(peer, port, |reader| call.pipeline(reader)).await;
         assert_eq!(redis.call("GET missing").await, "nil");
-        println!("{call}: {:?}", peer.process_status().lines().find(|line| line.starts_with("VmHWM")));
+        println!("{}: {:?}", call.text, peer.process_status().lines().find(|line| line.starts_with("VmHWM")));
 
         assert!(redis.call("CLIENT KILL TYPE normal").await.starts_with(':'));
         until("the budget is free", async || (info_number(&mut redis, "used_memory_buffers").await < 1_000).then_some(())).await;
@@ -169,13 +201,19 @@ async fn load(peer: &Peer, port: Frontend, calls: impl IntoIterator<Item = &Stri
 }
 
 #[tokio::test]
-async fn every_growing_reply_of_the_sharded_port_stays_within_the_memory() {
-    walk("slow-sharded", Frontend::Resp, &["get", "getex", "hget", "json.get", "keys", "pubsub", "sunion", "zrange", "eval"]).await;
+async fn every_growing_reply_of_the_sharded_port_stays_within_the_memory_at_scale() {
+    walk(
+        "slow-sharded",
+        Frontend::Resp,
+        &["get", "getex", "getdel", "hget", "json.get", "keys", "pubsub", "sunion", "zrange", "eval"],
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn every_growing_reply_of_the_serial_port_stays_within_the_memory_at_scale() {
-    walk("slow-serial", Frontend::Serial, &["get", "keys", "lrange", "blmove", "xread", "xreadgroup", "zunion", "eval"]).await;
+    walk("slow-serial", Frontend::Serial, &["get", "keys", "lrange", "blmove", "brpop", "xread", "xreadgroup", "zunion", "eval"])
+        .await;
 }
 
 #[tokio::test]
@@ -186,7 +224,7 @@ async fn replies_of_many_short_elements_stay_within_the_memory() {
     let pushes = vec![format!("RPUSH ids{}", " 12345678".repeat(20_000)); 20];
     assert_eq!(redis.pipeline(&pushes).await[19], ":400000");
 
-    let _readers = stall(peer, Frontend::Serial, READERS, b"LRANGE ids 0 -1\r\n").await;
+    let _readers = stall(peer, Frontend::Serial, |_| b"LRANGE ids 0 -1\r\n".to_vec()).await;
     assert_eq!(redis.call("LPOP ids").await, "12345678");
     peer.assert_peak_memory_below(256 << 20);
 }
