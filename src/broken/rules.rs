@@ -805,6 +805,14 @@ rules! {
     IdleBatchUnconfirmed("idle_batch_unconfirmed", "ops", Gate),
     /// A copy keeps the effects of a batch whose commit has an unknown outcome.
     UnknownBatchKept("unknown_batch_kept", "ops", Gate),
+    /// A batch whose commit has an unknown outcome fails at once, although its clients would wait.
+    UnknownCommitReported("unknown_commit_reported", "ops", Gate),
+    /// A record counts as discarded if the head has not moved, although its append may still arrive.
+    UnknownAppendUnfenced("unknown_append_unfenced", "ops", Gate),
+    /// A peer takes another's record for its own, since both have the same time and effects.
+    EqualRecordsConfused("equal_records_confused", "ops", Gate),
+    /// A pop is confirmed although a request has failed since, which may have been the record of its job.
+    UnrecordedPopConfirmed("unrecorded_pop_confirmed", "ops", Gate),
     /// A peer that is behind replaces a journal's snapshot with its own.
     OlderSnapshotAdopted("older_snapshot_adopted", "ops", Gate),
     /// Entries are deleted before the snapshot that replaces them is complete.

@@ -105,6 +105,18 @@ async fn a_job_that_cannot_be_recorded_stays_in_its_queue() {
 }
 
 #[tokio::test]
+async fn a_held_job_may_be_stored_under_another_key_of_a_full_database() {
+    const JOB: &str = "a-job-of-some-length";
+    let cluster = start("full-moved", &["--serial-memory", "1MiB"]).await;
+    let mut worker = connect(&cluster).await;
+    let mut other = connect(&cluster).await;
+    assert_eq!(last_reply(&mut worker, &format!("RPUSH jobs {JOB}; SETRANGE cache 1000000 x; LPOP jobs")).await, JOB);
+
+    assert_contains(&other.call(&format!("LPUSH jobs {JOB}")).await, &["-OOM"]);
+    assert_eq!(other.call(&format!("LPUSH processing {JOB}")).await, ":1");
+}
+
+#[tokio::test]
 async fn the_refusal_of_other_data_repeats_no_job() {
     let cluster = start("full-unrelated", &["--serial-memory", "1MiB"]).await;
     let mut worker = connect(&cluster).await;

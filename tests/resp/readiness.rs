@@ -4,10 +4,22 @@ use super::serial::{connect, run, start};
 use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, tools, until};
 use crate::resp_client::Redis;
+use futures_util::future::join_all;
 use rustix::process::Signal;
+use std::cell::Cell;
+use std::time::Duration;
 
 async fn wait_for_reply(redis: &mut Redis, command: &str, part: &str) -> String {
     until(part, async || Some(redis.call(command).await).filter(|reply| reply.contains(part))).await
+}
+
+async fn wait_for_jobs(cluster: &Cluster, length: &str) {
+    let has_returned = async || {
+        let mut redis = connect(cluster, 0).await;
+        redis.send(b"LLEN jobs\r\n").await;
+        redis.next().await.filter(|reply| reply == length)
+    };
+    until("the jobs return", has_returned).await;
 }
 
 /// The reasons for which a peer cannot be stopped.
@@ -51,6 +63,7 @@ async fn a_cut_off_peer_fails_ping_and_closes_only_connections_whose_commands_ha
     assert_eq!(serial.call("GET count").await, "1");
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     let mut cluster = start("ready-unrecorded", 3, &[]).await;
@@ -63,8 +76,12 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     }
 
     // Job a is recorded through a second connection, as by Celery, and b through its own. The failure outlasts their handover.
+    // The read keeps the record from being proposed, after which it would wait for the majority.
+    let mut reader = connect(&cluster, 0).await;
+    reader.send(b"LLEN jobs\r\n").await;
+    cluster.peers[0].until_idle().await;
     recorder.send(b"HSET unacked 1 a 2 b\r\n").await;
-    assert!(recorder.next().await.is_none_or(|reply| reply.starts_with("-UNKNOWN")));
+    assert_eq!(recorder.next().await, None);
     worker.finish().await;
     worker.skip_to_end().await;
     drop(worker);
@@ -73,12 +90,75 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     for peer in &mut cluster.peers[1..] {
         peer.signal(Signal::CONT);
     }
-    let has_returned = async || {
+    wait_for_jobs(&cluster, ":2").await;
+}
+
+#[tokio::test]
+async fn a_job_returns_if_its_worker_gives_up_reading_it_in_a_short_outage() {
+    let mut cluster = start("ready-given-up", 3, &[]).await;
+    let mut worker = connect(&cluster, 0).await;
+    let mut others = [connect(&cluster, 0).await, connect(&cluster, 0).await];
+    assert_replies(&mut worker, &[("RPUSH jobs a", ":1"), ("LPOP jobs", "a")]).await;
+    for peer in &mut cluster.peers[1..] {
+        peer.signal(Signal::STOP);
+    }
+
+    // The second read is still queued behind the first when its client's timeout ends.
+    for redis in &mut others {
+        redis.send(b"HGETALL job:a\r\n").await;
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+    }
+    drop(others);
+    for peer in &mut cluster.peers[1..] {
+        peer.signal(Signal::CONT);
+    }
+    wait_for_jobs(&cluster, ":1").await;
+}
+
+#[tokio::test]
+async fn busy_writers_get_no_error_when_the_majority_goes_and_their_writes_run_once() {
+    let mut cluster = start("ready-in-doubt", 3, &[]).await;
+    let mut writers = Vec::new();
+    for database in 0..4 {
         let mut redis = connect(&cluster, 0).await;
-        redis.send(b"LLEN jobs\r\n").await;
-        redis.next().await.filter(|reply| reply == ":2")
+        assert_eq!(last_reply(&mut redis, &format!("SELECT {database}; INCR count")).await, ":1");
+        writers.push(redis);
+    }
+
+    let is_over = Cell::new(false);
+    let write = async |mut redis: Redis| {
+        let mut count = 1;
+        while !is_over.get() {
+            redis.send(b"INCR count\r\n").await;
+            let Some(reply) = redis.next().await else { break };
+            count += 1;
+            assert_eq!(reply, format!(":{count}"));
+        }
+        count
     };
-    until("the jobs return", has_returned).await;
+    let outage = async {
+        let mut observer = connect(&cluster, 0).await;
+        until("the writers are busy", async || (observer.call("GET count").await != "1").then_some(())).await;
+        for peer in &mut cluster.peers[1..] {
+            peer.signal(Signal::STOP);
+        }
+
+        // A later command is refused only once the commit before it has timed out.
+        wait_for_reply(&mut observer, "PING", "-LOADING").await;
+        observer.send(b"GET count\r\n").await;
+        assert_eq!(observer.next().await, None);
+        is_over.set(true);
+        for peer in &mut cluster.peers[1..] {
+            peer.signal(Signal::CONT);
+        }
+    };
+    let (counts, ()) = tokio::join!(join_all(writers.into_iter().map(write)), outage);
+
+    run(&cluster, "cluster wait", 0).await;
+    let mut redis = connect(&cluster, 1).await;
+    for (database, count) in counts.into_iter().enumerate() {
+        assert_eq!(last_reply(&mut redis, &format!("SELECT {database}; GET count")).await, count.to_string());
+    }
 }
 
 #[tokio::test]

@@ -28,6 +28,7 @@ mod s3;
 mod scale;
 mod scarce_memory;
 mod serial;
+mod serial_outages;
 mod sites;
 mod transactions;
 mod upgrades;

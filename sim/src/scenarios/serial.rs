@@ -23,7 +23,7 @@ pub(super) fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) 
     (world, owners)
 }
 
-fn send(world: &mut World, node: usize, command: &str) -> Promise<Response> {
+pub(super) fn send(world: &mut World, node: usize, command: &str) -> Promise<Response> {
     let command = command.to_string();
     let client = world.serial_client(node, async |mut connection, _| connection.send(command).await);
     world.spawn(node, client)
@@ -34,7 +34,7 @@ pub(super) fn call(world: &mut World, node: usize, command: &str) -> Option<Resp
     world.join(reply)
 }
 
-fn expect_reply(world: &mut World, reply: Promise<Response>, expected: Response) {
+pub(super) fn expect_reply(world: &mut World, reply: Promise<Response>, expected: Response) {
     let reply = world.join(reply);
     expect(world, "serial", reply.as_ref() == Some(&expected), &format!("the reply is {reply:?}, and not {expected:?}"));
 }
@@ -50,7 +50,7 @@ pub(super) fn check_fails(world: &mut World, node: usize, command: &str, reason:
     expect(world, "serial", has_failed, &format!("the reply is {reply:?}, and not an error with {reason:?}"));
 }
 
-fn bulk(text: &'static str) -> Response {
+pub(super) fn bulk(text: &'static str) -> Response {
     Response::Bulk(text.into())
 }
 
@@ -204,22 +204,6 @@ pub(super) fn stale_copy_answers(seed: u64, print_trace: bool) -> Vec<Violation>
     world.stop_intercepting();
     release(&mut world);
     expect_reply(&mut world, later, bulk("2"));
-    finish(world)
-}
-
-/// A commit of c never arrives.
-pub(super) fn commit_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
-    check(&mut world, c, "INCR count", Integer(1));
-    hold(&mut world, move |from, _, _| from == c);
-    call(&mut world, c, "INCR count");
-    world.take_held_messages();
-    world.stop_intercepting();
-    wait(&mut world, 11 * SECOND);
-
-    for node in [c, b] {
-        check(&mut world, node, "GET count", bulk("1"));
-    }
     finish(world)
 }
 

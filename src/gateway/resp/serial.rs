@@ -50,6 +50,7 @@ pub(super) async fn serve(
     // A stopping peer takes calls for as long as a frontend has connections. The last pops must still be confirmed after those.
     let stopping = async {
         client.stopping().await;
+        databases.on_peer_stopping();
         client.track_connection()
     };
     let (_guard, ()) = tokio::select! {

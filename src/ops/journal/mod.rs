@@ -2,11 +2,13 @@
 
 mod catch_up;
 mod compact;
+mod resolve;
 mod restore;
 mod salvage;
 
 pub(crate) use catch_up::CatchUpError;
 pub(crate) use compact::Compactor;
+pub(crate) use resolve::Resolution;
 pub(crate) use restore::RECORD_BYTES;
 
 use super::{Backend, Consistency, Part, Read, Runtime, unexpected_reply};

@@ -218,8 +218,7 @@ MODES = {
     "faults": (Test.faults, ["celery", "bullmq", "sidekiq"]),
     "large": (Test.defaults, AT_SCALE),
     "backlog": (Test.backlog, AT_SCALE),
-    # A busy Celery worker exits if the outage leaves one of its writes unknown, so Celery can fail the long run.
-    "outage": (Test.outage, AT_SCALE if IS_LONG else ["bullmq", "laravel"]),
+    "outage": (Test.outage, AT_SCALE),
 }
 
 

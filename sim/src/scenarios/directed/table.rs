@@ -9,7 +9,7 @@ use crate::scenarios::journal_damage;
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, installs, isolation,
     lifetimes, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3,
-    scale, scarce_memory, serial, sites, transactions, upgrades,
+    scale, scarce_memory, serial, serial_outages, sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -936,7 +936,27 @@ pub const DIRECTED: &[Directed] = &[
         run: serial::stale_copy_answers,
         detects: &[Rule::IdleBatchUnconfirmed, Rule::BatchClosedAfterRead],
     },
-    Directed { name: "an append to a journal is lost", run: serial::commit_is_lost, detects: &[Rule::UnknownBatchKept] },
+    Directed { name: "an append to a journal is lost", run: serial_outages::commit_is_lost, detects: &[Rule::UnknownBatchKept] },
+    Directed {
+        name: "the reply to an append is lost",
+        run: serial_outages::reply_to_a_commit_is_lost,
+        detects: &[Rule::UnknownCommitReported],
+    },
+    Directed {
+        name: "an append arrives after its deadline",
+        run: serial_outages::commit_arrives_late,
+        detects: &[Rule::UnknownAppendUnfenced],
+    },
+    Directed {
+        name: "another peer appends an equal record",
+        run: serial_outages::equal_record_wins,
+        detects: &[Rule::EqualRecordsConfused],
+    },
+    Directed {
+        name: "the record of a job is refused",
+        run: serial_outages::record_of_a_job_is_refused,
+        detects: &[Rule::UnrecordedPopConfirmed],
+    },
     Directed {
         name: "a serial key expires at a fast clock",
         run: serial::key_expires_at_a_fast_clock,

@@ -22,7 +22,7 @@ use crate::ops::redis::execution::wait::Wait;
 use crate::ops::redis::execution::workspace::{Outputs, Savepoint, Workspace};
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::session::script::{Detached, Fetched};
-use crate::serial::{Dataset, HoldId, Record};
+use crate::serial::{Dataset, Effect, HoldId, Record};
 use crate::vclock::CheckedTime;
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -56,6 +56,8 @@ pub(super) struct Results {
     pub queued: Vec<Outcome>,
     /// For the blocked commands that have ended.
     pub served: BTreeMap<WaiterId, Outcome>,
+    /// The blocked commands that could have ended, but whose replies have no memory yet.
+    pub postponed: BTreeMap<WaiterId, NoRoom>,
     /// The changed keys whose waiters have not all had their turn.
     pub unserved_keys: BTreeSet<Bytes>,
     /// The clients of the requests that have effects.
@@ -70,14 +72,17 @@ pub(super) struct Outcome {
     pub wait: Option<Wait>,
     pub hold: Option<HoldId>,
     pub has_effects: bool,
-    /// If true, a blocked command returns to the queue instead of replying, and waits there for the memory of its reply.
-    pub is_postponed: bool,
 }
 
 impl Outcome {
+    /// True if the request has effects that stay even if its client gets no reply, unlike a held pop.
+    pub fn is_irrevocable(&self) -> bool {
+        self.has_effects && self.hold.is_none()
+    }
+
     /// The result of a request that has been undone.
     fn undone(response: Response) -> Outcome {
-        Outcome { reply: response.into(), wait: None, hold: None, has_effects: false, is_postponed: false }
+        Outcome { reply: response.into(), wait: None, hold: None, has_effects: false }
     }
 }
 
@@ -132,6 +137,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
         }
 
+        builder.make_record_unique();
         let (record, dataset) = builder.workspace.borrow_mut().finish();
         Batch { record, dataset, results: builder.results }
     }
@@ -149,23 +155,41 @@ impl<B: RedisBackend> Builder<'_, B> {
             || self.sequencer.clock.now().is_none_or(|now| now >= self.deadline)
     }
 
+    /// Releases a hold that does not exist, and whose id is random. Two peers that run INCR in the same millisecond would otherwise
+    /// build equal records, and after an unknown outcome each could take the other's for its own.
+    fn make_record_unique(&self) {
+        mutant!(EqualRecordsConfused, return);
+        let mut workspace = self.workspace.borrow_mut();
+        if !workspace.effects().is_empty() {
+            workspace.apply(Effect::Release(self.next_hold));
+        }
+    }
+
     /// Runs each blocked XREAD on the first committed state that had entries for it.
     async fn serve_satisfied_reads(&mut self, time: CheckedTime) {
         for (id, request, dataset) in self.sequencer.waiters.satisfied_reads() {
             let current = self.workspace.replace(Workspace::new(dataset.clone(), time.at_most(dataset.time_ms)));
-            let outcome = self.run_blocked(request).await;
+            let outcome = self.run_blocked(id, request).await;
             self.workspace.replace(current);
 
-            self.results.served.insert(id, Outcome { wait: None, has_effects: false, ..outcome });
+            if let Some(outcome) = outcome {
+                self.results.served.insert(id, Outcome { wait: None, has_effects: false, ..outcome });
+            }
             if self.is_full() {
                 return;
             }
         }
     }
 
-    /// Runs a blocked command, and postpones it if its reply has no memory.
-    async fn run_blocked(&mut self, request: &Request) -> Outcome {
-        self.run(request).await.unwrap_or_else(|_| Outcome { is_postponed: true, ..Outcome::undone(Response::Null) })
+    /// Runs a blocked command. Returns `None`, and postpones the command, if its reply has no memory.
+    async fn run_blocked(&mut self, id: WaiterId, request: &Request) -> Option<Outcome> {
+        match self.run(request).await {
+            Ok(outcome) => Some(outcome),
+            Err(no_room) => {
+                self.results.postponed.insert(id, no_room);
+                None
+            }
+        }
     }
 
     /// Runs a request of the queue. Returns `None`, and undoes the request, if it must wait for the next batch.
@@ -193,19 +217,21 @@ impl<B: RedisBackend> Builder<'_, B> {
         while let Some(name) = self.next_changed_key() {
             for (awaited, queue) in self.sequencer.waiters.queues_of(&name) {
                 for (id, request) in queue {
-                    if self.results.served.contains_key(&id) {
+                    if self.results.served.contains_key(&id) || self.results.postponed.contains_key(&id) {
                         continue;
                     }
                     if !awaited.holds(self.workspace.borrow().dataset(), &name) {
                         break;
                     }
-                    if !self.results.served.is_empty() && self.is_full() {
+                    let has_advanced = !self.results.served.is_empty() || !self.results.postponed.is_empty();
+                    if has_advanced && self.is_full() {
                         self.results.unserved_keys.insert(name.clone());
                         return;
                     }
 
-                    let outcome = self.run_blocked(request).await;
-                    if outcome.wait.is_none() {
+                    if let Some(outcome) = self.run_blocked(id, request).await
+                        && outcome.wait.is_none()
+                    {
                         self.results.served.insert(id, outcome);
                     }
                 }
@@ -270,7 +296,7 @@ impl<B: RedisBackend> Builder<'_, B> {
             request.reply_room.give_back();
         }
         self.next_hold.number += u64::from(hold.is_some());
-        Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects, is_postponed: false })
+        Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects })
     }
 
     /// Checks the memory of a request that has run since `start`. A refusal comes with the pops whose record the request is.
@@ -283,13 +309,10 @@ impl<B: RedisBackend> Builder<'_, B> {
     ) -> Result<(), (Shortage, Vec<HoldId>)> {
         let check = |purpose| self.room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
         let Err(shortage) = check(purpose) else { return Ok(()) };
-        if purpose == Purpose::AddsJob || !request.is_compound() {
-            // A new job may be equal to one that is held, and a single command with a job's id usually stores its result.
-            return Err((shortage, Vec::new()));
-        }
 
+        // A single command with a job's id usually stores its result.
+        let mut recorded = recorded_holds(workspace.dataset(), &workspace.effects()[start.effects..], request.is_compound());
         // No client knows the pops of this batch yet.
-        let mut recorded = recorded_holds(workspace.dataset(), &workspace.effects()[start.effects..]);
         recorded.retain(|id| id.position < self.next_hold.position);
         if !recorded.is_empty() && check(Purpose::TakesJob).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
     }

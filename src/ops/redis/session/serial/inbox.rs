@@ -2,11 +2,14 @@
 
 use super::notice::Notice;
 use super::request::Request;
+use crate::broken::mutant;
+use crate::ops::redis::receipt::Receipt;
 use crate::serial::HoldId;
 use futures_channel::oneshot;
 use futures_util::task::AtomicWaker;
 use std::future::poll_fn;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 /// A sequencer that is further behind reads the journal instead.
@@ -17,6 +20,10 @@ const NOTICES_MAX: usize = 64;
 pub(super) struct Inbox<T = Mail> {
     mail: Mutex<Option<T>>,
     reader: AtomicWaker,
+    /// True while the reader gets no response from its journal.
+    is_stalled: AtomicBool,
+    /// Counts the calls of [`Inbox::void_receipts`]. It changes only while `mail` is locked.
+    receipt_epoch: AtomicU64,
 }
 
 #[derive(Default)]
@@ -69,8 +76,43 @@ impl Inbox {
         });
     }
 
-    /// The delivered pops of which the sequencer has yet to learn.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    pub fn has_unread_requests(&self) -> bool {
+        self.lock().as_ref().is_some_and(|mail| !mail.requests.is_empty())
+    }
+
+    /// The receipt by which a connection reports the fate of a pop.
+    pub fn issue_receipt(self: Arc<Self>, id: HoldId) -> Receipt {
+        let epoch = self.receipt_epoch.load(Ordering::Relaxed);
+        Receipt::new(move |is_delivered| {
+            self.update(|mail| {
+                if !is_delivered {
+                    mail.undelivered.push(id);
+                } else if self.receipt_epoch.load(Ordering::Relaxed) == epoch {
+                    mail.delivered.push(id);
+                }
+            });
+        })
+    }
+
+    /// Leaves this peer's unconfirmed pops to time out, because a request has failed. A worker may have needed that request to
+    /// read or record any of their jobs, through any connection, and then drops the job.
+    pub fn void_receipts(&self) {
+        mutant!(UnrecordedPopConfirmed, return);
+        self.update(|mail| {
+            self.receipt_epoch.fetch_add(1, Ordering::Relaxed);
+            mail.delivered.clear();
+        });
+    }
+
+    /// The delivered pops of which the sequencer has yet to learn. None count during a stall, since their records may still fail.
     pub fn unread_deliveries(&self) -> Vec<HoldId> {
+        if self.is_stalled.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
         self.lock().as_ref().map(|mail| mail.delivered.clone()).unwrap_or_default()
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::serial::{Dataset, Effect, HoldId, KeyChange, Popped};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// The lengths of a job's id, such as a UUID. A shorter word could occur in a job by chance.
@@ -11,20 +12,37 @@ const ID_BYTES: RangeInclusive<usize> = 16..=128;
 /// A record is short, so only this many words of a write are compared with the jobs.
 const WORDS_MAX: usize = 16;
 
-/// The holds with an element that these effects store, whole or by its id.
-pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect]) -> Vec<HoldId> {
+/// The holds with an element that these effects store whole, or by its id if `accepts_id` is true.
+pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect], accepts_id: bool) -> Vec<HoldId> {
     let names = Vec::from_iter(effects.iter().flat_map(added_names).take(WORDS_MAX));
     let values = Vec::from_iter(effects.iter().flat_map(added_values).take(WORDS_MAX));
-    let is_recorded = |job: &Bytes| {
-        let is_stored_whole = job.len() >= *ID_BYTES.start() && (values.contains(&job) || names.contains(&job));
-        is_stored_whole || names.iter().any(|name| has_id(job, name) || has_id(name, job))
+    let is_stored_whole =
+        |job: &Bytes| job.len() >= *ID_BYTES.start() && (values.contains(&job) || (accepts_id && names.contains(&job)));
+
+    // A write to the queue itself adds a new job, which may be equal to a held one.
+    let written_keys = BTreeSet::from_iter(effects.iter().flat_map(Effect::keys));
+    let holds_with = |matches: &dyn Fn(&Bytes) -> bool| {
+        let holds = dataset.holds().iter().filter(|(_, hold)| !written_keys.contains(&hold.key));
+        Vec::from_iter(holds.filter(|(_, hold)| has_job(&hold.popped, matches)).map(|(id, _)| *id))
     };
 
-    let recorded = dataset.holds().iter().filter(|(_, hold)| match &hold.popped {
-        Popped::Elements(_, jobs) | Popped::SetMembers(jobs) => jobs.iter().any(is_recorded),
-        Popped::Members(jobs) => jobs.iter().any(|job| is_recorded(&job.name)),
-    });
-    recorded.map(|(id, _)| *id).collect()
+    let mut recorded = holds_with(&is_stored_whole);
+    if accepts_id {
+        for name in &names {
+            // A word that several jobs have, such as the name of their task, is no id.
+            if let [id] = holds_with(&|job| has_id(job, name) || has_id(name, job))[..] {
+                recorded.push(id);
+            }
+        }
+    }
+    recorded
+}
+
+fn has_job(popped: &Popped, matches: &dyn Fn(&Bytes) -> bool) -> bool {
+    match popped {
+        Popped::Elements(_, jobs) | Popped::SetMembers(jobs) => jobs.iter().any(matches),
+        Popped::Members(jobs) => jobs.iter().any(|job| matches(&job.name)),
+    }
 }
 
 fn has_id(text: &[u8], id: &[u8]) -> bool {

@@ -3,7 +3,7 @@
 //! A connection's `client` puts a `request` into the `inbox` of its database. That database's `sequencer` takes the requests that
 //! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
 //! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`). Its `notifier` passes the
-//! journal's keyspace events to subscribers, and `recovery` deals with a damaged journal.
+//! journal's keyspace events to subscribers. `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
 
 mod batch;
 pub(super) mod client;
@@ -15,6 +15,7 @@ mod job_records;
 mod new_entries;
 mod notice;
 mod notifier;
+mod outage;
 mod program;
 mod recovery;
 mod relay;
@@ -47,6 +48,7 @@ use notice::Notice;
 use sequencer::Sequencer;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The settings of one peer's serial databases.
@@ -76,6 +78,7 @@ pub struct SerialDatabases {
     settings: SerialSettings,
     inboxes: [Arc<Inbox>; DatabaseId::COUNT],
     pub(crate) usage: Arc<SerialUsage>,
+    is_peer_stopping: AtomicBool,
 }
 
 impl std::fmt::Debug for SerialDatabases {
@@ -88,7 +91,7 @@ impl SerialDatabases {
     /// Each answers requests while [`SerialDatabases::serve`] runs for it.
     pub fn new(settings: SerialSettings) -> Arc<SerialDatabases> {
         let usage = Arc::new(SerialUsage::new(settings.memory_bytes_max));
-        Arc::new(SerialDatabases { settings, inboxes: Default::default(), usage })
+        Arc::new(SerialDatabases { settings, inboxes: Default::default(), usage, is_peer_stopping: AtomicBool::new(false) })
     }
 
     /// Serves a database until [`SerialDatabases::stop`]. `backend` must have all rights. The time of scripts is counted in steps.
@@ -151,6 +154,15 @@ impl SerialDatabases {
     /// Takes the alarms for the journals that this peer has truncated since the last call.
     pub fn take_losses(&self) -> Vec<String> {
         self.usage.condition.take_losses()
+    }
+
+    /// Ends the waits for a majority, so that the connections of a stopping peer can close.
+    pub(crate) fn on_peer_stopping(&self) {
+        self.is_peer_stopping.store(true, Ordering::Relaxed);
+    }
+
+    fn is_peer_stopping(&self) -> bool {
+        self.is_peer_stopping.load(Ordering::Relaxed)
     }
 
     /// Makes every database commit what it knows of its pops, and end. Call it once all connections have closed.

@@ -6,6 +6,7 @@
 use super::notice::Notice;
 use super::sequencer::Sequencer;
 use crate::broken::mutant;
+use crate::limits::SERIAL_HOLD_MS;
 use crate::message::{PlainReply, PlainRequest, RequestError, ViewState};
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
@@ -48,7 +49,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         };
 
         let timeout = if self.earlier_copy.is_some() { RESCUE_TIMEOUT_WITH_COPY } else { RESCUE_TIMEOUT };
-        if waiting_since.is_some_and(|since| now >= since + timeout) {
+        // A raised `--script-time` extends the timeout of holds, for the same reason.
+        let for_scripts = self.databases.settings.hold_timeout.saturating_sub(Duration::from_millis(SERIAL_HOLD_MS));
+        if waiting_since.is_some_and(|since| now >= since + timeout + for_scripts) {
             if let Err(failure) = self.truncate(&catalog).await {
                 tracing::debug!(db = %self.journal.database, %failure, "a damaged journal was not truncated; trying again");
             }

@@ -52,6 +52,11 @@ impl ReplyRoom {
         }
     }
 
+    /// True from [`ReplyRoom::ask`] until [`ReplyRoom::give_back`].
+    pub fn is_wanted(&self) -> bool {
+        self.wanted_bytes.load(SeqCst) > 0
+    }
+
     /// True until the connection has reserved what the sequencer has asked for.
     pub fn is_awaited(&self) -> bool {
         self.wanted_bytes.load(SeqCst) > self.reserved_bytes.load(SeqCst)

@@ -67,7 +67,12 @@ pub(super) struct Reply {
 
 impl Request {
     pub fn is_abandoned(&self) -> bool {
-        self.reply.is_canceled() || self.requester.as_ref().is_some_and(|requester| requester.has_given_up())
+        self.reply.is_canceled() || self.is_given_up()
+    }
+
+    /// True if the client has left while a pause or a cut held the request up.
+    pub fn is_given_up(&self) -> bool {
+        self.requester.as_ref().is_some_and(|requester| requester.has_given_up())
     }
 
     /// True if nobody will read the reply.

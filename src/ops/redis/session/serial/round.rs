@@ -3,8 +3,8 @@
 //! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a read of the head instead,
 //! which must begin after its last request has arrived.
 
-use super::batch::{Batch, Outcome, Results, Scope};
-use super::holds::Fate;
+use super::batch::{Batch, Outcome, Scope};
+use super::outage::{journal_unavailable, watch_for_stall};
 use super::request::{Program, Request};
 use super::sequencer::Sequencer;
 use super::waiters::with_timeouts;
@@ -15,13 +15,14 @@ use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::message::{FailureKind, RequestError};
 use crate::ops::Runtime;
+use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::lock::Locked;
-use crate::ops::redis::receipt::Receipt;
 use crate::ops::redis::response::Response;
 use crate::serial::{Effect, Head, Replay};
+use bytes::Bytes;
 use futures_util::future::{Either, select};
 use std::cell::RefCell;
 use std::pin::pin;
@@ -74,7 +75,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let result = if batch.record.effects.is_empty() {
                 self.confirm(batch, is_current, &mut lock).await
             } else {
-                self.commit(batch).await
+                self.commit(batch, &mut lock).await
             };
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
@@ -113,6 +114,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     fn dismiss_abandoned(&mut self) {
+        if self.queue.iter().any(Request::is_given_up) {
+            self.inbox().void_receipts();
+        }
         for request in self.queue.extract_if(.., |request| request.is_abandoned()) {
             request.respond(ErrorCode::Unavailable.reply("the command was held up, and its client has left; nothing was written"));
         }
@@ -129,7 +133,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Ok(if self.copy.head == head { self.finish(batch) } else { Attempt::Discarded })
     }
 
-    async fn commit(&mut self, mut batch: Batch) -> Result<Attempt, RequestError> {
+    async fn commit(&mut self, mut batch: Batch, lock: &mut Option<Locked<B>>) -> Result<Attempt, RequestError> {
         let journal = self.journal;
         let base = self.copy.head;
         if self.copy.is_inside_record() && self.stalled_head != Some(base) {
@@ -141,20 +145,24 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let fragments = batch.record.fragments(journal.settings.fragment_bytes);
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
-        let result = self.await_peer(journal.backend.on_behalf_of(writers.clone(), journal.append(base, &fragments))).await;
+        let append = journal.backend.on_behalf_of(writers.clone(), journal.append(base, &fragments));
 
-        match result {
-            Ok(Some(head)) => {
-                self.adopt(head, &batch);
-                self.notifier.on_commit(&self.copy, &batch.record.effects);
-                self.announce(fragments.first().filter(|_| fragments.len() == 1).cloned(), Vec::new());
-                Ok(self.finish(batch))
-            }
+        match self.await_peer(watch_for_stall(self.inbox(), self.runtime(), append)).await {
+            Ok(Some(head)) => Ok(self.finish_commit(head, batch, &fragments)),
             Ok(None) => Ok(Attempt::Discarded),
             Err(failure) if failure.kind == FailureKind::Unknown => {
                 mutant!(UnknownBatchKept, self.adopt(self.copy.head, &batch));
-                self.report_unknown(batch.results, &failure);
-                Err(RequestError::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written"))
+                *lock = None;
+                self.is_behind = true;
+
+                match Box::pin(self.await_resolution(base, &fragments, &batch.results)).await {
+                    Resolution::Committed(head) => Ok(self.finish_commit(head, batch, &fragments)),
+                    Resolution::Discarded => Ok(Attempt::Discarded),
+                    Resolution::Unknown => {
+                        self.report_unknown(batch.results, &failure);
+                        Err(journal_unavailable())
+                    }
+                }
             }
             // The peer has refused the commit for the sake of one client. The others run again without it.
             Err(_) if writers.has_given_up() => Ok(Attempt::Discarded),
@@ -166,12 +174,22 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
     }
 
+    fn finish_commit(&mut self, head: Head, batch: Batch, fragments: &[Bytes]) -> Attempt {
+        self.adopt(head, &batch);
+        self.notifier.on_commit(&self.copy, &batch.record.effects);
+        self.announce(fragments.first().filter(|_| fragments.len() == 1).cloned(), Vec::new());
+        self.finish(batch)
+    }
+
     /// Runs the batch again after full disks have refused it, so that only its writes fail.
     async fn serve_reads(&mut self, refusal: &RequestError) -> Result<Attempt, RequestError> {
         self.is_backing_off = true;
         self.catch_up().await?;
 
         let batch = self.run_batch(self.batch_time()?, Scope::ReadsOnly(refusal)).await;
+        if self.queue.iter().any(|request| request.may_write) {
+            self.inbox().void_receipts();
+        }
         Ok(self.finish(batch))
     }
 
@@ -189,6 +207,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.watches.observe(effect);
         }
 
+        for (id, no_room) in results.postponed {
+            self.waiters.postpone(id, no_room);
+        }
         for (id, outcome) in results.served {
             let request = self.waiters.remove(id);
             self.deliver(request, outcome);
@@ -204,10 +225,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Attempt::Done
     }
 
-    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, is_postponed, .. }: Outcome) {
-        if is_postponed {
-            return self.queue.push(request);
-        }
+    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, .. }: Outcome) {
         if let Some(wait) = wait {
             return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }
@@ -216,27 +234,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         if let Some(id) = hold {
-            let inbox = self.inbox().clone();
-            let receipt = Receipt::new(move |is_delivered| {
-                inbox.update(|mail| if is_delivered { mail.delivered.push(id) } else { mail.undelivered.push(id) });
-            });
+            let receipt = self.inbox().clone().issue_receipt(id);
             mutant!(PopConfirmedEarly, receipt.clone().confirm());
             reply.response = Response::Held(Box::new(reply.response), receipt);
         }
         request.respond(reply);
-    }
-
-    /// Answers the requests whose effects may have been committed. A pop counts as not run, since its elements will return.
-    fn report_unknown(&mut self, results: Results, failure: &RequestError) {
-        let holds = results.queued.iter().chain(results.served.values()).filter_map(|outcome| outcome.hold);
-        self.holds.record(&Vec::from_iter(holds), Fate::Undelivered);
-
-        let mut outcomes = results.queued.iter();
-        let queued =
-            self.queue.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.has_effects && outcome.hold.is_none()));
-        let served = results.served.iter().filter(|(_, outcome)| outcome.has_effects && outcome.hold.is_none());
-        for request in queued.chain(served.map(|(id, _)| self.waiters.remove(*id))) {
-            request.respond(Response::from(failure.clone()));
-        }
     }
 }

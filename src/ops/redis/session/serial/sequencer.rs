@@ -4,6 +4,7 @@ use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
 use super::notice::{Notice, Outbox};
 use super::notifier::{self, Notifier};
+use super::outage::watch_for_stall;
 use super::recovery::Damage;
 use super::request::Request;
 use super::waiters::{Waiters, with_timeouts};
@@ -65,7 +66,7 @@ pub(super) struct Sequencer<'a, B> {
     pub notifier: Notifier,
     pub outbox: Outbox<'a>,
     /// The callers that wait for the copy to catch up.
-    refreshes: Vec<oneshot::Sender<()>>,
+    pub refreshes: Vec<oneshot::Sender<()>>,
     /// Set while the journal cannot be loaded.
     pub damage: Option<Damage>,
     /// The copy that could not be continued, until another has been loaded.
@@ -192,6 +193,11 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.is_behind = true;
         self.needs_upkeep = false;
 
+        // A request that has not been read yet is about to fail too, by which time the confirmations behind it have been read.
+        if !self.queue.is_empty() || self.inbox().has_unread_requests() {
+            self.inbox().void_receipts();
+        }
+
         let flush = self.queue.iter().position(Request::is_flush).filter(|_| failure.kind == FailureKind::Storage);
         for request in self.queue.drain(..flush.unwrap_or(self.queue.len())) {
             request.respond(Response::from(failure.clone()));
@@ -212,7 +218,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
     fn tick(&mut self, now: Duration, compactor: &Inbox<Offer>) {
         self.is_backing_off = self.refreshes.is_empty() && self.damage.as_ref().is_some_and(|damage| now < damage.retry_at);
-        self.waiters.dismiss_closing();
+        self.waiters.dismiss_closing(|_| true);
         self.watches.prune();
         self.outbox.poll();
         self.holds.prune(&self.copy);
@@ -250,10 +256,14 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.on_notice(notice);
         }
 
+        self.waiters.resume_postponed(&self.copy.dataset);
+
         self.needs_upkeep |= !undelivered.is_empty();
         self.holds.record(&undelivered, Fate::Undelivered);
-        self.holds.record(&delivered, Fate::Delivered);
-        if !delivered.is_empty() {
+
+        // A request that its client has given up is about to be dismissed, which voids these receipts too.
+        if !delivered.is_empty() && !self.queue.iter().any(Request::is_given_up) {
+            self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
             self.announce(None, delivered);
         }
@@ -303,7 +313,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
-        let result = self.read_journal().await;
+        let result = watch_for_stall(self.inbox(), self.runtime(), self.read_journal()).await;
 
         let has_responded = !matches!(&result, Err(CatchUpError::Failed(failure)) if failure.kind != FailureKind::Storage);
         let refreshes = std::mem::take(&mut self.refreshes);

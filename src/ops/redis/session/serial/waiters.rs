@@ -1,5 +1,6 @@
 //! The blocked commands of one peer. Those of a key are served first in, first out; there is no order between peers.
 
+use super::reply_room::NoRoom;
 use super::request::{Program, Request};
 use crate::broken::mutant;
 use crate::message::key_name;
@@ -34,6 +35,8 @@ pub(super) struct Waiters {
     pub changed: BTreeSet<Bytes>,
     /// For each XREAD that a committed record has satisfied, the state after that record. A later one may delete the entries.
     satisfied_reads: BTreeMap<WaiterId, Dataset>,
+    /// The commands that have asked their connections for the memory of a reply.
+    postponed: BTreeSet<WaiterId>,
     last_id: WaiterId,
 }
 
@@ -77,6 +80,7 @@ impl Waiters {
             self.by_deadline.remove(&(deadline, id));
         }
         self.satisfied_reads.remove(&id);
+        self.postponed.remove(&id);
 
         for (name, awaited) in &waiter.keys {
             let Some(queues) = self.by_key.get_mut(name) else { continue };
@@ -103,9 +107,42 @@ impl Waiters {
         self.satisfied_reads.iter().filter_map(|(id, dataset)| Some((*id, self.request(*id)?, dataset)))
     }
 
-    /// A waiter's request, unless it is about to be dismissed.
+    /// The request of a command that is waiting.
+    pub fn get(&self, id: WaiterId) -> &Request {
+        &self.all[&id].request
+    }
+
+    /// A waiter's request, unless it waits for memory or is about to be dismissed.
     fn request(&self, id: WaiterId) -> Option<&Request> {
-        Some(&self.all[&id].request).filter(|request| request.may_wait())
+        Some(self.get(id)).filter(|request| request.may_wait() && !request.reply_room.is_awaited())
+    }
+
+    /// Makes a command wait for the memory of its reply, unless it has timed out meanwhile.
+    pub fn postpone(&mut self, id: WaiterId, no_room: NoRoom) {
+        let Some(waiter) = self.all.get(&id) else { return };
+        waiter.request.reply_room.ask(no_room);
+        self.postponed.insert(id);
+
+        // A read that has its entries must not reply that there were none.
+        if let Some(deadline) = waiter.deadline
+            && self.satisfied_reads.contains_key(&id)
+        {
+            self.by_deadline.remove(&(deadline, id));
+        }
+    }
+
+    /// Lets the postponed commands run that now have their memory. One whose data has gone meanwhile gives the memory back.
+    pub fn resume_postponed(&mut self, dataset: &Dataset) {
+        self.postponed.retain(|id| {
+            let Waiter { request, keys, .. } = &self.all[id];
+            let has_data = self.satisfied_reads.contains_key(id) || keys.iter().any(|(name, it)| it.holds(dataset, name));
+            if !has_data {
+                request.reply_room.give_back();
+            } else if !request.reply_room.is_awaited() {
+                self.changed.extend(keys.iter().map(|(name, _)| name.clone()));
+            }
+            request.reply_room.is_wanted()
+        });
     }
 
     /// The keys whose waiters an effect may satisfy.
@@ -176,8 +213,11 @@ impl Waiters {
         self.by_deadline.extend(self.suspended.drain(..).filter(|(_, id)| self.all.contains_key(id)));
     }
 
-    pub fn dismiss_closing(&mut self) {
-        for id in Vec::from_iter(self.all.iter().filter(|(_, waiter)| !waiter.request.may_wait()).map(|(id, _)| *id)) {
+    /// Ends the commands whose connections are closing, as far as `may_end` allows.
+    pub fn dismiss_closing(&mut self, may_end: impl Fn(&WaiterId) -> bool) {
+        for id in
+            Vec::from_iter(self.all.iter().filter(|(id, waiter)| may_end(id) && !waiter.request.may_wait()).map(|(id, _)| *id))
+        {
             self.remove(id).respond(ErrorCode::Unavailable.reply("the connection is closing, so the command no longer waits"));
         }
     }

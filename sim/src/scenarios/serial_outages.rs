@@ -1,0 +1,132 @@
+//! Directed runs in which the journal of a serial database does not respond to peer c. Peer a is its proposer.
+
+use super::directed::{SECOND, wait};
+use super::ring_changes::finish;
+use super::serial::{bulk, call, check, check_fails, expect_reply, send, start_owners};
+use super::transactions::hold;
+use crate::oracle::Violation;
+use crate::world::World;
+use crate::world::serial::HOLD_TIMEOUT;
+use crate::world::tasks::Promise;
+use henge::consensus::ConsensusMessage;
+use henge::unstable::redis::Response::{self, Integer};
+
+/// Longer than the deadline of a commit.
+const OUTAGE: u64 = 7 * SECOND;
+
+fn drop_held_messages(world: &mut World) {
+    world.take_held_messages();
+    world.stop_intercepting();
+}
+
+/// A commit of c never arrives. Its client waits, while a later one is refused.
+pub(super) fn commit_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "INCR count", Integer(1));
+    hold(&mut world, move |from, _, _| from == c);
+    let waiting = send(&mut world, c, "INCR count");
+    wait(&mut world, OUTAGE);
+    check_fails(&mut world, c, "INCR count", "nothing was written");
+
+    drop_held_messages(&mut world);
+    expect_reply(&mut world, waiting, Integer(2));
+    check(&mut world, b, "GET count", bulk("2"));
+    finish(world)
+}
+
+/// The replies to two commits of c are lost: a whole record, and the first entry of a long one.
+pub(super) fn reply_to_a_commit_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    for (job, length) in [("short".to_string(), 1), ("x".repeat(1_000), 2)] {
+        check(&mut world, c, "LLEN jobs", Integer(length - 1));
+        hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
+        let waiting = send(&mut world, c, &format!("LPUSH jobs {job}"));
+        wait(&mut world, OUTAGE);
+
+        drop_held_messages(&mut world);
+        expect_reply(&mut world, waiting, Integer(length));
+        check(&mut world, b, "LLEN jobs", Integer(length));
+    }
+    finish(world)
+}
+
+/// The writes of c are delayed beyond their deadline, while its reads pass.
+pub(super) fn commit_arrives_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "INCR count", Integer(1));
+    wait(&mut world, SECOND);
+    hold(&mut world, move |from, _, message| from == c && has_ticket(message));
+    let waiting = send(&mut world, c, "INCR count");
+    wait(&mut world, OUTAGE);
+
+    world.stop_intercepting();
+    for message in world.take_held_messages() {
+        world.deliver_held(vec![message]);
+        wait(&mut world, SECOND / 10);
+    }
+    expect_reply(&mut world, waiting, Integer(2));
+    check(&mut world, b, "GET count", bulk("2"));
+    finish(world)
+}
+
+/// Only writes have tickets. The fields of a proposal are private.
+fn has_ticket(message: &ConsensusMessage) -> bool {
+    format!("{message:?}").contains("Ticket")
+}
+
+/// A commit of c is lost, and b then runs the same command when its clock shows the same millisecond.
+pub(super) fn equal_record_wins(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, b, "INCR count", Integer(1));
+    check(&mut world, c, "GET count", bulk("1"));
+    wait(&mut world, SECOND);
+
+    let shown_time = world.time + 30 * SECOND;
+    hold(&mut world, move |from, _, _| from == c);
+    let lost = increment_at(&mut world, c, shown_time);
+    wait(&mut world, OUTAGE);
+    let winner = increment_at(&mut world, b, shown_time);
+    expect_reply(&mut world, winner, Integer(2));
+
+    drop_held_messages(&mut world);
+    expect_reply(&mut world, lost, Integer(3));
+    finish(world)
+}
+
+/// Sends INCR, whose batch runs at a later time by the peer's clock. The other clocks would follow one that stayed ahead.
+fn increment_at(world: &mut World, node: usize, shown_time: u64) -> Promise<Response> {
+    const MILLISECOND: u64 = SECOND / 1_000;
+    let batch_time = world.time + 10 * MILLISECOND;
+    let reply = send(world, node, "INCR count");
+
+    // The peer has asked for the lock, and finds the grant when it resumes.
+    wait(world, MILLISECOND / 10);
+    world.nodes[node].paused_until = batch_time;
+    world.nodes[node].clock.set_wall_offset(world.time, ((shown_time - batch_time) / MILLISECOND) as i64);
+    world.run_to(batch_time + MILLISECOND);
+    world.nodes[node].clock.set_wall_offset(world.time, 0);
+    reply
+}
+
+/// A worker at c cannot record its job through a second connection, while its first one confirms the pop.
+pub(super) fn record_of_a_job_is_refused(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, _, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "LPUSH jobs job", Integer(1));
+    let popped = call(&mut world, c, "RPOP jobs");
+
+    hold(&mut world, move |from, _, _| from == c);
+    send(&mut world, c, "LLEN jobs");
+    wait(&mut world, SECOND / 10);
+    let record = send(&mut world, c, "HSET unacked 1 job");
+    wait(&mut world, 2 * SECOND);
+    if let Some(Response::Held(_, receipt)) = popped {
+        receipt.confirm();
+    }
+    world.join(record);
+
+    drop_held_messages(&mut world);
+    wait(&mut world, OUTAGE + HOLD_TIMEOUT);
+    check(&mut world, a, "EXISTS unacked", Integer(0));
+    check(&mut world, a, "LLEN jobs", Integer(1));
+    finish(world)
+}
