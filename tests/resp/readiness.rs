@@ -39,7 +39,8 @@ async fn a_cut_off_peer_fails_ping_and_closes_only_connections_whose_commands_ha
 
     for redis in [&mut serial, &mut sharded] {
         wait_for_reply(redis, "PING", "-LOADING the peer is cut off").await;
-        assert_contains(&redis.call("SENTINEL MASTERS").await, &["-UNAVAILABLE the peer is cut off"]);
+        assert_eq!(redis.call("SENTINEL MASTERS").await, "[]");
+        assert_contains(&redis.call("SENTINEL MASTER mymaster").await, &["-UNAVAILABLE the peer is cut off"]);
 
         // A client that resent these pipelines would publish twice.
         for refused in ["PING", "GET count"] {

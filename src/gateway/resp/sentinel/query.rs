@@ -46,7 +46,9 @@ impl Query {
             (Subcommand::Masters, Ok(members)) => {
                 Response::Array(sentinel.names.iter().map(|name| describe_master(name, &self.own, members.len() - 1)).collect())
             }
-            (Subcommand::Master(_) | Subcommand::Masters, Err(reason)) => {
+            // After an error, redis-py 7 would not ask the next peer.
+            (Subcommand::Masters, Err(_)) => Response::Array(Vec::new()),
+            (Subcommand::Master(_), Err(reason)) => {
                 return Some(Err(refusal(ErrorCode::Unavailable, &reason)));
             }
         };
