@@ -85,7 +85,7 @@ pub const CATCH_UP_BYTES_MAX: usize = 32 << 10;
 
 /// Interval between a peer's heartbeats on a busy link (milliseconds).
 pub(crate) const HEARTBEAT_INTERVAL_MS: u64 = 100;
-/// The same on an idle link.
+/// Interval between a peer's heartbeats on an idle link (milliseconds).
 pub(crate) const IDLE_HEARTBEAT_INTERVAL_MS: u64 = 1_000;
 /// A link is idle after this long without a request or response (milliseconds). By then no request waits for it.
 pub(crate) const LINK_IDLE_MS: u64 = REQUEST_DEADLINE_MS;
@@ -264,7 +264,7 @@ pub(crate) const EXPIRY_PULL_LEAD_MS: u64 = 8_000;
 pub(crate) const RECLAIM_ALARM_MS: u64 = 60_000;
 /// Without a majority read, a coordinator compacts its amounts of a counter only once it has this many.
 pub(crate) const AMOUNTS_KEPT: usize = 8;
-/// Each loss of contact leaves some amounts uncompacted, up to this many.
+/// The most amounts of a counter that are left uncompacted. Each loss of contact leaves some.
 pub(crate) const AMOUNTS_KEPT_MAX: usize = 64;
 /// After this long in contact, hints and pulls have brought a replica the deletes that it had missed (milliseconds).
 pub(crate) const STEADY_CONTACT_MS: u64 = 60_000;
@@ -349,7 +349,7 @@ pub const CHECKPOINT_BATCH_BYTES: u64 = 8 << 20;
 pub const CHECKPOINT_BATCH_FILES: usize = 32;
 /// Compaction starts when garbage exceeds the live bytes divided by this. Allowing less garbage increases write amplification.
 pub const COMPACTION_GARBAGE_DIVISOR: u64 = 5;
-/// The same divisor for an idle store.
+/// Replaces [`COMPACTION_GARBAGE_DIVISOR`] in an idle store.
 pub const COMPACTION_GARBAGE_DIVISOR_IDLE: u64 = 10;
 /// Garbage that is always tolerated (bytes), so that small stores are not compacted.
 pub const COMPACTION_BYTES_MIN: u64 = 64 << 20;
@@ -403,8 +403,8 @@ pub const EXCHANGE_ROUND_MS: u64 = 60_000;
 pub const EXCHANGE_BURST_MS: u64 = 1_000;
 /// Maximum concurrent pulls per peer. Each holds a clock and its pending keys and prefixes.
 pub const PULLS_MAX: usize = 32;
-/// The same while contexts make memory scarce. Until it ends, a pull holds a context for each key of its partition that has changed.
-/// After a cache has turned over, that is about 2% of the memory with 256 partitions.
+/// Maximum concurrent pulls while contexts make memory scarce. Until it ends, a pull holds a context for each key of its partition
+/// that has changed. After a cache has turned over, that is about 2% of the memory with 256 partitions.
 pub(crate) const COSTLY_PULLS_MAX: usize = 4;
 /// Maximum finished pulls waiting to become durable. Applies backpressure when the disk is full or slow.
 pub const PULLS_AWAITING_SYNC_MAX: usize = 1_000;
@@ -445,7 +445,8 @@ pub const WALK_LOCAL_ONLY_KEYS_MAX: usize = 64;
 pub const FETCH_KEYS_MAX: usize = 128;
 /// Approximate maximum size of a response to `FetchEntries` (bytes). One entry is always allowed.
 pub const FETCH_RESPONSE_BYTES: usize = 1 << 20;
-/// The same for a request of more than `FETCH_KEYS_MAX` keys, so that more of those fit the window of a distant peer.
+/// Replaces [`FETCH_RESPONSE_BYTES`] for a request of more than `FETCH_KEYS_MAX` keys, so that more of those fit the window of a
+/// distant peer.
 pub(crate) const WIDE_FETCH_RESPONSE_BYTES: usize = 256 << 10;
 /// Approximate size of one page of explicit contexts (bytes).
 pub const CONTEXT_PAGE_BYTES: usize = 256 << 10;

@@ -100,7 +100,8 @@ impl<T> Sequence<T> {
         self.descend(|child| is_before(child.at(0)), &is_before)
     }
 
-    /// The same, if `is_before` holds for all items with a lower sort prefix than this, and for none with a higher one.
+    /// Like [`Self::partition_point`], if `is_before` holds for all items with a lower sort prefix than this, and for none with a
+    /// higher one.
     pub fn partition_point_at(&self, prefix: u64, is_before: impl Fn(&T) -> bool) -> usize {
         self.descend(|child| child.first_prefix < prefix || (child.first_prefix == prefix && is_before(child.at(0))), &is_before)
     }

@@ -28,7 +28,7 @@ pub struct Interruptions {
     outage_until_ms: AtomicU64,
     /// Connections from before this time may have been written to during the outage.
     opened_before_ms: AtomicU64,
-    /// Such input may arrive until this time.
+    /// Input that was written during the outage may arrive until this time.
     arrives_before_ms: AtomicU64,
 }
 

@@ -30,7 +30,8 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Each ranking keeps `limit` rows. A key's requests are spread over the peers, so they are added up before that.
+    /// Combines the peers' reports into rankings of `limit` rows. A key's requests are spread over the peers, so they are added up
+    /// before a ranking is cut.
     pub fn of(peers: &[(String, Result<&Report, String>)], limit: usize) -> Summary {
         let reports = || peers.iter().filter_map(|(name, report)| Some((name, *report.as_ref().ok()?)));
 

@@ -22,7 +22,7 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    /// Their approximate memory.
+    /// The approximate memory of the differences, in bytes.
     pub(super) fn bytes(&self) -> usize {
         const ITEM_BYTES: usize = 64;
 

@@ -68,7 +68,7 @@ pub(crate) enum GrantError {
 }
 
 impl Grant {
-    /// These rights on all keys.
+    /// A grant of these rights on all keys.
     pub fn of(rights: Rights) -> Grant {
         Grant { rights, prefixes: Vec::new() }
     }

@@ -36,7 +36,7 @@ pub enum AccessReply {
     Tokens(Vec<TokenRecord>),
     /// The change is in effect at this peer. The members are listed by name.
     Changed {
-        /// Those that have it on disk.
+        /// The members that have the change on disk.
         stored: Vec<String>,
         /// The others. They get it when they are reachable.
         pending: Vec<String>,
@@ -73,7 +73,7 @@ pub struct SecurityReport {
 pub struct TlsReport {
     /// False if it also accepts plaintext.
     pub is_required: bool,
-    /// Its certificate, or an intermediate one that expires earlier.
+    /// The peer's certificate, or an intermediate one that expires earlier.
     pub certificate: Validity,
     /// The CA that issued it.
     pub ca: Validity,
@@ -82,9 +82,9 @@ pub struct TlsReport {
 /// The validity period of a certificate, in Unix seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Validity {
-    /// Its start.
+    /// The start of the period of validity.
     pub not_before: i64,
-    /// Its end.
+    /// The end of the period of validity.
     pub not_after: i64,
 }
 

@@ -31,7 +31,7 @@ pub struct TokenRecord {
     pub name: String,
     /// The hash of its text.
     pub hash: TokenHash,
-    /// Its rights.
+    /// The token's rights.
     pub grant: Grant,
     /// When it was created, in Unix milliseconds.
     pub created_ms: u64,

@@ -7,9 +7,9 @@ use twox_hash::XxHash3_64;
 
 /// The format that every release reads.
 pub const FORMAT: u32 = 1;
-/// The same, except that values may have attributes. An older release would not recognize the manifests among them.
+/// The format in which values may have attributes. An older release would not recognize the manifests among them.
 pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
-/// The same, with keys of numbered databases, which an earlier release would report as damage.
+/// The format that also has keys of numbered databases, which an earlier release would report as damage.
 pub(crate) const FORMAT_DATABASES: u32 = 3;
 /// The format of a backup that has serial databases.
 pub(crate) const FORMAT_SERIAL: u32 = 4;

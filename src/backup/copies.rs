@@ -18,7 +18,7 @@ pub enum CopiesError {
     /// There is none.
     #[error("no data directory was given")]
     Empty,
-    /// These two belong to different clusters.
+    /// The two named directories belong to different clusters.
     #[error("{0} and {1} belong to different clusters; give the directories of only one")]
     DifferentClusters(String, String),
     /// A file of this one cannot be read.
@@ -29,7 +29,7 @@ pub enum CopiesError {
 /// The partitions that too few of the copies hold.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Coverage {
-    /// Those without a complete replica.
+    /// The number of partitions without a complete replica.
     pub missing: u64,
     /// The others that have too few to be sure of every write that a majority acknowledged.
     pub below_quorum: u64,
@@ -48,7 +48,7 @@ impl<D: Disk> Copies<D> {
         }
     }
 
-    /// Their cluster.
+    /// The cluster to which the directories belong.
     pub fn cluster(&self) -> ClusterId {
         self.0[0].1.cluster()
     }
@@ -58,7 +58,7 @@ impl<D: Disk> Copies<D> {
         self.0.iter().any(|(_, store)| store.allows_attributes())
     }
 
-    /// Its partitions.
+    /// All partitions of the cluster.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = PartitionId> + use<D> {
         (0..self.0[0].1.partitions()).map(PartitionId)
     }

@@ -24,16 +24,16 @@ pub enum ReadError {
     /// The input failed.
     #[error("cannot be read: {0}")]
     Io(#[from] std::io::Error),
-    /// It does not start like a backup.
+    /// The file does not start like a backup.
     #[error("is not a henge backup, or its first bytes are damaged")]
     NotABackup,
-    /// It has a format that this release does not know.
+    /// The file has a format that this release does not know.
     #[error("has backup format {0}, and this release reads only formats up to {FORMAT_SERIAL}; use a newer henge")]
     Newer(u32),
-    /// It ends early, after this many bytes.
+    /// The file ends early, after this many bytes.
     #[error("is unfinished: it ends at byte {0}, so the backup or a copy of it was interrupted")]
     Unfinished(u64),
-    /// Its contents are wrong.
+    /// The file's contents are wrong.
     #[error("is damaged in the block at byte {offset}: {reason}")]
     Damaged {
         /// The start of the block.

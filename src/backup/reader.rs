@@ -19,7 +19,7 @@ pub enum Record {
     Key {
         /// The key.
         key: Bytes,
-        /// Its versions, whose values are not validated.
+        /// The key's versions, whose values are not validated.
         snapshot: KeySnapshot,
         /// The encoding of `snapshot`.
         packed: Bytes,
@@ -97,7 +97,7 @@ impl<R: Read> Reader<R> {
         &self.origin
     }
 
-    /// Its format version.
+    /// The backup's format version.
     pub(crate) fn format(&self) -> u32 {
         self.stream.blocks.format
     }

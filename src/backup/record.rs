@@ -29,7 +29,7 @@ pub struct Totals {
     pub keys: u64,
     /// Large objects.
     pub objects: u64,
-    /// Their total size.
+    /// The total size of the large objects, in bytes.
     pub object_bytes: u64,
 }
 
@@ -43,7 +43,7 @@ pub struct Losses {
 }
 
 impl Totals {
-    /// These totals and one more key.
+    /// Returns the totals with one more key counted.
     pub(super) fn with(self, snapshot: &KeySnapshot) -> Totals {
         snapshot.objects().fold(Totals { keys: self.keys + 1, ..self }, |totals, object| Totals {
             objects: totals.objects + 1,

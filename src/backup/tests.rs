@@ -49,7 +49,7 @@ fn read_all(file: &[u8]) -> Result<Vec<Record>, ReadError> {
     Ok(records)
 }
 
-/// Both ways to read a file must fail.
+/// The errors from both ways to read a file, each of which must fail.
 fn errors(file: &[u8]) -> [ReadError; 2] {
     [read_all(file).unwrap_err(), check_blocks(file).unwrap_err()]
 }

@@ -13,11 +13,11 @@ const LOOKUP_DEADLINE_MS: u32 = 2_000;
 /// How a command uses the path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// It reads or removes an existing value.
+    /// The command reads or removes an existing value.
     Existing,
-    /// It sets the path, which is often new.
+    /// The command sets the path, which is often new.
     Set,
-    /// It increments a counter, which may be new.
+    /// The command increments a counter, which may be new.
     Increment,
 }
 

@@ -76,7 +76,7 @@ struct Summary {
     inexact: Tally<InexactKey>,
     losses: BTreeMap<Loss, u64>,
     uninspected: u64,
-    /// Those that are in use, and are not in this export.
+    /// The serial databases that are in use, and are not in this export.
     serial_databases: Vec<usize>,
 }
 

@@ -137,7 +137,7 @@ async fn run_workers<F: Future<Output = ()> + Send + 'static>(workers: usize, wo
 
 struct Input {
     reader: Box<dyn Read + Send>,
-    /// That of a regular file.
+    /// The input's size in bytes, if it is a regular file.
     length: Option<u64>,
     is_snapshot: bool,
 }

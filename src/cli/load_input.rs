@@ -100,9 +100,9 @@ pub enum Content {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Malformed {
-    /// One-based.
+    /// The line number, from 1.
     pub line: u64,
-    /// One-based: a character in JSON, and a cell in a table.
+    /// The position in the line, from 1: a character in JSON, and a cell in a table.
     pub column: usize,
     /// The cause and the remedy.
     pub reason: String,
@@ -115,7 +115,7 @@ pub type Entry = Result<Record, Malformed>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct InputError {
-    /// One-based; `None` if the error concerns the whole input.
+    /// The line number, from 1; `None` if the error concerns the whole input.
     pub line: Option<u64>,
     /// The cause and the remedy.
     pub reason: String,

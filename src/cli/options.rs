@@ -212,13 +212,13 @@ pub struct PeerOptions {
     /// The configuration file's equivalent of the global `--secret-file` flag.
     #[arg(skip)]
     pub secret_file: Option<PathBuf>,
-    /// Likewise for `--tls-ca`.
+    /// The configuration file's equivalent of `--tls-ca`.
     #[arg(skip)]
     pub tls_ca: Option<PathBuf>,
-    /// Likewise for `--tls-cert`.
+    /// The configuration file's equivalent of `--tls-cert`.
     #[arg(skip)]
     pub tls_cert: Option<PathBuf>,
-    /// Likewise for `--tls-key`.
+    /// The configuration file's equivalent of `--tls-key`.
     #[arg(skip)]
     pub tls_key: Option<PathBuf>,
 }

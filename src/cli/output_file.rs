@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The name that selects standard output.
 pub(super) const STDOUT: &str = "-";
-/// These name open descriptors, which would not follow a rename of their file.
+/// The paths that name open descriptors, which would not follow a rename of their file.
 const DESCRIPTOR_PATHS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
 
 /// A destination that is being written. Dropping it before [`OutputFile::commit`] leaves an existing regular file intact.

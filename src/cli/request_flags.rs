@@ -79,7 +79,7 @@ impl WriteFlags {
         })
     }
 
-    /// The same for a command that has `--keep-ttl`.
+    /// Like [`Self::options`], for a command that has `--keep-ttl`.
     pub(super) fn options_keeping(&self, ttl_ms: Option<u64>, keeps_ttl: bool) -> Result<WriteOptions, Exit> {
         let options = self.options(ttl_ms)?;
         Ok(if keeps_ttl { WriteOptions { expiry: Expiry::Keep, ..options } } else { options })

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 const SERIAL_MEMORY: &str = "serial-memory";
 
-/// Those that apply to a peer. Values that mean the same have the same text.
+/// The shared options that apply to a peer. Values that mean the same have the same text.
 pub(super) fn of_peer(options: &PeerOptions) -> SharedOptions {
     let has_resp = options.resp.is_some();
     let values = [

@@ -68,7 +68,7 @@ impl Report {
     }
 }
 
-/// What is known of the cluster as a whole.
+/// The known state of the cluster as a whole.
 #[derive(Default)]
 struct Ring {
     members: Vec<Founder>,
@@ -168,7 +168,7 @@ fn responses(reports: &[Report]) -> Vec<Response<'_>> {
     reports.iter().map(|report| (&*report.name, report.response.as_ref().map_err(|failure| &*failure.message))).collect()
 }
 
-/// What each member that responds can do.
+/// The readiness of each member that responds.
 fn readiness_of(reports: &[Report], ring: &Ring) -> BTreeMap<MemberId, Readiness> {
     let judge = |report: &Report| Some(Readiness::new(report.response.as_ref().ok()?, report.impairments, ring.topology.as_ref()));
     reports.iter().filter_map(|report| Some((report.member, judge(report)?))).collect()

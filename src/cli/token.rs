@@ -51,7 +51,7 @@ enum Command {
     List,
     /// Revoke a token, also on open connections
     Revoke {
-        /// Its name
+        /// The token's name
         name: String,
     },
 }
@@ -298,7 +298,7 @@ fn parse_rights(text: &str) -> Result<Rights, &'static str> {
         .ok_or("expected read, write or admin")
 }
 
-/// Each prefix in each database.
+/// The key prefixes of a grant: each name in each database.
 fn granted_prefixes(names: &[OsString], databases: &[DatabaseId]) -> Vec<Bytes> {
     if names.is_empty() {
         return databases.iter().map(|database| database.whole()).collect();

@@ -210,7 +210,7 @@ struct PeerSpec {
     resp: String,
     /// `None` if another process has the port.
     s3: Option<String>,
-    /// The same.
+    /// The address of the serial port. `None` if another process has that port.
     serial: Option<String>,
     log: PathBuf,
     /// Where the output of this run begins in the log file.

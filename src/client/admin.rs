@@ -35,7 +35,7 @@ pub struct Admin {
 /// An encoded request, and the decoder of its reply.
 struct Exchange<'a, R> {
     kind: ExtensionKind,
-    /// What a peer without `kind` lacks, for the error message.
+    /// The feature that a peer without `kind` lacks, for the error message.
     feature: &'a str,
     request: &'a [u8],
     is_change: bool,

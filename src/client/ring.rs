@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// A request that finds an older ring refreshes it. Replies to reads do not reveal that they were forwarded.
 const RING_AGE_MAX: Duration = Duration::from_secs(5);
-/// The same for a first ring with zones that have yet to be measured. A single command ends sooner.
+/// The maximum age of a first ring with zones that have yet to be measured. A single command ends sooner.
 const FIRST_RING_AGE_MAX: Duration = Duration::from_millis(100);
 /// Minimum time between background refreshes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub(super) struct RingView {
     pub(super) endpoints: Vec<Arc<Endpoint>>,
     /// The owners of each partition, in preference order.
     pub(super) owners: Owners,
-    /// The same owners, nearest first.
+    /// The owners of each partition, nearest first.
     pub(super) nearest_owners: Owners,
     /// The distance of each member, in table order.
     pub(super) distances: Vec<Distance>,

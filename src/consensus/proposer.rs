@@ -20,7 +20,7 @@ use crate::vclock::Actor;
 /// The stage of a proposer, and the responses that end it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Stage {
-    /// It holds no promises.
+    /// The proposer holds no promises.
     Idle,
     /// Promises for its ballot.
     Preparing,

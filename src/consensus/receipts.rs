@@ -64,7 +64,7 @@ impl Receipts {
         encoded.freeze()
     }
 
-    /// The same receipts, as the next round finds them once they are chosen.
+    /// Returns the receipts as the next round finds them once they are chosen.
     pub fn into_chosen(self) -> Receipts {
         Receipts { must_be_chosen: false, ..self }
     }

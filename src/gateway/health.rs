@@ -18,7 +18,7 @@ pub(crate) type Response<'a> = (&'a str, Result<&'a Status, &'a str>);
 #[derive(Serialize)]
 pub(crate) struct Finding {
     pub(crate) text: String,
-    /// What the operator should do.
+    /// The step that the operator should take next.
     pub(crate) next: &'static str,
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn progress_text(change: &RingChange) -> String {
     text
 }
 
-/// One unwrapped line about a running change.
+/// Describes a running ring change in one unwrapped line.
 pub(crate) fn change_text(change: &RingChange) -> String {
     let groups = [
         (&change.joining, "joining"),

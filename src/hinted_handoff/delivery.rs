@@ -26,7 +26,7 @@ pub struct Delivery {
     pub member: MemberId,
     /// The partition of its key.
     pub partition: PartitionId,
-    /// Its key.
+    /// The hint's key.
     pub key: Bytes,
     /// The LSN of the hint's record, which identifies the hint.
     pub position: Lsn,

@@ -80,11 +80,12 @@ pub(crate) const RESP_LIGHT_SCRIPT_THREADS_MAX: usize = 8;
 pub(crate) const RESP_HEAVY_SCRIPT_THREADS_MAX: usize = 16;
 /// The processor time of a block in the light lane, in milliseconds. A heavy one wastes this much.
 pub(crate) const RESP_LIGHT_SCRIPT_RUN_MS_MAX: u64 = 10;
-/// Memory of an interpreter there, in bytes. It fits no table of more than 16,384 keys, whose rehash could take seconds.
+/// Memory of an interpreter in the light lane, in bytes. It fits no table of over 16,384 keys, whose rehash could take seconds.
 pub(crate) const RESP_LIGHT_SCRIPT_MEMORY_MAX: usize = 3 << 19;
-/// The results of a block there, in bytes. As much as a GET may return without streaming.
+/// The results of a block in the light lane, in bytes. As much as a GET may return without streaming.
 pub(crate) const RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX: usize = 1 << 20;
-/// The same while the buffers of clients are full, so that locks and rate limiters still run there.
+/// The bytes of a block's results in the light lane while the buffers of clients are full, so that locks and rate limiters still
+/// run there.
 pub(crate) const RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN: usize = 4 << 10;
 /// A longer script is first compiled in the heavy lane (bytes).
 pub(crate) const RESP_LIGHT_SCRIPT_BYTES_MAX: usize = 16 << 10;

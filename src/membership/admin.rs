@@ -87,7 +87,7 @@ pub enum AdminReply {
     Recorded,
     /// The activity of the peer's clients, for `henge top`.
     Activity(Box<Report>),
-    /// Its latencies and further totals, for `henge top` and the console.
+    /// The peer's latencies and further totals, for `henge top` and the console.
     Counters(Counters),
     /// The peer's wall clock in Unix milliseconds, and whether the clocks of the other members confirm it.
     #[doc(hidden)]
@@ -120,11 +120,11 @@ impl AdminReply {
 pub struct RingReport {
     /// The peer, as it is configured.
     pub me: Founder,
-    /// Its snapshot, with the signing key zeroed; `None` if it belongs to no cluster.
+    /// The peer's ring snapshot, with the signing key zeroed; `None` if it belongs to no cluster.
     pub ring: Option<Snapshot>,
     /// The participants, including the peer itself.
     pub members: Vec<MemberReport>,
-    /// Its memory and disk.
+    /// The peer's memory and disk.
     pub resources: Resources,
     /// The replicas that it holds.
     pub partitions: Vec<PartitionUsage>,
@@ -173,7 +173,7 @@ pub struct MemberReport {
     pub protocol: Option<u16>,
     /// Whether the current phase waits for it.
     pub is_awaited: bool,
-    /// Its pulls in the current phase.
+    /// The member's pulls in the current phase.
     pub progress: Progress,
 }
 

@@ -96,7 +96,7 @@ pub struct Status {
     pub is_current: bool,
     /// False if it may have forgotten votes.
     pub can_vote: bool,
-    /// Its votes on the next configuration.
+    /// The member's votes on the next configuration.
     pub votes: Acceptor<RingConfig>,
     /// Advisory; it may be outdated.
     pub progress: Progress,
@@ -118,7 +118,7 @@ pub struct Progress {
 struct Link {
     actor: Actor,
     protocol: u16,
-    /// Its most advanced report over this link.
+    /// The member's most advanced report over this link.
     status: Option<Status>,
 }
 
@@ -345,7 +345,8 @@ impl Agent {
         }
     }
 
-    /// One confirmation is not enough: it may come from a member that has missed its own eviction, and every phase since.
+    /// True if most other members confirm this peer's configuration. One confirmation is not enough: it may come from a member
+    /// that has missed its own eviction, and every phase since.
     fn is_confirmed(&self) -> bool {
         let reports = self.others().filter_map(|member| self.link(member)?.status.as_ref());
         reports.filter(|status| status.is_current && status.epoch <= self.config().epoch).count() > self.others().count() / 2

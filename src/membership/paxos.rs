@@ -25,7 +25,7 @@ impl Ballot {
         out.number(self.actor.0);
     }
 
-    /// The same proposer's ballot in the following round.
+    /// This proposer's ballot in the following round.
     #[must_use]
     pub fn next(self) -> Ballot {
         Ballot { round: self.round.saturating_add(1), ..self }

@@ -21,7 +21,7 @@ impl Route {
     /// The route of no partition, which has no owners.
     pub const EMPTY: Route = Route { phase: None, old: SmallVec::new_const(), target: SmallVec::new_const() };
 
-    /// Both lists are in preference order. Outside a change they are equal.
+    /// Creates a route from the old and the target owners. Both lists are in preference order. Outside a change they are equal.
     pub fn new(phase: Option<Phase>, old: Vec<MemberId>, target: Vec<MemberId>) -> Route {
         let is_moving = old.len() != target.len() || old.iter().any(|owner| !target.contains(owner));
         Route { phase: phase.filter(|_| is_moving), old: old[..].into(), target: target[..].into() }

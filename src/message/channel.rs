@@ -37,9 +37,9 @@ pub struct Narrowed {
 /// A client's message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Published {
-    /// Its channel.
+    /// The message's channel.
     pub channel: Bytes,
-    /// Its contents.
+    /// The message's contents.
     pub payload: Bytes,
 }
 
@@ -56,13 +56,13 @@ pub enum ChannelCall {
     Unsubscribe(SubscriberId, Vec<Topic>),
     /// Sends messages after those of all earlier calls. Returns the receivers of each.
     Publish(Vec<Published>),
-    /// The same for this peer's subscribers alone.
+    /// Like `Publish`, for this peer's subscribers alone.
     PublishLocally(Vec<Published>),
     /// Disconnects this peer's subscribers that may have missed keyspace notifications of a database. Returns nothing.
     ReportMissedNotifications(super::DatabaseId),
     /// Returns the receivers that a message to each of these channels would have.
     CountReceivers(Vec<Bytes>),
-    /// The same, without subscriptions to patterns.
+    /// Like `CountReceivers`, without subscriptions to patterns.
     CountSubscribers(Vec<Bytes>),
     /// Returns the topics that have subscribers.
     ListTopics,
@@ -71,7 +71,7 @@ pub enum ChannelCall {
 /// The result of a [`ChannelCall`]. It covers this peer and the members that are linked to it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ChannelReport {
-    /// One for each channel or message of the call.
+    /// A count for each channel or message of the call.
     pub counts: Vec<u64>,
     /// In order.
     pub topics: Vec<Topic>,
@@ -142,7 +142,7 @@ pub struct Missed {
 pub enum Delivery {
     /// Published messages.
     Messages(Fanout),
-    /// These subscribers have missed a message. Their subscriptions have ended, and their connections must close.
+    /// The listed subscribers have missed a message. Their subscriptions have ended, and their connections must close.
     Gap(Vec<SubscriberId>),
 }
 
@@ -199,7 +199,7 @@ impl Topic {
 }
 
 impl Published {
-    /// Its approximate memory, and an upper bound on its encoding.
+    /// The message's approximate memory, and an upper bound on its encoding.
     pub(crate) fn bytes(&self) -> usize {
         128 + self.channel.len() + self.payload.len()
     }

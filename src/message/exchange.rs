@@ -148,7 +148,7 @@ pub struct Entries {
     pub ask: u32,
     /// Digest of the partition clock that completes the entries' contexts.
     pub digest: u64,
-    /// That clock, unless the initiator already has it.
+    /// The partition clock, unless the initiator already has it.
     pub clock: Option<DotSet>,
     /// Packed entries, each with its key's index in the request. Their contexts must be filled from the clock. Omitted keys did not
     /// fit and must be requested again.

@@ -152,7 +152,7 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
-    /// Each part's chunks lie before those of the previous one.
+    /// Builds the manifest of an object in several parts. Each part's chunks lie before those of the previous one.
     fn assemble(parts: &[Vec<u8>], chunk_bytes: u32) -> Manifest {
         let (mut manifest, mut end) = (Manifest::empty(ObjectId::new(b"k", 7), chunk_bytes, 3), 0);
         let extents = parts.iter().zip((0..100).rev()).map(|(part, slot)| {

@@ -10,9 +10,9 @@ pub struct MemberRecord {
     pub member: MemberId,
     /// The actor under which its store writes.
     pub actor: Actor,
-    /// Its retired actors, which never write again. Sorted; at most `limits::ENDED_ACTORS_MAX`.
+    /// The member's retired actors, which never write again. Sorted; at most `limits::ENDED_ACTORS_MAX`.
     pub ended: Vec<RetiredActor>,
-    /// Its generation.
+    /// The member's generation.
     pub start: Generation,
     /// Random value drawn at startup. Distinguishes cloned peers that have the same generation.
     pub nonce: u64,
@@ -43,9 +43,9 @@ pub struct RetiredActor {
 pub struct Rank {
     /// Number of the member's retired actors.
     pub actors: u16,
-    /// Its generation.
+    /// The member's generation.
     pub start: Generation,
-    /// Its incarnation within the generation.
+    /// The member's incarnation within the generation.
     pub incarnation: u32,
 }
 

@@ -29,11 +29,11 @@ pub struct Heartbeat {
 /// How far a process has got in taking over its locks, or in handing them on. It never goes back.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Stage {
-    /// It serves its locks jointly with the next owners.
+    /// The process serves its locks jointly with the next owners.
     Starting,
-    /// It serves them alone.
+    /// The process serves its locks alone.
     Serving,
-    /// It serves them jointly again.
+    /// The process serves its locks jointly with the next owners again.
     Stopping,
     /// The next owners serve them.
     Relieved,

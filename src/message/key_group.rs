@@ -70,7 +70,7 @@ impl KeyGroup {
     }
 }
 
-/// What may have become garbage at a peer since its collector last asked.
+/// The data that may have become garbage at a peer since its collector last asked.
 #[derive(Default, Debug)]
 pub struct ObjectChanges {
     /// The groups in which a key, or the watched key of the manifest, was written.

@@ -48,7 +48,7 @@ pub struct LockRequest {
 pub enum LockNeed {
     /// To be ordered with plain writes.
     Order,
-    /// Its keys have no plain writes, but it would make blocks start over.
+    /// The transaction's keys have no plain writes, but it would make blocks start over.
     Progress,
 }
 

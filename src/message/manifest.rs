@@ -96,7 +96,7 @@ pub struct ObjectId(pub(super) u128);
 pub enum InternalKey {
     /// The control record of an object.
     Record(ObjectId),
-    /// One of its chunks, with its index.
+    /// A chunk of an object, with its index.
     Chunk(ObjectId, u32),
     /// A page of the table of its parts, while it is being assembled.
     Table(ObjectId, u8),
@@ -168,11 +168,11 @@ pub struct Manifest {
     pub stripe_chunks: u32,
     /// The XXH3-64 hash of the object, as `xxhsum -H3` prints it. Of an object in several parts, it is a hash of their hashes.
     pub checksum: u64,
-    /// Its content type; empty for none.
+    /// The object's content type; empty for none.
     pub content_type: String,
     /// The parts of a multipart upload; otherwise empty.
     pub(crate) extents: Vec<Extent>,
-    /// Those of the typed value that holds the manifest.
+    /// The attributes of the typed value that holds the manifest.
     pub(crate) attributes: Bytes,
     /// True if the first stripe is in a random partition instead of that of the user's key.
     pub(crate) is_spread: bool,

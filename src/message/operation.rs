@@ -58,7 +58,7 @@ pub enum Operation {
 
     /// Adds members to a sorted set, or changes their scores.
     SetScores(BTreeMap<Bytes, Score>),
-    /// The same with options, for one member after the other.
+    /// Like `SetScores` with options, for one member after the other.
     SetScoresIf(ScoreOptions, Vec<(Bytes, Score)>),
     /// Removes from a sorted set.
     RemoveScores(BTreeSet<Bytes>),
@@ -70,9 +70,9 @@ pub enum Operation {
 
     /// A native transaction's `Add`. A missing key becomes a string, unless the step resolves siblings.
     AddToValue(i64),
-    /// Its `AddToField`, at a dotted path of any object.
+    /// A native transaction's `AddToField`, at a dotted path of any object.
     AddAtPath(String, i64),
-    /// Its `Append`, which also turns a document into bytes.
+    /// A native transaction's `Append`, which also turns a document into bytes.
     AppendToValue(Bytes),
 }
 
@@ -186,7 +186,7 @@ pub enum OperationError {
     MissingRoot,
     #[error("array index out of range")]
     MissingElement,
-    /// Its edit depends on a value, as for INCR of a string, so a quorum write could lose a concurrent one.
+    /// The operation's edit depends on a value, as for INCR of a string, so a quorum write could lose a concurrent one.
     #[error("the operation needs a transaction")]
     NeedsTransaction,
     /// The frontend must evaluate it on a copy of the key.

@@ -146,7 +146,7 @@ pub enum DotReport {
     Nothing,
     /// All that are older than the entry's versions, which form a new whole value. The common case.
     Rest,
-    /// Those that match the filter.
+    /// The dots that match the filter.
     Of(Arc<DotFilter>),
 }
 

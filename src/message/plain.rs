@@ -72,7 +72,7 @@ pub enum PlainReply {
 /// See [`PlainReply::Members`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct FoundMembers {
-    /// It has the key's type and expiry, and the members of a page.
+    /// A sample that has the key's type and expiry, and the members of a page.
     pub(crate) sample: Found,
     pub(crate) report: MemberReport,
 }

@@ -53,7 +53,7 @@ pub enum SyncMode {
 pub struct Ack {
     /// The replica.
     pub member: MemberId,
-    /// Its sync mode.
+    /// The replica's sync mode.
     pub sync: SyncMode,
 }
 
@@ -133,7 +133,7 @@ impl Found {
         Found::check_stood_in(self.stood_in)
     }
 
-    /// The same, given the number of fallback nodes that a read has counted.
+    /// Like [`Self::require_owners`], given the number of fallback nodes that a read has counted.
     pub(crate) fn check_stood_in(stood_in: u8) -> Result<(), RequestError> {
         if stood_in == 0 {
             return Ok(());
@@ -181,7 +181,7 @@ pub struct RingTable {
 pub struct Description {
     /// The peer's entry for the initial membership.
     pub founder: Founder,
-    /// Its membership log; empty until the cluster is formed. Secrets are blanked unless the client is on loopback or has
+    /// The peer's membership log; empty until the cluster is formed. Secrets are blanked unless the client is on loopback or has
     /// authenticated with the shared secret.
     pub changes: Vec<Change>,
     /// The latest generation it knows for each member. A member's replacement must use a later one.
@@ -193,11 +193,11 @@ pub struct Description {
 pub struct Status {
     /// The peer's own state.
     pub member: MemberStatus,
-    /// Its links to the other members.
+    /// The peer's links to the other members.
     pub links: Vec<LinkStatus>,
-    /// Its anti-entropy progress with each of them.
+    /// The peer's anti-entropy progress with each other member.
     pub comparisons: Vec<ComparisonStatus>,
-    /// Its failure detector's state.
+    /// The state of the peer's failure detector.
     pub gossip: GossipStatus,
 }
 
@@ -234,13 +234,13 @@ impl GossipStatus {
 pub struct MemberView {
     /// The member.
     pub member: MemberId,
-    /// Its liveness state.
+    /// The member's liveness state.
     pub state: ViewState,
     /// Time in that state, in milliseconds.
     pub since_ms: u64,
-    /// Its latest known generation; 0 if unknown.
+    /// The member's latest known generation; 0 if unknown.
     pub start: Generation,
-    /// Its incarnation within that generation.
+    /// The member's incarnation within that generation.
     pub incarnation: u32,
     /// Number of its partitions with unrepaired data loss, as it reports.
     pub incomplete: u32,
@@ -353,7 +353,7 @@ pub struct MemberStatus {
 pub struct DebtStatus {
     /// The hint target.
     pub member: MemberId,
-    /// Its name.
+    /// The target's name.
     pub name: String,
     /// Number of keys with a pending hint.
     pub hints: u64,
@@ -416,9 +416,9 @@ mod counts {
 pub struct LinkStatus {
     /// The other member.
     pub member: MemberId,
-    /// Its name.
+    /// The other member's name.
     pub name: String,
-    /// Its advertised address.
+    /// The other member's advertised address.
     pub address: String,
     /// True while the link is up.
     pub up: bool,

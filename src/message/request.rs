@@ -101,7 +101,7 @@ pub struct Retry {
 pub struct Attempt {
     /// The coordinator.
     pub member: MemberId,
-    /// Its generation at the time.
+    /// The coordinator's generation at the time.
     pub start: Generation,
 }
 
@@ -153,7 +153,7 @@ impl Body {
         }
     }
 
-    /// The same for [`Body::verbatim`].
+    /// The most data in an ordinary value that [`Body::verbatim`] makes with this content type.
     pub(crate) fn verbatim_bytes_max(content_type: &str) -> usize {
         Body::verbatim(content_type, Bytes::new()).map_or(crate::limits::VALUE_BYTES_MAX, |body| body.data_bytes_max())
     }

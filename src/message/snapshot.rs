@@ -28,7 +28,7 @@ pub struct KeySnapshot(Entry);
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// They are not a packed entry.
+    /// The bytes are not a packed entry.
     #[error(transparent)]
     Encoding(#[from] PackError),
     /// The entry has a context, or no version.
@@ -39,7 +39,7 @@ pub enum SnapshotError {
     Version(Kind, String),
 }
 
-/// What [`Mutation::Restore`](super::Mutation::Restore) does with a key that exists.
+/// How [`Mutation::Restore`](super::Mutation::Restore) treats a key that exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RestoreMode {

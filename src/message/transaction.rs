@@ -143,7 +143,7 @@ pub enum Mutation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Expiry {
-    /// It does not.
+    /// The value never expires.
     Never,
     /// This many milliseconds after the transaction is evaluated, by its proposer's clock.
     After(u64),
@@ -177,7 +177,7 @@ pub struct TransactionOutcome {
 pub struct KeyResult {
     /// The tag at the operation's path before the mutation; `None` if there was no value.
     pub previous_etag: Option<ETag>,
-    /// That value, with a context, if it was requested.
+    /// The value at the operation's path before the mutation, with a context, if it was requested.
     pub previous: Option<Found>,
     /// The tag at the operation's path afterwards.
     pub etag: Option<ETag>,

@@ -14,7 +14,7 @@ pub type TransactionResult = Result<TransactionOutcome, RequestError>;
 
 /// The size of a step or a condition without its data (bytes).
 pub(super) const OVERHEAD: usize = 64;
-/// The same for a member. It is small enough that the largest set fits one transaction.
+/// The size of a member without its data (bytes). It is small enough that the largest set fits one transaction.
 const MEMBER_OVERHEAD: usize = 16;
 
 /// Steps that run in order and take effect together, with the rules of a [`Transaction`](super::Transaction).
@@ -36,9 +36,9 @@ pub enum Detail {
     /// Everything.
     #[default]
     Full,
-    /// They lack receipts and contexts. Their only tags are those that conditions have tested.
+    /// The results lack receipts and contexts. Their only tags are those that conditions have tested.
     Values,
-    /// They also lack values, except for that of a step with a false condition.
+    /// Like `Values`, but the results also lack values, except for that of a step with a false condition.
     FailedValue,
     /// Like `Values`, but each has the outcome or the error of its operation. Protocol 7.
     Outcome,
@@ -64,7 +64,7 @@ pub(crate) struct KeyStep {
 pub(crate) enum StepWrite {
     /// The proposer evaluates it on the value that it finds.
     Operation(Operation),
-    /// It has been evaluated already, or does not depend on the value.
+    /// An edit that has been evaluated already, or does not depend on the value.
     Edit(Edit),
     /// Replaces the versions in a signed context.
     PutWithContext(Body, Expiry, Bytes),
@@ -138,7 +138,7 @@ impl KeyStep {
         KeyStep { part, last_writer_wins: true, ..KeyStep::new(key) }
     }
 
-    /// The same, for a step that reads only as much of the key as its write needs.
+    /// Like [`KeyStep::on`], for a step that reads only as much of the key as its write needs.
     pub fn writing(key: Bytes) -> KeyStep {
         KeyStep::on(key, Part::SUMMARY)
     }

@@ -43,7 +43,7 @@ pub struct KeyUpdate {
 /// The end of an update.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateReply {
-    /// Its outcome.
+    /// The update's outcome.
     pub result: Result<Outcome, OperationError>,
     /// The siblings that last-writer-wins has hidden from its reads.
     pub hidden: u32,

@@ -36,11 +36,11 @@ pub enum BriefReply {
 pub enum ValueMessage {
     /// To an owner.
     Queries(OperationId, Vec<ValueQuery>),
-    /// One for each query, in order. The answers that wait for the owner's disk have a message of their own.
+    /// A result for each query, in order. The answers that wait for the owner's disk have a message of their own.
     Answers(OperationId, Vec<QueryResult>),
 }
 
-/// What a message says about one query.
+/// An owner's result for one query.
 #[derive(Clone, PartialEq, Debug)]
 pub enum QueryResult {
     /// The owner's state when the query arrived.

@@ -55,17 +55,17 @@ pub struct Explained {
 pub struct Replica {
     /// The member.
     pub member: MemberId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Its advertised address.
+    /// The member's advertised address.
     pub address: String,
-    /// Its zone.
+    /// The member's zone.
     pub zone: String,
     /// Whether it is an owner rather than a possible fallback node.
     pub is_owner: bool,
     /// Whether the peer that served the request can reach it.
     pub is_live: bool,
-    /// Its state for the key; `None` if it did not respond.
+    /// The member's state for the key; `None` if it did not respond.
     pub held: Option<Held>,
 }
 
@@ -87,7 +87,7 @@ pub struct Held {
 /// A version and its status across the replicas.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Judged {
-    /// Its dot.
+    /// The version's dot.
     pub dot: Dot,
     /// The member that created it, if known.
     pub author: Option<MemberId>,
@@ -104,7 +104,7 @@ pub struct Judged {
     pub expiry_ms: u64,
     /// The replicas that hold it.
     pub held_by: Vec<MemberId>,
-    /// Its status.
+    /// The version's status.
     pub fate: Fate,
     /// For a superseded version, the replicas that have seen it but do not hold it.
     pub gone_at: Vec<MemberId>,

@@ -16,12 +16,12 @@ pub struct ReplicatedWrite {
     pub merged: Option<Box<MergeResult>>,
 }
 
-/// What a write has made of a key at its coordinator. A replica that is in the same state can store this instead of merging.
+/// The state of a key after a write at its coordinator. A replica that is in the same state can store this instead of merging.
 #[derive(Clone, PartialEq, Debug)]
 pub struct MergeResult {
     /// The hash of the key's state before the write; 0 if it was absent.
     pub(crate) base_digest: u64,
-    /// Its hash after the write.
+    /// The hash of the key's state after the write.
     pub(crate) digest: u64,
     /// The packed entry after the write. It has no explicit context, and is no single version at the root. `None` if the write
     /// has all of its versions.
@@ -46,7 +46,7 @@ pub(crate) struct MergedWrite<'a> {
     pub write: &'a [u8],
     /// The dots that were issued for it.
     pub issued: std::ops::Range<crate::vclock::Dot>,
-    /// Its context is ignored.
+    /// The key's entry after the write. Its context is ignored.
     pub merged: &'a crate::vclock::Entry,
 }
 

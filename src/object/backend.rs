@@ -82,7 +82,7 @@ pub trait Backend: Clone {
 pub struct Settings {
     /// The chunk size of new objects.
     pub chunk_bytes: u32,
-    /// Their chunks per stripe.
+    /// The chunks per stripe of new objects.
     pub stripe_chunks: u32,
     /// Chunks in flight per stream.
     pub window: usize,

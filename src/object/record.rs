@@ -22,11 +22,11 @@ pub(super) const ASSEMBLING: u8 = b'a';
 /// The state of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
-    /// It is being uploaded.
+    /// The object is being uploaded.
     Open,
-    /// Its manifest was written under this key.
+    /// The object's manifest was written under this key.
     Published(Bytes),
-    /// Its manifest is gone, but downloads may still be running.
+    /// The object's manifest is gone, but downloads may still be running.
     Retired,
 }
 

@@ -42,7 +42,7 @@ pub struct Upload<B: Backend> {
     backend: B,
     publication: Publication,
     restore: Option<(KeySnapshot, RestoreMode)>,
-    /// It has no data until the end.
+    /// The object's manifest, which has no data until the end.
     manifest: Manifest,
     writer: ChunkWriter<B>,
     is_published: bool,

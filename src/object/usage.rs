@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct ObjectUsage {
     /// Published objects.
     pub objects: u64,
-    /// Their chunks.
+    /// The bytes in the chunks of published objects.
     pub stored_bytes: u64,
     /// Chunks of uploads that are running, or whose coordinator failed less than a lease ago.
     pub uploading_bytes: u64,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
 pub trait Backend {
-    /// Its source of time and randomness.
+    /// The backend's source of time and randomness.
     type Runtime: Runtime;
 
     /// Sends a request to a coordinator.

@@ -14,7 +14,7 @@ pub struct Patch {
     pub key: Bytes,
     pub path: Path,
     pub json: Bytes,
-    /// Its guard applies to `path`.
+    /// The options of the write, whose guard applies to `path`.
     pub options: WriteOptions,
 }
 

@@ -76,7 +76,7 @@ pub enum Event {
         member: MemberId,
         /// The actor under which its store writes.
         actor: Actor,
-        /// Its generation.
+        /// The member's generation.
         generation: Generation,
         /// The negotiated protocol version.
         protocol: u16,
@@ -179,7 +179,7 @@ pub enum Response {
     Locked,
     /// To reads: a reply for each, in order.
     Values(Vec<BriefReply>),
-    /// The same for updates.
+    /// To updates: a reply for each, in order.
     Updates(Vec<UpdateReply>),
     /// To a call about channels.
     Channels(ChannelReply),

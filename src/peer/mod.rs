@@ -109,7 +109,7 @@ pub struct Peer {
     ring: RingControl,
     channels: Channels,
     chunk_reads: ChunkReads,
-    /// Those that have yet to be announced.
+    /// The retired objects that have yet to be announced.
     retired_objects: Vec<ObjectId>,
     state: State,
     untaken: compat::Untaken,
@@ -382,7 +382,7 @@ impl Peer {
         request::large_read::large_read_cost(&self.env.cluster, &mut self.replica, call)
     }
 
-    /// The same for a read that another peer forwards in this message: its id, its cost and its deadline (monotonic milliseconds).
+    /// The id, the cost and the deadline (monotonic milliseconds) of a large read that another peer forwards in this message.
     #[inline]
     pub(crate) fn forwarded_large_read(
         &mut self,

@@ -82,7 +82,7 @@ impl Peer {
         self.replica.store_mut().take_object_changes()
     }
 
-    /// Their stripes may be at any member. One that misses this finds them in its next walk.
+    /// Announces retired objects, whose stripes may be at any member. A member that misses this finds them in its next walk.
     pub(super) fn announce_retired_objects(&mut self, outbox: &mut Vec<Effect>) {
         for ids in std::mem::take(&mut self.retired_objects).chunks(RETIRED_PER_MESSAGE) {
             mutant!(RetirementUnannounced, return);

@@ -108,7 +108,7 @@ pub(crate) struct Reader<R> {
     is_append_only_base: bool,
     /// When the server began to save the snapshot, in Unix milliseconds; 0 unless the part that has been read says so.
     pub saved_ms: u64,
-    /// Each once, in the order of the file.
+    /// Notes on the snapshot, each once, in the order of the file.
     pub notes: Vec<Note>,
 }
 

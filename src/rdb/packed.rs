@@ -105,7 +105,7 @@ impl Cursor {
         Some(element)
     }
 
-    /// It starts with the size of the previous element.
+    /// Reads an element of a ziplist, which starts with the size of the previous element.
     fn ziplist_element(&mut self, first: u8) -> Option<Bytes> {
         if first == 0xfe {
             self.take(4)?;

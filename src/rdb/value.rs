@@ -82,7 +82,7 @@ impl Contents {
         }
     }
 
-    /// Its approximate memory.
+    /// The approximate memory of the contents, in bytes.
     pub fn bytes(&self) -> usize {
         let element = |bytes: &Bytes| ELEMENT_BYTES as usize + bytes.len();
         match self {
@@ -202,7 +202,7 @@ fn valkey_field(input: &mut Input<impl Read>) -> Result<ExpiringField, Error> {
     Ok((field(input)?, i64::from_le_bytes(input.array()?) != -1))
 }
 
-/// It starts with the earliest expiry.
+/// Reads a hash whose fields may expire. Its encoding starts with the earliest expiry.
 fn expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringField>, Error> {
     input.time_ms()?;
     input.sequence(|input| {
@@ -229,7 +229,7 @@ fn module(input: &mut Input<impl Read>) -> Result<Result<Contents, Unsupported>,
     })
 }
 
-/// Each field has a tag, so that they can be read without their module. Returns the first string.
+/// Reads the fields of a module's value. Each has a tag, so that it can be read without the module. Returns the first string.
 pub(super) fn module_fields(input: &mut Input<impl Read>) -> Result<Option<Bytes>, Error> {
     const END: u64 = 0;
     const SIGNED: u64 = 1;

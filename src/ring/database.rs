@@ -44,7 +44,7 @@ impl DatabaseId {
         (0..DatabaseId::COUNT as u8).map(DatabaseId)
     }
 
-    /// Its number.
+    /// The database's number.
     pub fn index(self) -> usize {
         self.0.into()
     }

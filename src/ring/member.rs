@@ -67,15 +67,15 @@ pub(crate) type MemberInfo = Founder;
 /// A founding member.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Founder {
-    /// Its id.
+    /// The member's id.
     pub member: MemberId,
-    /// Its display name.
+    /// The member's display name.
     pub name: String,
     /// Where other peers and clients reach it: `host:port`.
     pub address: String,
-    /// Its failure zone; peers of one zone are expected to fail together.
+    /// The member's failure zone; peers of one zone are expected to fail together.
     pub zone: String,
-    /// Its share of the data, relative to the others: 1 to `limits::WEIGHT_MAX`.
+    /// The member's share of the data, relative to the others: 1 to `limits::WEIGHT_MAX`.
     pub weight: u16,
 }
 

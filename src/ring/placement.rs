@@ -63,7 +63,7 @@ pub enum PlacementError {
     Weight {
         /// The member.
         member: MemberId,
-        /// Its weight.
+        /// The member's weight.
         weight: u16,
     },
     /// The total weight exceeds the limit.

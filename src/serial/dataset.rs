@@ -40,7 +40,7 @@ impl Item {
         Ok(Item { value, expiry_ms })
     }
 
-    /// Its share of [`Dataset::memory_bytes`] under this name.
+    /// The item's share of [`Dataset::memory_bytes`] under this name.
     pub fn memory_bytes(&self, name: &Bytes) -> usize {
         Members::<Item>::SLOT_BYTES + name.heap_bytes() + self.heap_bytes()
     }

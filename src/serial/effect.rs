@@ -74,7 +74,7 @@ pub(crate) enum KeyChange {
 pub struct Mismatch;
 
 impl Effect {
-    /// Its approximate encoded size.
+    /// The effect's approximate encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {

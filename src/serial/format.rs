@@ -118,7 +118,7 @@ impl Record {
         Ok((time_ms, (0..count).map(move |_| take_value(&mut rest))))
     }
 
-    /// Its encoding, cut into entries or parts with at most this much data each.
+    /// The record's encoding, cut into entries or parts with at most this much data each.
     pub fn fragments(&self, bytes_max: usize) -> Vec<Bytes> {
         let encoded = encode(self);
         let count = encoded.len().div_ceil(bytes_max);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct HoldId {
     /// The position of the journal to which its batch is appended.
     pub position: u64,
-    /// It starts at random in each batch, since several may compete for a position.
+    /// The pop's number. Numbers start at random in each batch, since several batches may compete for a position.
     pub number: u64,
 }
 

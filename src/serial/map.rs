@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::borrow::Borrow;
 use std::ops::{Deref, Range};
 
-/// It dereferences to its pairs, in the order of their keys.
+/// A sorted map that dereferences to its pairs, in the order of their keys.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Map<K, V>(Sequence<(K, V)>);
 

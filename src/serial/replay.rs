@@ -55,7 +55,7 @@ impl Replay {
         Ok(effects)
     }
 
-    /// Its writer has lost the race for the head, or has failed.
+    /// Drops the fragments of a record whose writer has lost the race for the head, or has failed.
     fn discard_unfinished(&mut self) {
         mutant!(UnfinishedRecordKept, return);
         self.unfinished.clear();

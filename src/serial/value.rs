@@ -163,7 +163,7 @@ impl Value {
     }
 }
 
-/// It copies the string only if that is shared or grows.
+/// Overwrites a part of a string. It copies the string only if that is shared or grows.
 fn patch(string: &mut Bytes, offset: usize, bytes: &[u8]) -> Result<(), Mismatch> {
     let end = offset.saturating_add(bytes.len());
     if end > RESP_COMMAND_BYTES_MAX {

@@ -33,7 +33,7 @@ pub(super) struct Identity {
 #[derive(Clone)]
 pub(crate) struct FrontendCertificate {
     pub(crate) config: Arc<ServerConfig>,
-    /// That of the certificate in the chain that expires first.
+    /// The validity of the certificate in the chain that expires first.
     pub(crate) validity: Validity,
     own: CertificateDer<'static>,
 }

@@ -24,7 +24,7 @@ pub struct TlsFiles {
     pub ca: PathBuf,
     /// This peer's certificate, followed by any intermediate ones.
     pub certificate: PathBuf,
-    /// Its unencrypted private key.
+    /// The peer's unencrypted private key.
     pub key: PathBuf,
 }
 

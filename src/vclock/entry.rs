@@ -164,7 +164,7 @@ impl Entry {
         superseded
     }
 
-    /// Its versions that `other` lacks.
+    /// This entry's versions that `other` lacks.
     pub(crate) fn difference(&self, other: &Entry) -> Vec<Version> {
         let others = other.live();
         let is_shared = |version: &Version| {

@@ -48,7 +48,7 @@ impl Typed {
         Ok(Typed(packed.into()))
     }
 
-    /// The same value with these attributes, which the core stores but never interprets. Empty means none.
+    /// Returns this value with these attributes, which the core stores but never interprets. Empty means none.
     ///
     /// # Panics
     /// If the attributes are 64 KiB or more.

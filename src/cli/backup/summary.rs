@@ -36,14 +36,14 @@ impl Summary {
         text
     }
 
-    /// What a partial backup lacks.
+    /// Describes what a partial backup lacks.
     pub fn losses(&self) -> Option<String> {
         let losses = [(self.losses.missing_partitions, "missing partition"), (self.losses.damaged_keys, "damaged key")];
         let losses: Vec<String> = losses.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| plural(count, noun)).collect();
         (!losses.is_empty()).then(|| format!("its data directories had {}", losses.join(" and ")))
     }
 
-    /// One line of JSON, with the members of the object `more`.
+    /// The summary as one line of JSON, with the members of the object `more`.
     pub fn json(&self, mut more: Value) -> String {
         more["backup"] = self.to_json();
         more.to_string()

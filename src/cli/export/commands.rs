@@ -12,7 +12,7 @@ pub(super) fn select(database: DatabaseId) -> Vec<u8> {
     encode_command(words(format_args!("SELECT {database}"))).to_vec()
 }
 
-/// They begin with a delete, so that a load can be repeated.
+/// The commands that recreate a key. They begin with a delete, so that a load can be repeated.
 pub(super) fn of_item(name: &[u8], item: &Item) -> impl Iterator<Item = Vec<u8>> {
     let is_empty_stream = matches!(&item.value, Value::Stream(stream) if stream.entries.is_empty());
     let creation = is_empty_stream.then(|| {
@@ -30,7 +30,7 @@ pub(super) fn of_value(name: &[u8], value: &message::Value, expiry_ms: u64) -> V
     of_item(name, &to_item(value, (expiry_ms != 0).then_some(expiry_ms))).flatten().collect()
 }
 
-/// Its name, and its arguments after the key.
+/// The name of the command that makes a change, and its arguments after the key.
 fn command(change: KeyChange) -> (&'static str, Vec<Bytes>) {
     match change {
         KeyChange::Put(value) => ("SET", vec![value]),

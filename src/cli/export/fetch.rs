@@ -31,7 +31,7 @@ pub(super) struct Exported {
     pub(super) losses: Vec<Loss>,
     /// True if the value may have losses that were not looked for.
     pub(super) is_uninspected: bool,
-    /// Its data is read only when it is next, so that one is in memory at a time.
+    /// A large string, whose data is read only when it is next, so that one is in memory at a time.
     large_string: Option<LargeString>,
 }
 

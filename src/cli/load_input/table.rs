@@ -25,9 +25,10 @@ const TOTALS_LABELS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
 struct Column {
     name: String,
-    /// Its cell in the header is empty. Its other empty cells are left out, since it may only separate its neighbours.
+    /// True if the column's cell in the header is empty. Its other empty cells are left out, since it may only separate its
+    /// neighbours.
     is_unnamed: bool,
-    /// It has had a value, and its name has been reported.
+    /// True if the column has had a value, and its name has been reported.
     is_noted: bool,
     is_key: bool,
     is_parsed: bool,

@@ -4,7 +4,7 @@ use super::Report;
 use crate::cli::output::bytes_text;
 use crate::object::ObjectUsage;
 
-/// One line for all peers that responded; `None` if they have nothing to report.
+/// A line about large objects, for all peers that responded; `None` if they have nothing to report.
 pub(super) fn summary(reports: &[Report]) -> Option<String> {
     let sum =
         |field: fn(ObjectUsage) -> u64| reports.iter().filter_map(|report| report.objects).map(field).fold(0, u64::saturating_add);

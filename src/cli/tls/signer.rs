@@ -65,7 +65,7 @@ impl Signer {
     /// Puts the CA's subject into a certificate verbatim, and signs it again. Verifiers compare the two byte by byte, and rcgen
     /// cannot represent a name that repeats an attribute, such as `DC=org, DC=example`.
     fn with_issuer_name(&self, certificate: &[u8]) -> Option<Vec<u8>> {
-        /// It follows the version, the serial number and the algorithm (RFC 5280, section 4.1).
+        /// The index of the issuer's name, which follows the version, the serial number and the algorithm (RFC 5280, section 4.1).
         const ISSUER: usize = 3;
 
         let [body, algorithm, _] = elements(certificate)?[..] else { return None };

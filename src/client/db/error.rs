@@ -54,7 +54,7 @@ pub enum Error {
     ConditionFailed {
         /// The key that was tested.
         key: Bytes,
-        /// Its tag at that time; `None` if it did not exist.
+        /// The key's tag at that time; `None` if it did not exist.
         current: Option<ETag>,
     },
     /// The source of [`put_stream`](crate::Db::put_stream) failed, or did not have the declared length. Nothing was written.

@@ -18,9 +18,9 @@ use twox_hash::XxHash3_64;
 pub struct Uploaded {
     /// The size of the value, in bytes.
     pub length: u64,
-    /// Its XXH3-64 hash.
+    /// The value's XXH3-64 hash.
     pub checksum: u64,
-    /// Its tag, for `if_match`. Rarely `None`: the peer could confirm the write, but its result was lost.
+    /// The value's tag, for `if_match`. Rarely `None`: the peer could confirm the write, but its result was lost.
     pub etag: Option<ETag>,
     /// As in [`Committed`]; 0 without an `etag`, and possibly without a condition.
     pub fencing_token: u64,

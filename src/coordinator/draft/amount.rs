@@ -15,10 +15,10 @@ use smallvec::smallvec;
 /// The amounts that an increment folds. Each has one writer that may fold it, since two would count it twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FoldScope {
-    /// Those of [`View::folds`] that are at least this recent, and any in excess of [`AMOUNTS_KEPT_MAX`].
+    /// The amounts of [`View::folds`] that are at least this recent, and any in excess of [`AMOUNTS_KEPT_MAX`].
     Since(Timestamp),
-    /// Those of transactions that are at least this recent. Transactions are ordered with each other, and the new amount becomes
-    /// one of theirs.
+    /// The amounts of transactions that are at least this recent. Transactions are ordered with each other, and the new amount
+    /// becomes one of theirs.
     Transacted(Timestamp),
 }
 

@@ -8,7 +8,7 @@ use crate::message::folders::ScanRange;
 use crate::message::{ScanItem, ScanPage};
 use bytes::Bytes;
 
-/// What one member has listed so far.
+/// The keys that one member has listed so far.
 #[derive(Debug)]
 pub(super) struct Listing {
     /// The partitions requested from it, sorted.

@@ -42,7 +42,8 @@ pub(crate) struct Environment<'a> {
 /// The effects of one or more transactions.
 #[derive(Default, Debug)]
 pub(crate) struct Changes {
-    /// Those of different transactions stay separate: a dot that no replica ever saw live would leave a hole in the clocks.
+    /// The changes to keys. Those of different transactions stay separate: a dot that no replica ever saw live would leave a hole
+    /// in the clocks.
     pub deltas: Vec<Delta>,
     /// The results of the first deltas, as far as they are known.
     pub results: Vec<Option<Box<MergeResult>>>,
@@ -62,7 +63,7 @@ pub(crate) struct Evaluator<'a> {
     /// The paths and arrays that all operations have searched, in bytes.
     searched_bytes: usize,
     fencing_token: u64,
-    /// That of the current transaction.
+    /// The detail that the current transaction wants in its results.
     detail: Detail,
 }
 

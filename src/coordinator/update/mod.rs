@@ -33,9 +33,9 @@ pub(crate) struct UpdateMachine {
 /// How an update is kept apart from the other Redis writes of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Isolation {
-    /// It holds the key's lock, and reads a majority.
+    /// The update holds the key's lock, and reads a majority.
     Locked,
-    /// It is not, and may read a stale replica.
+    /// The update takes no lock, so it may read a stale replica.
     Unordered,
 }
 
@@ -56,7 +56,7 @@ enum State {
     ReadingAllMembers,
     /// An increment has found a string of digits, and leaves it to the key's proposer.
     Proposing,
-    /// The same, if that proposer has protocol 6.
+    /// Like `Proposing`, if the key's proposer has protocol 6.
     ProposingAmount(i64),
     /// The outcome is reported once the write succeeds.
     Writing {
@@ -98,7 +98,7 @@ impl UpdateMachine {
         !self.is_writing() || self.sets_expiry()
     }
 
-    /// Such a write reads a majority by itself.
+    /// True if the operation sets an expiry. Such a write reads a majority by itself.
     fn sets_expiry(&self) -> bool {
         matches!(self.operation, Operation::ExpireAfter(_) | Operation::ExpireAt { .. })
     }

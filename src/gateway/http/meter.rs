@@ -21,7 +21,7 @@ pub(super) struct Meter {
     monitor: Arc<Monitor>,
     frontend: &'static str,
     address: String,
-    /// Those of the latest request.
+    /// The principal of the latest request.
     principal: RefCell<Option<Principal>>,
     keys: RefCell<KeyList>,
     /// True until the head of the response is ready.

@@ -27,7 +27,7 @@ const BODY_COPIES: usize = 3;
 pub(super) struct Budget {
     /// Has a permit for each byte of the bodies that are too short for a stream or for `documents`.
     short_bodies: Semaphore,
-    /// The same for forms. They are read before their sender is known, and so must not keep other uploads waiting.
+    /// Has a permit for each byte of forms. They are read before their sender is known, and so must not keep other uploads waiting.
     forms: Semaphore,
     documents: Pool,
     /// Apart from the documents, so that slow readers cannot keep an upload from completing.

@@ -14,7 +14,7 @@ pub(super) enum Probe {
     Live,
     /// This peer reaches a majority of every partition's owners, which both reads and writes need.
     Ready,
-    /// Those majorities would remain without this peer.
+    /// A majority of every partition's owners would remain without this peer.
     Maintenance,
 }
 

@@ -75,7 +75,7 @@ async fn objects_v2(call: &mut Call<'_>) -> Answer {
     Ok(document(page.end(xml, &listing)))
 }
 
-/// Each object has one version, `null`.
+/// Lists the versions of objects. Each object has one version, `null`.
 pub(super) async fn versions(call: &mut Call<'_>) -> Answer {
     let marker = call.request.take_parameter("key-marker").unwrap_or_default();
     let version = call.request.take_parameter("version-id-marker").unwrap_or_default();

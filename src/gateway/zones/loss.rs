@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Loss {
     /// Partitions that lack a majority of their owners. During a ring change, writes may need one in both layouts.
     pub(super) partitions_without_majority: usize,
-    /// Those among them that have no owner left.
+    /// The partitions without a majority that have no owner left at all.
     pub(super) partitions_without_replica: usize,
     /// True if no majority of the members is left.
     pub(super) stops_ring_changes: bool,
@@ -39,7 +39,7 @@ pub(super) fn by_zone(topology: &Topology, running: &BTreeMap<MemberId, usize>, 
     losses
 }
 
-/// What is left of a partition's owners, from best to worst.
+/// How many of a partition's owners are left, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Condition {
     Majority,

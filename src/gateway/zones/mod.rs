@@ -83,7 +83,7 @@ impl Zones {
         self.positions.get(&member).map(|position| &self.zones[*position])
     }
 
-    /// One clause about all zones.
+    /// Describes all zones in one clause.
     pub(crate) fn summary(&self) -> String {
         let vital: Vec<&Zone> = self.iter().filter(|zone| !zone.survives_loss).collect();
         let verdict = match vital[..] {

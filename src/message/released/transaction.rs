@@ -97,7 +97,7 @@ fn mutation_of(write: StepWrite) -> Option<Mutation> {
 }
 
 impl Operation {
-    /// The same as conditions and an action, if it has such a form.
+    /// The operation as conditions and an action, if it has such a form.
     pub(crate) fn to_conditional(&self) -> Option<Conditional> {
         let on_existing = |action| Conditional::new([Condition::Present], action, Returns::Flag);
         Some(match self {

@@ -54,7 +54,7 @@ pub(crate) fn random_snapshot(rng: &mut ChaCha8Rng) -> KeySnapshot {
     snapshot(versions.collect::<Vec<_>>())
 }
 
-/// What reads find at a time, with and without last-writer-wins.
+/// The results that reads find at a time, with and without last-writer-wins.
 pub(crate) fn reads(entry: &Entry, wall_ms: u64) -> [impl PartialEq + std::fmt::Debug + use<>; 2] {
     [false, true].map(|lww| render(entry, &Path::ROOT, wall_ms, lww).map(|read| (read.value, read.conflicts, read.expiry_ms)))
 }

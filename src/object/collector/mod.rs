@@ -27,7 +27,7 @@ const PAUSE_MS_PER_READ: u64 = 2;
 const PAUSE_HALF_LEASES_MAX: u64 = 3;
 /// The walk covers this many internal keys per pass: four million a day with the default lease.
 const WALK_KEYS_PER_PASS: usize = 256;
-/// Their reads overlap, and their transactions share rounds.
+/// The most objects that are examined at once. Their reads overlap, and their transactions share rounds.
 const OBJECTS_IN_FLIGHT_MAX: usize = 32;
 /// The wait for an idle partition's index to load, and the number of such waits.
 const LOAD_WAIT_MS: u64 = 50;

@@ -17,7 +17,7 @@ const READ_KEYS_MAX: u64 = 128;
 /// A load starts over if a newer snapshot has replaced the one that it reads.
 const LOADS_MAX: usize = 4;
 
-/// It gets the copy after each change, and the effects of that change.
+/// A callback that gets the copy after each change, and the effects of that change.
 type Observer<'a> = dyn FnMut(&Replay, &[Effect]) + 'a;
 
 /// Why a copy has not caught up.

@@ -19,7 +19,7 @@ const RESCUE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(1);
 const TRIM_BYTES: usize = 4 << 20;
 /// The most entries that one transaction deletes.
 const TRIM_ENTRIES: u64 = TRANSACTION_OPERATIONS_MAX as u64 / 4;
-/// The same for parts. They are always large.
+/// The most parts that one transaction deletes. Parts are always large.
 const TRIM_PARTS: u64 = 4;
 
 /// One peer's knowledge of a journal's snapshots.

@@ -52,7 +52,7 @@ impl Default for JournalSettings {
 
 /// The journal of one database.
 pub(crate) struct Journal<'a, B> {
-    /// It needs rights on the whole database.
+    /// The access to the cluster, which needs rights on the whole database.
     pub backend: &'a B,
     pub database: DatabaseId,
     pub settings: JournalSettings,

@@ -15,7 +15,7 @@ const READ_KEYS: usize = 16;
 
 /// The readable part of a database.
 pub(crate) struct Salvage {
-    /// Its position is 0 if it has only some keys of a snapshot.
+    /// The data that could be read. Its position is 0 if it has only some keys of a snapshot.
     pub copy: Replay,
     /// Why the rest is unreadable. `None` if the copy is whole.
     pub damage: Option<FormatError>,

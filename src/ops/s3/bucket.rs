@@ -148,7 +148,7 @@ impl<B: S3Backend> Bucket<B> {
         &self.backend
     }
 
-    /// The same bucket, with the rights of another user.
+    /// Returns this bucket with the rights of another user.
     pub fn with_backend(self, backend: B) -> Bucket<B> {
         Bucket { backend, ..self }
     }

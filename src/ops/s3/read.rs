@@ -21,11 +21,11 @@ pub struct Object {
     pub attributes: Attributes,
     /// Unlike the ETag, it changes with every write.
     pub(super) version: ETag,
-    /// It was written through another frontend, so its attributes are derived.
+    /// The object was written through another frontend, so its attributes are derived.
     pub(super) is_foreign: bool,
-    /// It is a document or a collection.
+    /// The object is a document or a collection.
     pub(super) has_members: bool,
-    /// Its key has concurrent values, of which this is the last writer's.
+    /// The object's key has concurrent values, of which this is the last writer's.
     pub(super) has_siblings: bool,
 }
 

@@ -82,7 +82,7 @@ impl<const MAX: usize> TryFrom<BTreeMap<String, String>> for TagSet<MAX> {
 }
 
 impl Tagging {
-    /// That of a new object.
+    /// The tagging of a new object.
     pub fn of(tags: Tags) -> Tagging {
         Tagging { tags, stored_ms: None }
     }

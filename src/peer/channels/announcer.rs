@@ -23,7 +23,7 @@ pub(super) struct Announcer {
     needs_reset: bool,
     /// The member's topics that are yet to be reported, each with its [`Missed::position`].
     missed: BTreeMap<Topic, Option<u64>>,
-    /// That of the latest announcement.
+    /// The number of the latest announcement.
     number: u64,
     in_flight: Option<InFlight>,
     /// The member has all subscriptions up to this version.

@@ -39,7 +39,7 @@ const POLL_MS: u64 = 50;
 
 #[derive(Debug)]
 pub(super) struct Channels {
-    /// That of this process.
+    /// The generation of this process.
     generation: Generation,
     topics: Topics,
     /// Counts the changes of the local subscriptions.
@@ -173,7 +173,7 @@ impl Channels {
         self.unconfirmed.push_back(Unconfirmed { origin, version: self.version, deadline_ms: now.monotonic_ms + WAIT_MS_MAX });
     }
 
-    /// Their clients have been disconnected.
+    /// Drops the waiting calls, whose clients have been disconnected.
     pub fn cancel_waiting(&mut self) {
         self.publishers.clear();
         self.censuses.clear();

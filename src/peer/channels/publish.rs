@@ -45,7 +45,7 @@ pub(super) enum Reach {
 pub(super) struct Census {
     pub origin: Origin,
     pub channels: Vec<Bytes>,
-    /// Those of the channels that have been counted.
+    /// The number of receivers of each channel that has been counted so far.
     pub counts: Vec<u64>,
 }
 

@@ -26,19 +26,19 @@ pub(in crate::peer) struct Health<'a> {
 /// A condition that a healthy member meets. Each of the first four implies those before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) enum Criterion {
-    /// It is live, and heartbeats flow promptly in both directions.
+    /// The member is live, and heartbeats flow promptly in both directions.
     Responsive,
-    /// Its disk is neither stalled nor full, so its replica delays no write.
+    /// The member's disk is neither stalled nor full, so its replica delays no write.
     Writable,
-    /// Its clock is right.
+    /// The member's clock is right.
     Serving,
-    /// It reaches a majority of this partition's owners.
+    /// The member reaches a majority of this partition's owners.
     CanCoordinate(PartitionId),
     /// None of its responses or acks is overdue.
     Prompt,
-    /// It has not announced that it is stopping.
+    /// The member has not announced that it is stopping.
     NotDraining,
-    /// It has not recently used fallback nodes in place of owners that this peer reaches.
+    /// The member has not recently used fallback nodes in place of owners that this peer reaches.
     NotCutOff,
 }
 

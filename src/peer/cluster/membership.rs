@@ -17,7 +17,7 @@ pub struct NodeIdentity {
     pub member: MemberId,
     /// The actor under which its store writes.
     pub actor: Actor,
-    /// Its generation.
+    /// The peer's generation.
     pub start: Generation,
     /// The previous generation recorded in its data directory, or 0 for a new directory.
     pub previous: Generation,
@@ -25,11 +25,11 @@ pub struct NodeIdentity {
     pub earlier: Vec<Generation>,
     /// Random value drawn at startup, which distinguishes two processes with the same generation.
     pub nonce: u64,
-    /// Its cluster, if it has been formed.
+    /// The peer's cluster, if that has been formed.
     pub cluster: Option<ClusterId>,
-    /// Its advertised address.
+    /// The peer's advertised address.
     pub address: String,
-    /// Its human-readable name.
+    /// The peer's human-readable name.
     pub name: String,
 }
 

@@ -28,7 +28,7 @@ pub(in crate::peer) struct Stages {
 struct Progress {
     generation: Generation,
     stage: Stage,
-    /// Its latest stage that this peer has acknowledged.
+    /// The member's latest stage that this peer has acknowledged.
     sent: Option<Stage>,
     /// This peer's latest stage that it has acknowledged.
     received: Option<Stage>,

@@ -19,7 +19,7 @@ pub enum Input {
         member: MemberId,
         /// The actor under which its store writes.
         actor: Actor,
-        /// Its generation.
+        /// The member's generation.
         start: Generation,
     },
     /// The link to a member has closed.

@@ -12,7 +12,7 @@ const STEP_MS: u64 = 1_000;
 /// Sizes are those of one copy, in the whole cluster. Times are monotonic milliseconds.
 #[derive(Default, Debug)]
 pub(in crate::peer) struct PendingChunks {
-    /// What each member's collector has last reported, unless that was 0, and until when the report counts.
+    /// The amount that each member's collector has last reported, unless that was 0, and until when the report counts.
     reported: BTreeMap<MemberId, (u64, u64)>,
     /// Garbage that the collectors have yet to find, and by when they should have.
     credits: VecDeque<(u64, u64)>,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 /// The keys that are a cache if they have a TTL. The default has none.
 #[derive(Clone, Default, Debug)]
 pub struct EvictionPolicy {
-    /// Their prefixes, each in one database.
+    /// The prefixes of cache keys, each in one database.
     pub prefixes: Vec<Bytes>,
     /// The prefixes of exceptions, in every database.
     pub exempt: Vec<Bytes>,

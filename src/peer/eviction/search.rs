@@ -40,7 +40,7 @@ pub(super) struct Search {
     horizon_ms: Option<u64>,
     /// A recent read does not protect a key that has expired by this time.
     time: CheckedTime,
-    /// Those that remain, last first.
+    /// The partitions that remain, last first.
     partitions: Vec<PartitionId>,
     walk: KeyWalk,
     found: BinaryHeap<Victim>,

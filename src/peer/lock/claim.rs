@@ -162,7 +162,8 @@ impl Claim {
         (cluster.owners_of(self.partition).len() <= 3 && key.len() <= KEY_BYTES_MAX).then_some(key)
     }
 
-    /// That key, if the server is one of the two, and this peer or its delegate the other.
+    /// The [key to confirm](Self::key_to_confirm), if the server is one of the two owners of its majority, and this peer or its
+    /// delegate the other.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
         let key = self.key_to_confirm(cluster)?;

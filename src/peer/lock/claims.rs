@@ -10,7 +10,7 @@ const FIRST_OWN_ID: u64 = 1 << 63;
 
 #[derive(Debug)]
 pub(super) struct Claims {
-    /// One for each range of ids, since a table is fast only for consecutive ones.
+    /// A table for each range of ids, since a table is fast only for consecutive ones.
     tables: [OperationTable<Claim>; 2],
     own_ids: u64,
 }

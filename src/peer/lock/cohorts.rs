@@ -25,7 +25,7 @@ struct Cohort {
     pending: SmallVec<[MemberId; 2]>,
     /// Monotonic milliseconds.
     due_ms: u64,
-    /// Its calls that have their locks.
+    /// The cohort's calls that have their locks.
     granted: Vec<LockId>,
 }
 

@@ -65,7 +65,7 @@ pub(super) struct Locks {
     cohorts: Cohorts,
     /// The updates that may start at the end of this batch.
     pub update_grants: Vec<UpdateGrant>,
-    /// The same for transactions.
+    /// The transactions that may start at the end of this batch.
     pub transaction_grants: Vec<LockId>,
     /// The claims that wait for this peer's first links, and so have no servers yet.
     unlinked: Vec<LockId>,

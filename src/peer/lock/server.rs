@@ -31,7 +31,7 @@ struct Queue {
     entries: SmallVec<[Entry; 1]>,
 }
 
-/// What the holders of a lock have done since its waiters were last notified, in the order of urgency.
+/// The progress that the holders of a lock have made since its waiters were last notified, in the order of urgency.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Progress {
     None,

@@ -33,7 +33,7 @@ pub(in crate::peer) struct WriteAck {
 #[derive(Clone, Copy)]
 pub(in crate::peer) struct Incoming<'a> {
     pub apply: &'a Apply,
-    /// Its coordinator's result, which has no sibling to report.
+    /// The coordinator's merge result, which has no sibling to report.
     pub merged: Option<&'a MergeResult>,
     /// Present at the coordinator of a write that may be retried. It is logged together with the value.
     pub dedup_entry: Option<&'a DedupEntry>,

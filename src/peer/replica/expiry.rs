@@ -42,7 +42,7 @@ pub(in crate::peer) struct ExpirySweep {
     pub lagging: BTreeSet<PartitionId>,
     /// The partitions with overdue keys that wait for pulls, and since when (monotonic milliseconds).
     blocked: BTreeMap<PartitionId, u64>,
-    /// The same, as far as the running sweep has come.
+    /// Like `blocked`, as far as the running sweep has come.
     still_blocked: BTreeMap<PartitionId, u64>,
 }
 
@@ -61,11 +61,11 @@ impl Cursor {
 /// The expiries up to which a sweep acts on the keys of a partition, in Unix milliseconds.
 #[derive(Clone, Copy)]
 struct Horizon {
-    /// The replica has every acknowledged extension of these.
+    /// The replica has every acknowledged extension of expiries up to this time.
     settled_ms: u64,
-    /// Their grace period is over.
+    /// The grace period is over for expiries up to this time.
     due_ms: u64,
-    /// Their pulls should begin.
+    /// Pulls should begin for expiries up to this time.
     soon_ms: u64,
 }
 

@@ -16,7 +16,7 @@ pub(super) struct Maintenance {
     overhead: usize,
     /// Further such memory, for data in transit.
     buffers: usize,
-    /// Their sum at the last memory accounting.
+    /// The sum of `overhead` and `buffers` at the last memory accounting.
     overhead_accounted: usize,
 }
 

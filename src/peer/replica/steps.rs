@@ -17,7 +17,7 @@ type KeyId = (PartitionId, Bytes);
 
 #[derive(Default, Debug)]
 pub(super) struct Steps {
-    /// Each task resumes when its replacement is ready.
+    /// The unfinished replacements. Each task resumes when its replacement is ready.
     queue: VecDeque<(KeyId, Box<Replacement>)>,
     /// When the next step is due, in monotonic milliseconds.
     due_ms: u64,

@@ -95,7 +95,7 @@ fn covers(signed: &SignedContext, dot: Dot) -> bool {
     signed.context.contains(dot) || signed.live.contains(dot)
 }
 
-/// Those of the dots that the local replica has not received.
+/// Returns the dots that the local replica has not received.
 fn unseen(dots: &DotSet, view: View<'_>) -> DotSet {
     let mut unseen = dots.clone();
     unseen.subtract(view.clock);

@@ -40,7 +40,7 @@ enum ForwardedCall {
         /// The session and sequence number, if this is the first attempt of a write.
         write_id: Option<(u64, u64)>,
     },
-    /// It returns to `peer::transaction` when it ends here, which replies or chooses the next owner.
+    /// A transaction. It returns to `peer::transaction` when it ends here, which replies or chooses the next owner.
     Transaction(Box<PendingCall>),
 }
 

@@ -118,7 +118,7 @@ pub(in crate::peer) fn forwarded_large_read(
     }
 }
 
-/// The same for one consensus message.
+/// Like [`forwarded_large_read`], for one consensus message.
 #[inline]
 pub(in crate::peer) fn proposed_large_read(
     cluster: &Cluster,

@@ -21,7 +21,7 @@ pub(in crate::peer) enum PriorRead {
     Of(usize),
     /// Of a majority of complete owners.
     Majority,
-    /// The same, but the write goes on if it fails.
+    /// Of a majority of complete owners, but the write goes on if the read fails.
     Optional,
     /// An optional read that has failed.
     Failed,

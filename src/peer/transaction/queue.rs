@@ -26,7 +26,7 @@ pub(super) struct CallQueue {
     evaluated: Vec<(PendingCall, TransactionResult)>,
     /// No call has an earlier deadline.
     earliest_deadline_ms: u64,
-    /// What the calls since the last round have reported as answered.
+    /// The transactions that each sender's calls since the last round have reported as answered.
     closed: BTreeMap<Sender, Closed>,
     idleness: Idleness,
 }

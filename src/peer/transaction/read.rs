@@ -43,7 +43,7 @@ enum LocalRead {
     Preempted,
     /// The replica has no space, or cannot read a key.
     Refused,
-    /// Its state counts once the log is durable up to this LSN. The others are asked meanwhile.
+    /// The local replica's state counts once the log is durable up to this LSN. The others are asked meanwhile.
     Done(Lsn),
 }
 

@@ -65,7 +65,7 @@ struct SentRequest {
 /// A batch that this peer has evaluated and proposed.
 #[derive(Debug)]
 struct OwnBatch {
-    /// Its original ballot.
+    /// The batch's original ballot.
     ballot: Ballot,
     /// The dots that were issued for it.
     dots: DotSet,

@@ -10,7 +10,7 @@ const SEEDS: u64 = 6;
 /// Bound on the ratio of moved slots to the minimum necessary, averaged over seeds and over adding and removing one member.
 const MEAN_MAX: f64 = 1.25;
 
-/// The same bound with more zones than replicas, where a displaced partition may also change zone, which adds variance.
+/// Replaces [`MEAN_MAX`] with more zones than replicas, where a displaced partition may also change zone, which adds variance.
 const MEAN_MAX_SPARE_ZONES: f64 = 1.30;
 
 /// Bound on that ratio for any single change, allowing for unlucky virtual node positions.

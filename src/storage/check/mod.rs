@@ -93,7 +93,7 @@ pub enum CheckError {
     /// The identity cannot be read.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// It was written by a newer version of henge.
+    /// The directory was written by a newer version of henge.
     #[error(transparent)]
     Newer(RecoveryError),
 }

@@ -34,13 +34,13 @@ pub struct StoppedStore<D: Disk> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoppedStoreError {
-    /// It is unreadable, is not a data directory, or has a newer format.
+    /// The directory is unreadable, is not a data directory, or has a newer format.
     #[error(transparent)]
     Unusable(#[from] CheckError),
-    /// Its peer has never been in a cluster.
+    /// The directory's peer has never been in a cluster.
     #[error("its peer has never been in a cluster")]
     NotFormed,
-    /// Its peer could not start.
+    /// The directory's peer could not start.
     #[error("its log is corrupt: {0}")]
     Corrupt(String),
 }

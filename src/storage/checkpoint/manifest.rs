@@ -108,7 +108,7 @@ pub(in crate::storage) struct ManifestCopies {
     pub manifest: Option<Manifest>,
     /// The path and error of each unreadable copy.
     pub bad: Vec<(String, BadFile)>,
-    /// Both copies exist and are equal.
+    /// True if both copies exist and are equal.
     pub are_same: bool,
 }
 

@@ -36,7 +36,7 @@ type Author = (Actor, Generation);
 
 /// The usual size of a row of expiries, apart from its key.
 const EXPIRY_ROW_BYTES: usize = 24;
-/// The same for a row of contexts.
+/// The usual size of a row of contexts, apart from its key.
 const CONTEXT_ROW_BYTES: usize = 80;
 
 /// Encodes a snapshot of a partition.

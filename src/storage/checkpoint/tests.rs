@@ -94,11 +94,11 @@ fn replay_length_is_independent_of_total_writes() {
 /// How startup handles corruption of a checkpoint file.
 #[derive(PartialEq, Debug)]
 enum Remedy {
-    /// It uses the second copy.
+    /// Startup uses the second copy.
     SecondCopy,
-    /// It does not notice: the file is a spare or is never read.
+    /// Startup does not notice: the file is a spare or is never read.
     Unnoticed,
-    /// It replays the whole WAL.
+    /// Startup replays the whole WAL.
     WholeLog,
 }
 

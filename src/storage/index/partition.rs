@@ -406,7 +406,8 @@ impl Partition {
     }
 }
 
-/// One below the maximum, so that the first dot of an empty run still belongs to this generation.
+/// The most dots that a partition issues in a generation. It is one below the maximum, so that the first dot of an empty run still
+/// belongs to this generation.
 const ISSUED_MAX: u32 = u32::MAX - 1;
 
 const LOADED: &str = "a partition's index must be loaded before a lookup";

@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub(in crate::storage) fn u8(&mut self) -> Option<u8> {
         Some(self.take(1)?[0])
     }

@@ -18,7 +18,7 @@ use std::ops::Range;
 pub(super) struct SegmentPool {
     /// Existing and planned segments by ID.
     segments: BTreeMap<u32, SegmentInfo>,
-    /// Their total size.
+    /// The total size of the segments, in bytes.
     bytes: u64,
     /// The first LSN of each segment that has been active.
     firsts: BTreeMap<u32, Lsn>,

@@ -46,9 +46,10 @@ pub(in crate::storage) mod kind {
 
 /// The index of the [`Record::Membership`] that holds the ring state.
 pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
-/// The same for a cluster whose values may have attributes. Older releases would misread those, and refuse this record instead.
+/// The index of the ring state in a cluster whose values may have attributes. Older releases would misread those, and refuse this
+/// record instead.
 const UPGRADED_RING_STATE_INDEX: u32 = 2;
-/// Likewise, for a cluster whose values may have lives and deadlines.
+/// The index of the ring state in a cluster whose values may have lives and deadlines.
 pub(in crate::storage) const LIVES_RING_STATE_INDEX: u32 = 3;
 /// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
 pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
@@ -230,17 +231,17 @@ pub struct LoggedMember<'a> {
     pub member: MemberId,
     /// The actor under which its store writes.
     pub actor: Actor,
-    /// Its generation.
+    /// The member's generation.
     pub start: Generation,
     /// A random value chosen at that generation's startup.
     pub nonce: u64,
     /// The record's version within the generation.
     pub incarnation: u32,
-    /// Its display name, as UTF-8.
+    /// The member's display name, as UTF-8.
     pub name: &'a [u8],
-    /// Its `host:port` address, as UTF-8.
+    /// The member's `host:port` address, as UTF-8.
     pub address: &'a [u8],
-    /// Its previous actors, 12 bytes each: the actor and its last generation.
+    /// The member's previous actors, 12 bytes each: the actor and its last generation.
     pub ended: &'a [u8],
 }
 
@@ -275,7 +276,7 @@ impl<'a> Batch<'a> {
         Ok(Batch { bytes })
     }
 
-    /// Its records in the order in which they were added.
+    /// The batch's records in the order in which they were added.
     pub fn iter(&self) -> impl Iterator<Item = Record<'a>> {
         let mut reader = Reader::new(self.bytes);
         std::iter::from_fn(move || {

@@ -94,7 +94,7 @@ impl Chunk {
 pub struct Appended {
     /// The record is durable once the durable LSN reaches this value.
     pub position: Lsn,
-    /// Its location on disk.
+    /// The record's location on disk.
     pub location: Location,
 }
 

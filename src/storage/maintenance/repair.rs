@@ -21,7 +21,7 @@ pub struct LostRecord {
     pub location: Location,
     /// The hash of the state that it holds.
     pub hash: u64,
-    /// Its dot, if it is a plain value.
+    /// The record's dot, if it is a plain value.
     pub dot: Option<Dot>,
     /// The partition clock when the corruption was detected.
     pub clock: DotSet,

@@ -22,7 +22,7 @@ pub(in crate::storage) struct DiskSpace {
     is_low: bool,
     /// Free bytes above the reserve at the last measurement, if the disk reports them.
     available: Option<u64>,
-    /// Those plus the size of all segments at that time.
+    /// The sum of `available` and the size of all segments at the last measurement.
     capacity: Option<u64>,
     /// Forces a measurement.
     is_due: bool,

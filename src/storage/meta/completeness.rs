@@ -24,13 +24,13 @@ pub enum ReplicaCompleteness {
 /// The effect of an anti-entropy exchange on a partition's completeness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CompletenessProgress {
-    /// It was complete already.
+    /// The replica was complete already.
     Whole,
     /// More exchanges are needed.
     Pending,
-    /// It has pulled from enough complete owners to intersect every majority write quorum.
+    /// The replica has pulled from enough complete owners to intersect every majority write quorum.
     Restored,
-    /// It has pulled from all other owners, but they may have lost the same data, so acknowledged writes may be missing.
+    /// The replica has pulled from all other owners, but they may have lost the same data, so acknowledged writes may be missing.
     Doubtful,
 }
 

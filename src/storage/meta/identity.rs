@@ -160,7 +160,7 @@ pub enum IdentityError {
     Version {
         /// The slot's file name.
         file: String,
-        /// Its version.
+        /// The slot's format version.
         version: u32,
     },
 }

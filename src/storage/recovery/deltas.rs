@@ -37,7 +37,7 @@ pub(in crate::storage) type PendingDeltas = BTreeMap<PartitionId, BTreeMap<Bytes
 pub(in crate::storage) struct DirtyKey {
     pub partition: PartitionId,
     pub key: Bytes,
-    /// Its versions.
+    /// The key's versions.
     pub packed: Bytes,
     pub delta_bytes: usize,
 }

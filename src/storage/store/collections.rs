@@ -166,8 +166,8 @@ impl Store {
         Some((report, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
     }
 
-    /// What a deadline needs to know about a collection apart from its summary: a bound on its values, and its digest. `None` if
-    /// it needs the whole entry.
+    /// Reads what a deadline needs to know about a collection apart from its summary: a bound on its values, and its digest. `None`
+    /// if it needs the whole entry.
     pub(crate) fn read_newest(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Newest, u64)>, StoreError> {
         let Some((key, collection)) = self.take_collection(partition, key)? else { return Ok(None) };
         let lifetimes = &collection.versions.totals().lifetimes;

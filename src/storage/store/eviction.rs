@@ -20,7 +20,7 @@ const ROUND_MEMORY_SHARE: u64 = 32;
 /// The memory of such a copy, apart from the key itself.
 const COPY_OVERHEAD_BYTES: u64 = 128;
 
-/// What one round of eviction should free.
+/// The amount that one round of eviction should free.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Excess {
     /// An estimate from the average key.

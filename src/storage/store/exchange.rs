@@ -45,7 +45,7 @@ impl Store {
         &self.copied_contexts
     }
 
-    /// The same contexts one by one, each with the hash of its key's live state.
+    /// A partition's explicit contexts one by one, each with the hash of its key's live state.
     pub(crate) fn key_contexts(&mut self, partition: PartitionId) -> impl Iterator<Item = KeyContext> {
         self.index.partition_mut(partition).strip_contexts();
 

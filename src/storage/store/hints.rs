@@ -30,7 +30,7 @@ pub struct PendingHint {
     pub key: Bytes,
     /// The LSN of its record. An update gives the hint a new LSN, above all others.
     pub position: Lsn,
-    /// Its approximate size.
+    /// The hint's approximate size, in bytes.
     pub bytes: u64,
 }
 
@@ -41,7 +41,7 @@ pub struct LostHint {
     pub location: Location,
     /// The dots of its versions.
     pub live: DotSet,
-    /// Its explicit context.
+    /// The hint's explicit context.
     pub context: DotSet,
 }
 
@@ -52,7 +52,7 @@ pub struct HintBacklog {
     pub member: MemberId,
     /// Number of hints.
     pub hints: u64,
-    /// Their approximate total size.
+    /// The approximate total size of the hints, in bytes.
     pub bytes: u64,
     /// Creation time of the hint with the oldest record, in Unix milliseconds.
     pub since_ms: u64,

@@ -8,11 +8,11 @@ use bytes::Bytes;
 /// A larger entry would hold memory that no budget counts.
 const PACKED_BYTES_MAX: usize = 4 << 10;
 
-/// It is recognized by its bytes, so it cannot be stale.
+/// The entry that was last read. It is recognized by its bytes, so it cannot be stale.
 #[derive(Default, Debug)]
 pub(super) struct LastRead(Option<(Bytes, Versions)>);
 
-/// What becomes of an entry that is read.
+/// The fate of an entry after it has been read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Afterwards {
     Unchanged,

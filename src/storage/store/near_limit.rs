@@ -41,7 +41,7 @@ impl NearLimit {
         self.note(partition, key, Size::measure(without_markers(entry.live()).filter(|version| !version.path.is_root())));
     }
 
-    /// The same for an indexed entry. A large string with a deadline is one too.
+    /// Like [`Self::note_entry`], for an indexed entry. A large string with a deadline is indexed too.
     pub fn note_collection(&mut self, partition: PartitionId, key: &[u8], versions: &IndexedEntry) {
         let totals = versions.totals();
         self.note(partition, key, if totals.is_string() { Size::default() } else { totals.data_size() });

@@ -23,7 +23,7 @@ impl Score {
         (!number.is_nan()).then_some(Score(number + 0.0))
     }
 
-    /// Its value.
+    /// The score as a number.
     pub fn get(self) -> f64 {
         self.0
     }

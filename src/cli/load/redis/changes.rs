@@ -39,7 +39,7 @@ pub(super) struct Changes {
 struct Writes {
     deletions: u64,
     others: u64,
-    /// Those in the databases that are not copied.
+    /// The deletions in the databases that are not copied.
     deletions_elsewhere: u64,
 }
 

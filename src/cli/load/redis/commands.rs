@@ -31,7 +31,7 @@ struct KeyPositions {
 pub(super) struct MissingCommands {
     pub first_port: BTreeMap<String, u64>,
     pub serial_port: BTreeMap<String, u64>,
-    /// Those that the first port limits to one hash tag, or has only as an option.
+    /// The commands that the sharded port limits to one hash tag, or has only as an option.
     pub restricted: BTreeMap<String, u64>,
 }
 

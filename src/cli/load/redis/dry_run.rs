@@ -38,9 +38,9 @@ struct Sizes {
 #[derive(Default)]
 struct Fit {
     misfits: Findings,
-    /// That of the other keys.
+    /// The memory needed by the keys that fit the port.
     memory_bytes: u64,
-    /// Each with its number of calls.
+    /// The commands that the port lacks, each with its number of calls.
     missing_commands: BTreeMap<String, u64>,
 }
 

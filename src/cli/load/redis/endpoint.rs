@@ -114,7 +114,7 @@ fn read_tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<ClientTls, Tl
     }
 }
 
-/// Its message is written for a connection to a peer.
+/// Rewords a TLS error for a Redis server. The original message is written for a connection to a peer.
 pub(super) fn describe_tls(error: &TlsError) -> String {
     if error.is_plaintext { "it has no TLS; use redis://".into() } else { error.to_string().replace("--tls-", "--redis-tls-") }
 }

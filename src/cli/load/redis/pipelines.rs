@@ -78,7 +78,7 @@ impl Pipelines {
         Ok(pipelines)
     }
 
-    /// What the operator should know about the reading, once it has ended.
+    /// Notes on what the operator should know about the reading, once it has ended.
     pub async fn notes(&self, connection: &mut Connection) -> Result<Vec<String>, Exit> {
         let mut notes = Vec::new();
         if !self.knows_sizes {

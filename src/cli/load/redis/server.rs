@@ -254,7 +254,7 @@ impl Server {
         Ok(())
     }
 
-    /// Those of the names that a database lacks.
+    /// Returns the names that a database lacks.
     pub async fn select_missing(&mut self, database: u64, names: Vec<Bytes>) -> Result<Vec<Bytes>, Exit> {
         if names.is_empty() || !self.databases().await?.contains_key(&database) {
             return Ok(names);

@@ -8,7 +8,7 @@ fn view(entry: &Entry, wall_ms: u64) -> View<'_> {
     View { entry, clock: const { &DotSet::new() }, folds: None, wall_ms, time: Timestamp::from_wall_ms(wall_ms) }
 }
 
-/// Each time is an actor of its own.
+/// Applies a draft to an entry. Each `wall_ms` writes as an actor of its own.
 fn apply(entry: &mut Entry, draft: Draft, wall_ms: u64, expiry_ms: u64) {
     let plan = draft.plan(Bytes::new(), Dot { actor: Actor(wall_ms), counter: 1 }, Timestamp::from_wall_ms(wall_ms), expiry_ms);
     entry.merge(unpack(&plan.entry).unwrap());

@@ -48,7 +48,7 @@ struct Pass {
     day: u64,
     /// The id of the [`Expirer`] that runs it, until it is complete.
     runner: Option<u32>,
-    /// Its position: an index into [`Lifecycle::stages`], and the last name that was examined there.
+    /// The position of the pass: an index into [`Lifecycle::stages`], and the last name that was examined there.
     prefix: usize,
     after: Bytes,
     /// How often the page at this position has had failures.

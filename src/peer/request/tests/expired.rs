@@ -30,7 +30,7 @@ pub(super) fn change_members(add: Range<usize>, remove: Range<usize>, ttl_ms: u6
     Request::Update(Update { ttl_ms, ..Update::elements(bytes("k"), "", names(add), names(remove)) })
 }
 
-/// Its peers have compared their clocks.
+/// A cluster whose peers have compared their clocks.
 pub(super) fn settled_cluster() -> TestCluster {
     let mut cluster = TestCluster::upgraded(3);
     cluster.wait(5_000);

@@ -8,7 +8,7 @@ use crate::storage::maintenance::context::Cx;
 
 /// 16 GiB of segments. Under write load, a lap over a terabyte takes 64 MiB of the WAL.
 pub(super) const SLICE_SEGMENTS: usize = 512;
-/// Each victim causes another evaluation, so this lasts for a lap over a terabyte.
+/// The length of the shortlist. Each victim causes another evaluation, so this lasts for a lap over a terabyte.
 const SHORTLIST_SEGMENTS: usize = 64;
 /// Segments with a higher live fraction are not worth compacting.
 const FULL_SHARE: f64 = 0.9;
