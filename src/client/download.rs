@@ -1,6 +1,6 @@
 //! Downloads of large objects. Each request names the object's id, so resuming at another peer cannot mix versions.
 
-use super::handle::{Client, Outcome};
+use super::handle::{AttemptResult, Client};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, Received, STEP_TIMEOUT, Stream, StreamError, within};
 use crate::message::{Failure, FailureKind, Manifest, Quorum, Verifier};
@@ -90,9 +90,11 @@ impl Routed for DownloadRequest {
         Some(&self.key)
     }
 
-    async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> Outcome<Result<Opened, Failure>> {
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> AttemptResult<Result<Opened, Failure>> {
         let address = target.endpoint.address();
-        open(client, address, self).await.map_or_else(|reason| Outcome::FailOver(format!("{address}: {reason}")), Outcome::Response)
+        open(client, address, self)
+            .await
+            .map_or_else(|reason| AttemptResult::FailOver(format!("{address}: {reason}")), AttemptResult::Response)
     }
 }
 

@@ -266,7 +266,7 @@ impl Client {
         request: &Request,
         owner: bool,
         deadline: Instant,
-    ) -> Outcome {
+    ) -> AttemptResult {
         let first = channel.attempt();
         let started = Instant::now();
         endpoint.on_request(started);
@@ -278,20 +278,20 @@ impl Client {
                 if matches!(&reply, Reply::Written(receipt) if owner && receipt.coordinator.member != first.member) {
                     self.refresh_ring();
                 }
-                return Outcome::Response(reply);
+                return AttemptResult::Response(reply);
             }
             Err(error) => error,
         };
 
         self.refresh_ring();
         match error {
-            CallError::TooLarge(error) => Outcome::Response(failed(FailureKind::TooLarge, error.to_string())),
-            CallError::NotSent => Outcome::FailOver(format!("the connection to {} was lost", endpoint.address())),
-            error if !is_write(request) => Outcome::FailOver(describe_call_error(endpoint.address(), &error)),
+            CallError::TooLarge(error) => AttemptResult::Response(failed(FailureKind::TooLarge, error.to_string())),
+            CallError::NotSent => AttemptResult::FailOver(format!("the connection to {} was lost", endpoint.address())),
+            error if !is_write(request) => AttemptResult::FailOver(describe_call_error(endpoint.address(), &error)),
             CallError::Lost if owner => {
-                Outcome::Response(Box::pin(self.retry_at(endpoint, request.clone(), first, deadline)).await)
+                AttemptResult::Response(Box::pin(self.retry_at(endpoint, request.clone(), first, deadline)).await)
             }
-            error => Outcome::Response(failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &error))),
+            error => AttemptResult::Response(failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &error))),
         }
     }
 
@@ -338,7 +338,7 @@ impl Routed for Request {
         key(self)
     }
 
-    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<Result<Reply, Failure>> {
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> AttemptResult<Result<Reply, Failure>> {
         let Target { endpoint, channel, owner, backup } = target;
         let outcome = match backup {
             Some(backup) if matches!(self, Request::Get(_)) => client.send_hedged(endpoint, &channel, backup, self, deadline).await,
@@ -346,9 +346,9 @@ impl Routed for Request {
         };
 
         match outcome {
-            Outcome::Response(Reply::Failed(failure)) => Outcome::Response(Err(failure)),
-            Outcome::Response(reply) => Outcome::Response(Ok(reply)),
-            Outcome::FailOver(reason) => Outcome::FailOver(reason),
+            AttemptResult::Response(Reply::Failed(failure)) => AttemptResult::Response(Err(failure)),
+            AttemptResult::Response(reply) => AttemptResult::Response(Ok(reply)),
+            AttemptResult::FailOver(reason) => AttemptResult::FailOver(reason),
         }
     }
 }
@@ -367,17 +367,17 @@ fn is_inconclusive(kind: FailureKind) -> bool {
 }
 
 /// The outcome of one attempt.
-pub(super) enum Outcome<R = Reply> {
+pub(super) enum AttemptResult<R = Reply> {
     /// A response for the caller.
     Response(R),
     /// The attempt had no effect, so another peer may be tried. Holds a human-readable reason.
     FailOver(String),
 }
 
-impl Outcome {
+impl AttemptResult {
     /// Whether the attempt succeeded.
     pub(super) fn is_success(&self) -> bool {
-        !matches!(self, Outcome::FailOver(_) | Outcome::Response(Reply::Failed(_)))
+        !matches!(self, AttemptResult::FailOver(_) | AttemptResult::Response(Reply::Failed(_)))
     }
 }
 

@@ -3,7 +3,7 @@
 use super::ClientError;
 use super::channel::Channel;
 use super::endpoint::Endpoint;
-use super::handle::{Client, Outcome};
+use super::handle::{AttemptResult, Client};
 use super::ring::RingView;
 use super::routing::Destination;
 use crate::hedging::Budget;
@@ -74,7 +74,7 @@ impl Client {
         second: &Endpoint,
         request: &Request,
         deadline: Instant,
-    ) -> Outcome {
+    ) -> AttemptResult {
         self.budget().deposit();
         let mut primary = pin!(self.send_to(endpoint, channel, request, true, deadline));
         if let Ok(outcome) = tokio::time::timeout(endpoint.hedge_delay(), &mut primary).await {
@@ -89,11 +89,11 @@ impl Client {
     async fn hedge(
         &self,
         endpoint: &Endpoint,
-        mut primary: Pin<&mut impl Future<Output = Outcome>>,
+        mut primary: Pin<&mut impl Future<Output = AttemptResult>>,
         second: &Endpoint,
         request: &Request,
         deadline: Instant,
-    ) -> Outcome {
+    ) -> AttemptResult {
         // A fully stalled peer bypasses the budget: it has too many reads pending, and new requests avoid it anyway.
         while !endpoint.is_avoided() && !self.budget().take() {
             if let Ok(outcome) = tokio::time::timeout(BUDGET_POLL_INTERVAL, &mut primary).await {

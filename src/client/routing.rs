@@ -3,7 +3,7 @@
 use super::channel::{CallError, Channel};
 use super::distance::Distance;
 use super::endpoint::Endpoint;
-use super::handle::{Client, Outcome, describe_call_error};
+use super::handle::{AttemptResult, Client, describe_call_error};
 use super::request::failure;
 use super::ring::RingView;
 use crate::limits;
@@ -42,7 +42,7 @@ pub(super) trait Routed {
         client: &Client,
         target: Target<'_>,
         deadline: Instant,
-    ) -> impl Future<Output = Outcome<Result<Self::Output, Failure>>> + Send;
+    ) -> impl Future<Output = AttemptResult<Result<Self::Output, Failure>>> + Send;
 }
 
 /// A peer that a request may be offered to.
@@ -137,9 +137,9 @@ impl Client {
 
             let target = Target { endpoint, channel, owner, backup: backup.map(Arc::as_ref) };
             let failure = match request.attempt(self, target, deadline).await {
-                Outcome::Response(Ok(reply)) => return Ok(reply),
-                Outcome::Response(Err(failure)) => failure,
-                Outcome::FailOver(reason) => {
+                AttemptResult::Response(Ok(reply)) => return Ok(reply),
+                AttemptResult::Response(Err(failure)) => failure,
+                AttemptResult::FailOver(reason) => {
                     append_reason(&mut tried, &reason);
                     if Instant::now() >= deadline {
                         return Err(unreachable(&tried));

@@ -1,7 +1,7 @@
 //! Sending transactions. Peers do not deduplicate them, so one that may have taken effect is never sent again.
 
 use super::channel::CallError;
-use super::handle::{Client, Outcome, call_deadline, describe_call_error};
+use super::handle::{AttemptResult, Client, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
 use super::routing::{Destination, Routed, Target};
 use crate::consensus::PROTOCOL_TRANSACTIONS;
@@ -38,21 +38,21 @@ impl Routed for Transaction {
         self.key().map_or(Destination::NearestMember, Destination::FirstOwner)
     }
 
-    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<TransactionReply> {
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> AttemptResult<TransactionReply> {
         let Target { endpoint, channel, .. } = target;
         let address = endpoint.address();
         let is_write = !self.is_read_only();
         if channel.protocol() < PROTOCOL_COLLECTION_TRANSACTIONS && self.uses_collections() {
-            return Outcome::FailOver(format!("{address} needs an upgrade for transactions on sets and hashes"));
+            return AttemptResult::FailOver(format!("{address} needs an upgrade for transactions on sets and hashes"));
         }
         if channel.protocol() < PROTOCOL_TRANSACTIONS {
-            return Outcome::FailOver(format!("{address} needs an upgrade for conditional writes and linearizable reads"));
+            return AttemptResult::FailOver(format!("{address} needs an upgrade for conditional writes and linearizable reads"));
         }
         if channel.protocol() < PROTOCOL_SNAPSHOTS && self.uses_snapshots() {
-            return Outcome::FailOver(format!("{address} needs an upgrade to restore backups"));
+            return AttemptResult::FailOver(format!("{address} needs an upgrade to restore backups"));
         }
         if channel.protocol() < PROTOCOL_ATTRIBUTES && self.uses_attributes() {
-            return Outcome::FailOver(format!("{address} needs an upgrade to store S3 objects"));
+            return AttemptResult::FailOver(format!("{address} needs an upgrade to store S3 objects"));
         }
 
         let started = Instant::now();
@@ -67,17 +67,17 @@ impl Routed for Transaction {
 
         let reason = match result {
             Ok(Ok(outcome)) if !outcome.answers(self.operations.len()) => format!("{address} sent an invalid response"),
-            Ok(reply) => return Outcome::Response(reply),
+            Ok(reply) => return AttemptResult::Response(reply),
             Err(error @ (CallError::Lost | CallError::TimedOut)) => describe_call_error(address, &error),
-            Err(unsent) => return Outcome::FailOver(describe_call_error(address, &unsent)),
+            Err(unsent) => return AttemptResult::FailOver(describe_call_error(address, &unsent)),
         };
         if !is_write {
-            return Outcome::FailOver(reason);
+            return AttemptResult::FailOver(reason);
         }
 
         let message =
             format!("{reason} after the write was sent there; it may or may not take effect; check with a linearizable read");
-        Outcome::Response(Err(failure(FailureKind::Unknown, message)))
+        AttemptResult::Response(Err(failure(FailureKind::Unknown, message)))
     }
 }
 

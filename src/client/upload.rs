@@ -1,6 +1,6 @@
 //! Uploads of large objects. Failover ends when a peer accepts the upload; a caller that can reread its source then starts over.
 
-use super::handle::{Client, Outcome, RESPONSE_GRACE};
+use super::handle::{AttemptResult, Client, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, StreamError, within};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
@@ -173,19 +173,19 @@ impl Routed for UploadRequest {
         Some(&self.operation.key)
     }
 
-    async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> Outcome<Result<Self::Output, Failure>> {
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> AttemptResult<Result<Self::Output, Failure>> {
         let address = target.endpoint.address();
         if target.channel.protocol() < PROTOCOL_SNAPSHOTS && self.operation.uses_snapshots() {
-            return Outcome::FailOver(format!("{address} needs an upgrade to restore backups"));
+            return AttemptResult::FailOver(format!("{address} needs an upgrade to restore backups"));
         }
         if target.channel.protocol() < PROTOCOL_ATTRIBUTES && self.operation.uses_attributes() {
-            return Outcome::FailOver(format!("{address} needs an upgrade to store S3 objects"));
+            return AttemptResult::FailOver(format!("{address} needs an upgrade to store S3 objects"));
         }
 
         match client.open_stream(address, &StreamRequest::Upload(Box::new(self.clone())), STEP_TIMEOUT).await {
-            Ok((_, StreamReply::Failed(failure))) => Outcome::Response(Err(failure)),
-            Ok(opened) => Outcome::Response(Ok(opened)),
-            Err(reason) => Outcome::FailOver(format!("{address}: {reason}")),
+            Ok((_, StreamReply::Failed(failure))) => AttemptResult::Response(Err(failure)),
+            Ok(opened) => AttemptResult::Response(Ok(opened)),
+            Err(reason) => AttemptResult::FailOver(format!("{address}: {reason}")),
         }
     }
 }

@@ -33,7 +33,7 @@ const SMALL_RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// The result of one entry.
 #[derive(Serialize)]
-struct Outcome {
+struct EntryResult {
     key: KeyJson,
     status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,12 +61,12 @@ struct Outcome {
 
 #[derive(Serialize)]
 struct Outcomes {
-    results: Vec<Outcome>,
+    results: Vec<EntryResult>,
 }
 
-impl Outcome {
-    fn new(key: &[u8], status: StatusCode) -> Outcome {
-        Outcome {
+impl EntryResult {
+    fn new(key: &[u8], status: StatusCode) -> EntryResult {
+        EntryResult {
             key: KeyJson::new(key),
             status: status.as_u16(),
             kind: None,
@@ -81,17 +81,17 @@ impl Outcome {
         }
     }
 
-    fn failed(key: &[u8], problem: &Problem) -> Outcome {
-        Outcome { problem: Some(problem.body()), ..Outcome::new(key, problem.status()) }
+    fn failed(key: &[u8], problem: &Problem) -> EntryResult {
+        EntryResult { problem: Some(problem.body()), ..EntryResult::new(key, problem.status()) }
     }
 
-    fn written(key: &[u8], context: &[u8]) -> Outcome {
-        Outcome { context: Some(SignedContext::to_text(context)), ..Outcome::new(key, StatusCode::CREATED) }
+    fn written(key: &[u8], context: &[u8]) -> EntryResult {
+        EntryResult { context: Some(SignedContext::to_text(context)), ..EntryResult::new(key, StatusCode::CREATED) }
     }
 
-    fn found(key: &[u8], found: &Found, lww: bool) -> Outcome {
+    fn found(key: &[u8], found: &Found, lww: bool) -> EntryResult {
         let status = if found.conflicts.is_empty() { StatusCode::OK } else { StatusCode::MULTIPLE_CHOICES };
-        Outcome {
+        EntryResult {
             kind: found.value.as_ref().map(kind_of),
             value: found.value.as_ref().map(ValueJson::new),
             conflicts: ConflictJson::all(&found.conflicts),
@@ -100,7 +100,7 @@ impl Outcome {
             hidden: lww.then_some(found.hidden),
             stood_in: Some(found.stood_in).filter(|count| *count > 0),
             context: Some(SignedContext::to_text(&found.context)),
-            ..Outcome::new(key, status)
+            ..EntryResult::new(key, status)
         }
     }
 }
@@ -147,7 +147,7 @@ struct Reading<'a> {
     keys: &'a [Bytes],
     /// The options of each read.
     read: &'a Read,
-    outcomes: Vec<Option<Outcome>>,
+    outcomes: Vec<Option<EntryResult>>,
     /// The approximate size of the values in `outcomes`.
     bytes: usize,
     /// Room for the largest response.
@@ -179,28 +179,31 @@ impl<'a> Reading<'a> {
     }
 
     /// `None` if there is no room for the value.
-    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, RequestError>) -> Option<Outcome> {
+    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, RequestError>) -> Option<EntryResult> {
         let found = match result {
             Ok(Lookup::Found(found)) => found,
             Ok(Lookup::Missing(missing)) => {
                 let context = Some(SignedContext::to_text(&missing.context));
-                return Some(Outcome { context, ..Outcome::new(key, StatusCode::NOT_FOUND) });
+                return Some(EntryResult { context, ..EntryResult::new(key, StatusCode::NOT_FOUND) });
             }
-            Err(failure) => return Some(Outcome::failed(key, &failure.into())),
+            Err(failure) => return Some(EntryResult::failed(key, &failure.into())),
         };
 
         // The first value always fits, so that any key can be read in a batch of its own.
         let bytes = self.bytes + response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX);
         if bytes > BATCH_RESPONSE_BYTES_MAX {
             let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
-            return Some(Outcome::failed(key, &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch")));
+            return Some(EntryResult::failed(
+                key,
+                &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"),
+            ));
         }
         if bytes > SMALL_RESPONSE_BYTES_MAX && self.permit.is_none() {
             self.permit = Some(state.responses.reserve(BATCH_RESPONSE_BYTES_MAX)?);
         }
 
         self.bytes = bytes;
-        Some(Outcome::found(key, &found, self.read.last_writer_wins))
+        Some(EntryResult::found(key, &found, self.read.last_writer_wins))
     }
 }
 
@@ -219,8 +222,8 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     authorize_all(&state, keys.iter().map(|key| Action::Write(key)))?;
 
     let to_outcome = |index: usize, result: Result<Written, RequestError>| match result.and_then(Written::into_receipt) {
-        Ok(receipt) => Outcome::written(&keys[index], &receipt.context),
-        Err(failure) => Outcome::failed(&keys[index], &failure.into()),
+        Ok(receipt) => EntryResult::written(&keys[index], &receipt.context),
+        Err(failure) => EntryResult::failed(&keys[index], &failure.into()),
     };
     let writes = puts.into_iter().map(|put| {
         let options = WriteOptions { w, strict, deadline_ms, wants_context: true, ..put.options };
@@ -243,8 +246,8 @@ fn authorize_all<'a>(state: &AppState, actions: impl Iterator<Item = Action<'a>>
 /// arrives.
 async fn run_concurrently<F: Future>(
     requests: impl Iterator<Item = F>,
-    mut to_outcome: impl FnMut(usize, F::Output) -> Outcome,
-) -> Vec<Outcome> {
+    mut to_outcome: impl FnMut(usize, F::Output) -> EntryResult,
+) -> Vec<EntryResult> {
     let mut outcomes = Vec::new();
     for_each_concurrent(BATCH_IN_FLIGHT_MAX, requests, |index, result| {
         outcomes.push((index, to_outcome(index, result)));

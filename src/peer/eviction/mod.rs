@@ -1,7 +1,7 @@
 //! Makes room near the limit of memory or disk, by deleting the keys of a cache that are idle and expire soonest.
 //!
 //! The local replica only proposes keys, since it may have missed a PERSIST. A transaction then deletes those that have a TTL on a
-//! majority. Eviction is a client of its own peer, and works in rounds with the stages of [`Stage`].
+//! majority. Eviction is a client of its own peer, and works in rounds with the stages of [`EvictionStage`].
 
 mod buckets;
 mod chunks;
@@ -50,7 +50,7 @@ const SHORT_SEARCHES_MAX: u64 = 4;
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
 pub(super) struct Eviction {
-    stage: Stage,
+    stage: EvictionStage,
     /// The transactions in flight by request id, each with its partition and its memory.
     in_flight: BTreeMap<u64, (PartitionId, u64)>,
     /// The names of possible buckets that are being read, by request id.
@@ -77,7 +77,7 @@ pub(super) struct Eviction {
 }
 
 #[derive(Default, Debug)]
-enum Stage {
+enum EvictionStage {
     #[default]
     Idle,
     Searching(Search),
@@ -123,12 +123,12 @@ impl Eviction {
 
         let mut calls = Vec::new();
         self.stage = match std::mem::take(&mut self.stage) {
-            Stage::Idle if self.due_ms.is_some() => Stage::Idle,
-            Stage::Idle => self.begin_round(cx.health(), replica.store()),
-            Stage::Searching(search) => self.search(search, replica.store_mut(), policy, reads),
-            Stage::CheckingBuckets(check) => self.check_buckets(check, replica.store(), cx.cluster, &mut calls),
-            Stage::Sizing(sizing) => self.size(sizing, cx, replica),
-            Stage::Deleting(mut queue) => {
+            EvictionStage::Idle if self.due_ms.is_some() => EvictionStage::Idle,
+            EvictionStage::Idle => self.begin_round(cx.health(), replica.store()),
+            EvictionStage::Searching(search) => self.search(search, replica.store_mut(), policy, reads),
+            EvictionStage::CheckingBuckets(check) => self.check_buckets(check, replica.store(), cx.cluster, &mut calls),
+            EvictionStage::Sizing(sizing) => self.size(sizing, cx, replica),
+            EvictionStage::Deleting(mut queue) => {
                 calls = self.delete(replica.store(), &mut queue);
                 if !calls.is_empty() {
                     self.due_ms = Some(now_ms + SILENCE_MS);
@@ -138,7 +138,7 @@ impl Eviction {
             }
         };
 
-        if !matches!(self.stage, Stage::Idle) {
+        if !matches!(self.stage, EvictionStage::Idle) {
             self.due_ms = self.questions.is_empty().then_some(now_ms + 1);
         }
         calls
@@ -148,16 +148,16 @@ impl Eviction {
         store.excess(self.pending_chunks.local_bytes())
     }
 
-    fn begin_round(&mut self, health: Health<'_>, store: &Store) -> Stage {
+    fn begin_round(&mut self, health: Health<'_>, store: &Store) -> EvictionStage {
         let cluster = health.cluster;
         if !cluster.allows_eviction() || cluster.stages.own() > heartbeat::Stage::Serving {
             self.barren_rounds = BARREN_ROUNDS_MAX;
-            return Stage::Idle;
+            return EvictionStage::Idle;
         }
         let Some(excess) = self.excess(store) else {
             self.barren_rounds = 0;
             self.short_searches = 0;
-            return Stage::Idle;
+            return EvictionStage::Idle;
         };
 
         let is_ready = |partition: &PartitionId| {
@@ -173,12 +173,12 @@ impl Eviction {
         let time = cluster.checked_time(health.now).unwrap_or(CheckedTime::EPOCH);
         let search = Search::new(excess.keys, self.horizon_ms, time, partitions);
         self.quota = self.evicted_keys + search.wanted as u64 / BARREN_SHARE;
-        Stage::Searching(search)
+        EvictionStage::Searching(search)
     }
 
-    fn search(&mut self, mut search: Search, store: &mut Store, policy: &EvictionPolicy, reads: &RecentReads) -> Stage {
+    fn search(&mut self, mut search: Search, store: &mut Store, policy: &EvictionPolicy, reads: &RecentReads) -> EvictionStage {
         if !search.advance(store, policy, reads, &self.buckets) {
-            return Stage::Searching(search);
+            return EvictionStage::Searching(search);
         }
 
         if search.is_satisfied() {
@@ -190,10 +190,10 @@ impl Eviction {
         self.horizon_ms = search.next_horizon_ms();
         // A horizon that was too near is no reason to pause.
         self.may_repeat &= self.horizon_ms.is_none();
-        Stage::CheckingBuckets(BucketCheck::new(search.finish()))
+        EvictionStage::CheckingBuckets(BucketCheck::new(search.finish()))
     }
 
-    fn check_buckets(&mut self, mut check: BucketCheck, store: &Store, cluster: &Cluster, calls: &mut Calls) -> Stage {
+    fn check_buckets(&mut self, mut check: BucketCheck, store: &Store, cluster: &Cluster, calls: &mut Calls) -> EvictionStage {
         while self.questions.len() < TRANSACTIONS_IN_FLIGHT_MAX
             && let Some((name, transaction)) = check.next_question()
         {
@@ -203,20 +203,22 @@ impl Eviction {
         }
 
         if !self.questions.is_empty() {
-            Stage::CheckingBuckets(check)
+            EvictionStage::CheckingBuckets(check)
         } else if self.excess(store).is_some_and(|excess| excess.record_bytes.is_none()) {
-            Stage::Deleting(queue_of(check.finish(), cluster))
+            EvictionStage::Deleting(queue_of(check.finish(), cluster))
         } else {
-            Stage::Sizing(Sizing::new(check.finish()))
+            EvictionStage::Sizing(Sizing::new(check.finish()))
         }
     }
 
     /// Other peers may have made room since the round began.
-    fn size(&self, mut sizing: Sizing, cx: &mut Cx<'_>, replica: &mut Replica) -> Stage {
-        let Some(needed_bytes) = self.excess(replica.store()).and_then(|excess| excess.record_bytes) else { return Stage::Idle };
+    fn size(&self, mut sizing: Sizing, cx: &mut Cx<'_>, replica: &mut Replica) -> EvictionStage {
+        let Some(needed_bytes) = self.excess(replica.store()).and_then(|excess| excess.record_bytes) else {
+            return EvictionStage::Idle;
+        };
         match sizing.advance(cx, replica, needed_bytes) {
-            Some(victims) => Stage::Deleting(queue_of(victims, cx.cluster)),
-            None => Stage::Sizing(sizing),
+            Some(victims) => EvictionStage::Deleting(queue_of(victims, cx.cluster)),
+            None => EvictionStage::Sizing(sizing),
         }
     }
 
@@ -244,15 +246,15 @@ impl Eviction {
     }
 
     /// A transaction that is stuck does not hold up the next round.
-    fn end_if_done(&mut self, store: &mut Store, queue: Queue, now_ms: u64) -> Stage {
+    fn end_if_done(&mut self, store: &mut Store, queue: Queue, now_ms: u64) -> EvictionStage {
         if !queue.is_empty() || (!self.in_flight.is_empty() && self.due_ms.is_some()) {
-            return Stage::Deleting(queue);
+            return EvictionStage::Deleting(queue);
         }
 
         self.barren_rounds = if self.evicted_keys > self.quota { 0 } else { self.barren_rounds + 1 };
         store.request_memory_accounting();
         self.due_ms = Some(now_ms + if self.may_repeat { 1 } else { RETRY_MS });
-        Stage::Idle
+        EvictionStage::Idle
     }
 
     /// Returns the size of the large objects that were evicted.
@@ -264,7 +266,7 @@ impl Eviction {
         }
 
         let Some((partition, _)) = self.in_flight.remove(&to.request) else { return 0 };
-        if matches!(self.stage, Stage::Deleting(_)) {
+        if matches!(self.stage, EvictionStage::Deleting(_)) {
             self.due_ms = Some(now.monotonic_ms + if self.in_flight.is_empty() { 0 } else { SILENCE_MS });
         }
 
@@ -282,7 +284,7 @@ impl Eviction {
     fn on_bucket(&mut self, now: Now, name: String, is_bucket: Option<bool>) {
         self.due_ms = Some(now.monotonic_ms);
         match (&mut self.stage, is_bucket) {
-            (Stage::CheckingBuckets(check), Some(false)) => _ = check.cleared.insert(name),
+            (EvictionStage::CheckingBuckets(check), Some(false)) => _ = check.cleared.insert(name),
             _ => {
                 self.buckets.insert(name, now.monotonic_ms + if is_bucket.is_some() { BUCKET_MS } else { UNREADABLE_MS });
                 self.may_repeat = true;

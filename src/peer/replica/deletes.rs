@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
 pub(in crate::peer) struct ReportedAmounts {
-    holds: BTreeMap<Bytes, Hold>,
+    holds: BTreeMap<Bytes, CompactionHold>,
     /// The ends of the holds, in order.
     ends: VecDeque<(u64, Bytes)>,
 }
 
 #[derive(Debug, Default)]
-struct Hold {
+struct CompactionHold {
     /// The last reported amount of each actor.
     last: SmallVec<[Dot; 1]>,
     /// Monotonic milliseconds.

@@ -5,7 +5,7 @@
 //! removes all that were reported. With one, it must leave the later increments, and is refused if they are already folded in.
 
 use super::Requests;
-use super::operation::{Caller, Machine, Operation, PendingWrite, ReplyTo};
+use super::operation::{ActiveOperation, Caller, Machine, PendingWrite, ReplyTo};
 use super::prepare::NotPrepared;
 use super::prior_read::PriorRead;
 use super::write::{WriteRound, paces_uploads};
@@ -127,7 +127,7 @@ impl Requests {
         let mut write = Write::probe(pending.key.clone(), paths, &writers);
         await_all_owners(cx, &mut write);
 
-        let operation = Operation {
+        let operation = ActiveOperation {
             to: ReplyTo::Write(self.suspend(cx, caller, pending)),
             // The delete needs the rest of its time.
             deadline_ms: caller.deadline_ms.midpoint(cx.now.monotonic_ms),

@@ -7,7 +7,7 @@
 use super::Requests;
 use super::admit::deadline;
 use super::hedge::probe_slow_owners;
-use super::operation::{Machine, Operation, ReplyTo, send_reply};
+use super::operation::{ActiveOperation, Machine, ReplyTo, send_reply};
 use super::pending_transaction::{CallLock, PendingCall};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, Proposal};
@@ -131,7 +131,8 @@ impl Requests {
         let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], call };
         self.resend_budget.deposit();
         self.schedule_check(cx.now, id, deadline_ms);
-        self.operations.insert(id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
+        self.operations
+            .insert(id, ActiveOperation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
         id
     }
 
@@ -210,7 +211,7 @@ impl Requests {
         };
         let Some(another) = self.another_owner(cx, forwarding) else { return false };
 
-        let Some(Operation { machine: Machine::Forward(forwarding), deadline_ms, .. }) = self.operations.get_mut(&id) else {
+        let Some(ActiveOperation { machine: Machine::Forward(forwarding), deadline_ms, .. }) = self.operations.get_mut(&id) else {
             return false;
         };
         let Some(mut request) = forwarding.request().cloned() else { return false };
@@ -232,7 +233,8 @@ impl Requests {
     #[cold]
     fn forward_again(&mut self, cx: &mut Cx<'_>, replica: &Replica, id: OperationId) -> bool {
         mutant!(ReturnedForwardFails, return false);
-        let Some(&Operation { machine: Machine::Forward(ref forwarding), to, deadline_ms, .. }) = self.operations.get(&id) else {
+        let Some(&ActiveOperation { machine: Machine::Forward(ref forwarding), to, deadline_ms, .. }) = self.operations.get(&id)
+        else {
             return false;
         };
         let [(target, _)] = forwarding.targets[..] else { return false };

@@ -58,7 +58,7 @@ impl ReplyTo {
 
 /// An in-flight operation. There may be thousands of reads, so data that reads do not need is boxed.
 #[derive(Debug)]
-pub(in crate::peer) struct Operation {
+pub(in crate::peer) struct ActiveOperation {
     pub to: ReplyTo,
     pub deadline_ms: u64,
     pub machine: Machine,
@@ -78,12 +78,12 @@ pub(in crate::peer) struct Caller {
 
 impl Caller {
     #[inline]
-    pub fn operation(self, machine: Machine) -> Operation {
-        Operation { to: self.to, deadline_ms: self.deadline_ms, machine, wants_context: self.wants_context }
+    pub fn operation(self, machine: Machine) -> ActiveOperation {
+        ActiveOperation { to: self.to, deadline_ms: self.deadline_ms, machine, wants_context: self.wants_context }
     }
 }
 
-impl Operation {
+impl ActiveOperation {
     pub fn caller(&self, id: OperationId) -> Caller {
         Caller { resumed: Some(id), to: self.to, deadline_ms: self.deadline_ms, wants_context: self.wants_context }
     }
@@ -206,7 +206,7 @@ pub(in crate::peer) struct ReplyOptions {
 
 impl Requests {
     /// Registers an operation and schedules its periodic check.
-    pub fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
+    pub fn begin(&mut self, now: Now, id: OperationId, operation: ActiveOperation) {
         self.resend_budget.deposit();
         self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
         self.operations.insert(id, operation);
@@ -214,7 +214,7 @@ impl Requests {
 
     /// Like [`Requests::begin`], for an operation that may have been in the table before.
     #[inline]
-    pub(super) fn register(&mut self, now: Now, id: OperationId, is_resumed: bool, operation: Operation) {
+    pub(super) fn register(&mut self, now: Now, id: OperationId, is_resumed: bool, operation: ActiveOperation) {
         if is_resumed { self.operations.insert(id, operation) } else { self.begin(now, id, operation) }
     }
 
@@ -393,7 +393,7 @@ impl Requests {
     }
 
     pub fn end_overdue_operations(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        let is_overdue = |operation: &Operation| operation.deadline_ms <= cx.now.monotonic_ms;
+        let is_overdue = |operation: &ActiveOperation| operation.deadline_ms <= cx.now.monotonic_ms;
         let overdue: Vec<OperationId> =
             self.operations.iter().filter(|(_, operation)| is_overdue(operation)).map(|(id, _)| id).collect();
         if !overdue.is_empty() {

@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
-use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo};
+use super::operation::{ActiveOperation, Machine, ReadParams, ReplyOptions, ReplyTo};
 use super::read_mode::ReadMode;
 use super::read_reply::ReadReply;
 use crate::broken::mutant;
@@ -76,7 +76,7 @@ impl Requests {
         let options =
             ReplyOptions { path, last_writer_wins, mode: params.mode, precedes_write: params.precedes_write, partial, cardinality };
         let machine = Machine::Read { read, options };
-        self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
+        self.begin(cx.now, id, ActiveOperation { to, deadline_ms, machine, wants_context });
 
         if let Outcome::Done(merged) = outcome {
             self.finish_read(cx, replica, id, &merged);

@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::admit::{check_clock, deadline, not_formed, too_few_replicas, unconfirmed};
-use super::operation::{Machine, Operation, ReadParams, ReplyTo, send_reply};
+use super::operation::{ActiveOperation, Machine, ReadParams, ReplyTo, send_reply};
 use super::quorum::read_quorum;
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
@@ -71,7 +71,7 @@ impl Requests {
 
         let id = cx.next_operation_id();
         send_scan(cx, id, &scan);
-        let operation = Operation {
+        let operation = ActiveOperation {
             to,
             deadline_ms: deadline(cx.now, list.deadline_ms),
             machine: Machine::Scan(Box::new(scan)),

@@ -1,6 +1,6 @@
 //! A coordinator's table of in-flight operations, keyed by id.
 
-use super::operation::Operation;
+use super::operation::ActiveOperation;
 use crate::message::OperationId;
 use crate::prefetch::prefetch;
 use std::collections::{BTreeMap, VecDeque};
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// Ids are sequential, and most operations finish quickly and roughly in order. Each is looked up about a dozen times, so recent
 /// ones are indexed directly by id in a sliding window (`window`). Long-running ones move to a map (`overflow`).
 #[derive(Debug)]
-pub(in crate::peer) struct OperationTable<T = Operation> {
+pub(in crate::peer) struct OperationTable<T = ActiveOperation> {
     /// The id at the front of the window. It never decreases; lower ids are looked up in the map.
     first: u64,
     window: VecDeque<Option<Slot>>,

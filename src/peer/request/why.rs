@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::admit::{deadline, not_formed};
-use super::operation::{Machine, Operation, ReplyTo, send_reply};
+use super::operation::{ActiveOperation, Machine, ReplyTo, send_reply};
 use crate::coordinator::{Outcome, ReadFilter, WhyQuery};
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Explained, FailureKind, Lsn, OperationId, PlainReply, RequestError, Why};
@@ -36,7 +36,11 @@ impl Requests {
 
         let is_done = query.is_done();
         let machine = Machine::Why { query, path: why.path.clone() };
-        self.begin(cx.now, id, Operation { to, deadline_ms: deadline(cx.now, why.deadline_ms), machine, wants_context: false });
+        self.begin(
+            cx.now,
+            id,
+            ActiveOperation { to, deadline_ms: deadline(cx.now, why.deadline_ms), machine, wants_context: false },
+        );
         if is_done {
             self.finish_why(cx, replica, id);
         }

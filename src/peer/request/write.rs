@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::counter_delete::await_all_owners;
-use super::operation::{Machine, Operation, ReplyTo, send_reply};
+use super::operation::{ActiveOperation, Machine, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::update::Answer;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
@@ -42,7 +42,7 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         round: WriteRound,
-        mut operation: Operation,
+        mut operation: ActiveOperation,
         dedup_entry: Option<&DedupEntry>,
     ) {
         let WriteRound { id, is_resumed, partition, lookup, merged } = round;

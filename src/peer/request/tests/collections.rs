@@ -53,11 +53,11 @@ pub(super) fn cost(cluster: &TestCluster) -> [u64; 3] {
     [work().map(|work| work.log_bytes).sum(), cluster.sent_bytes.unwrap(), work().map(|work| work.decoded_versions).sum()]
 }
 
-type Operation = fn(&mut TestCluster, usize, u64);
+type Workload = fn(&mut TestCluster, usize, u64);
 
 #[test]
 fn the_cost_of_one_member_does_not_depend_on_the_size_of_its_collection() {
-    let operations: [(&str, Operation); 10] = [
+    let operations: [(&str, Workload); 10] = [
         ("add", |cluster, node, n| drop(written(cluster.request(node, add([1_000_000 + n]))))),
         ("sample", |cluster, node, n| drop(found(cluster.request(node, sample("set", &format!("m{n}")))))),
         ("read", |cluster, node, n| drop(found(cluster.request(node, get("doc", &n.to_string()))))),
