@@ -124,7 +124,9 @@ impl Claim {
             for server in servers {
                 if !self.servers.contains(&server) {
                     self.servers.push(server);
-                    self.optional_servers.extend(is_future.then_some(server));
+                    if is_future {
+                        self.optional_servers.push(server);
+                    }
                 }
             }
         }
@@ -152,14 +154,22 @@ impl Claim {
     #[inline]
     pub fn distant_server(&self, cluster: &Cluster) -> Option<MemberId> {
         let [server] = self.servers[..] else { return None };
-        (cluster.distance(server).is_other_site() && self.is_ordered && cluster.phase().is_none()).then_some(server)
+        let is_distant = cluster.distance(server).is_other_site();
+        if !is_distant || !self.is_ordered || cluster.phase().is_some() {
+            return None;
+        }
+        Some(server)
     }
 
     /// The key of the waiting read, if two owners are a majority for it.
     #[inline]
     pub fn key_to_confirm(&self, cluster: &Cluster) -> Option<&Bytes> {
         let Some(PendingCall::Update(_, Some(key))) = &self.waiting else { return None };
-        (cluster.owners_of(self.partition).len() <= 3 && key.len() <= KEY_BYTES_MAX).then_some(key)
+        let two_are_majority = cluster.owners_of(self.partition).len() <= 3;
+        if !two_are_majority || key.len() > KEY_BYTES_MAX {
+            return None;
+        }
+        Some(key)
     }
 
     /// The [key to confirm](Self::key_to_confirm), if the server is one of the two owners of its majority, and this peer or its

@@ -50,6 +50,13 @@ pub(in crate::peer) enum Method {
     Merge,
 }
 
+/// Whether a replica can take a write whose turn has come.
+enum Admission {
+    Ready,
+    /// The write is a deadline for values that differ here; see [`Replica::lacks_values`].
+    LacksValues,
+}
+
 impl Replica {
     /// Validates and applies replicated writes in order. `lookups` may be empty if nothing was prefetched.
     pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, applies: &[Apply], lookups: &[LookupHint]) {
@@ -103,8 +110,12 @@ impl Replica {
         if self.store.must_catch_up(partition) {
             return Err(Refusal::Lagging { name: cluster.config().name.clone() });
         }
-        self.check_space(cluster, partition, &apply.key, &apply.entry)
-            .or_else(|refusal| if self.has_voted_for(partition, apply) { Ok(()) } else { Err(refusal) })
+        if let Err(refusal) = self.check_space(cluster, partition, &apply.key, &apply.entry)
+            && !self.has_voted_for(partition, apply)
+        {
+            return Err(refusal);
+        }
+        Ok(())
     }
 
     /// True for a write of the batch that this replica has accepted. Its partition waits for it, so it may use the reserve.
@@ -139,18 +150,15 @@ impl Replica {
             return None;
         }
 
-        let ready = self.check_ready(partition, &apply.key);
-        let applied = match ready
-            .and_then(|()| Ok(from != cx.cluster.me() && write.merged.is_none() && self.lacks_values(partition, apply)?))
-        {
-            Ok(true) => {
+        let applied = match self.admit_write(cx.cluster, from, partition, write) {
+            Ok(Admission::LacksValues) => {
                 self.declined.push((partition, from));
                 refuse_write(cx, from, apply.operation, RequestError::lacks_values());
                 return None;
             }
-            Ok(false) if !is_holder => self.apply_as_hint(cx, from, partition, apply),
-            Ok(false) if dedup_entry.is_none() && is_probe(apply) => self.answer_probe(cx, partition, write),
-            Ok(false) => self.apply_as_holder(cx, from, partition, write, &mut method),
+            Ok(Admission::Ready) if !is_holder => self.apply_as_hint(cx, from, partition, apply),
+            Ok(Admission::Ready) if dedup_entry.is_none() && is_probe(apply) => self.answer_probe(cx, partition, write),
+            Ok(Admission::Ready) => self.apply_as_holder(cx, from, partition, write, &mut method),
             Err(blocked) => Err(blocked),
         };
         match applied {
@@ -163,6 +171,24 @@ impl Replica {
                 None
             }
         }
+    }
+
+    /// Decides whether this replica can take a write. Fails if the write must wait, or its key cannot be read.
+    #[inline(always)]
+    fn admit_write(
+        &mut self,
+        cluster: &Cluster,
+        from: MemberId,
+        partition: PartitionId,
+        write: &Incoming<'_>,
+    ) -> Result<Admission, Blocked> {
+        self.check_ready(partition, &write.apply.key)?;
+
+        let is_remote_merge = from != cluster.me() && write.merged.is_none();
+        if is_remote_merge && self.lacks_values(partition, write.apply)? {
+            return Ok(Admission::LacksValues);
+        }
+        Ok(Admission::Ready)
     }
 
     /// True if a write is a collection's deadline alone, and this replica differs from its coordinator's. A delete here would then
@@ -178,7 +204,10 @@ impl Replica {
         let [version] = entry.live() else { return Ok(false) };
         // A whole entry has a filled context.
         let is_new = !entry.context().contains(version.dot) && !self.store.clock(partition).contains(version.dot);
-        let Some(deadline) = version.deadline().filter(|deadline| is_new && deadline.digest != 0) else { return Ok(false) };
+        let Some(deadline) = version.deadline() else { return Ok(false) };
+        if !is_new || deadline.digest == 0 {
+            return Ok(false);
+        }
         Ok(self.store.read_collection_digest(partition, key)? != Some(deadline.digest))
     }
 

@@ -250,7 +250,7 @@ impl Requests {
             self.recent_reads.on_read(&params.key, &self.eviction_policy);
         }
 
-        if let Some(locked) = locked.filter(|_| is_local) {
+        if is_local && let Some(locked) = locked {
             params.precedes_write = true;
             let is_confirmed = params.must_see.is_none() && locked.confirms(cx, replica, partition, &params.key, params.r, lookup);
             if is_confirmed && reply_from_local(cx, replica, &params, lookup) {

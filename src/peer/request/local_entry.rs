@@ -44,15 +44,22 @@ impl LocalEntry {
         write: Entry,
     ) -> Option<Box<MergeResult>> {
         // Only a collection is read in parts.
-        let base_digest =
-            store.base_digest(partition, &plan.key, lookup).filter(|_| self.omitted.leaves == 0 && self.collection.is_none())?;
+        let is_collection = self.omitted.leaves > 0 || self.collection.is_some();
+        if is_collection {
+            return None;
+        }
+        let base_digest = store.base_digest(partition, &plan.key, lookup)?;
 
         let merged = if self.is_replaced_by(&write) {
             &write
         } else if self.has_values {
             self.entry.merge(write);
             // An owner that installs reports nothing.
-            Some(&self.entry).filter(|merged| dots_to_report(&plan.naming, &plan.entry, merged).is_empty())?
+            let must_report = !dots_to_report(&plan.naming, &plan.entry, &self.entry).is_empty();
+            if must_report {
+                return None;
+            }
+            &self.entry
         } else {
             return None;
         };
@@ -107,7 +114,10 @@ impl PendingWrite {
         // An older owner would decline the deadline, and so would the fallback node of an owner that is down.
         let is_accepted = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_STRING_DEADLINES)
             && cluster.preference_list(self.partition).down.is_empty();
-        (is_string && is_accepted && !is_internal_key(&self.key)).then_some(digest)
+        if !is_string || !is_accepted || is_internal_key(&self.key) {
+            return None;
+        }
+        Some(digest)
     }
 
     /// `None` if the write needs the whole collection.

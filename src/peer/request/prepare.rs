@@ -1,6 +1,12 @@
 //! Prepares an admitted write against the local replica, and issues its dots.
 //!
 //! A write stays on the stack unless it has to wait. The local replica applies it before the next write to its key is prepared.
+//!
+//! 1. `start_write` reads the key from the local replica, or suspends the write until that is possible.
+//! 2. `draft` works out the new leaves and the versions that they supersede. If the local replica is not enough to decide that,
+//!    the write asks other owners, and starts over in `resume_write`.
+//! 3. `prepare` issues the dots. Every check comes before this, since an unused dot would leave a gap in the partition's clocks.
+//! 4. `continue_write` chooses the acknowledgements to wait for, and starts the replication.
 
 use super::counter_delete::await_all_owners;
 use super::folding::folding;
@@ -30,8 +36,9 @@ use bytes::Bytes;
 /// A write that is ready for replication.
 struct Prepared {
     plan: Plan,
-    /// The first dot issued for it. `None` for a retry, which issues none.
+    /// The first dot issued for the write. `None` for a retry, which issues none.
     first_dot: Option<Dot>,
+    /// The key after the write, which owners in the same state install instead of merging.
     merged: Option<Box<MergeResult>>,
 }
 
@@ -73,7 +80,8 @@ impl Requests {
         lookup: LookupHint,
     ) {
         let partition = pending.partition;
-        if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() && pending.caught_up.is_none() {
+        let is_new_expiry = matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none();
+        if is_new_expiry && pending.caught_up.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
             self.read_first(cx, replica, caller, pending, Path::ROOT, PriorRead::Majority);
             return;
@@ -132,6 +140,7 @@ impl Requests {
         Ok(())
     }
 
+    /// Prepares a write and replicates it, or starts the step that must come first.
     #[inline(always)]
     fn continue_write(
         &mut self,
@@ -142,27 +151,37 @@ impl Requests {
         local: &mut LocalEntry,
         lookup: LookupHint,
     ) {
-        // The lock of a Redis command already orders it with the increments.
+        // The delete of a counter waits for all owners, or one of them could fold a deleted amount into a new one. A Redis command
+        // need not, since its lock already orders it with the increments.
         let is_update = matches!(caller.to, ReplyTo::Update(_));
         let awaits_all_owners = !is_update && pending.collects_amounts(cx, &local.entry);
 
         match self.prepare(cx, replica, &pending, local, lookup, caller.wants_context) {
             Ok(Prepared { plan, first_dot, merged }) => {
+                // The attempt is recorded before anything is sent, so that a retry finds its dots and does not write again.
                 let mut dedup_entry =
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
+
+                // A delete without a context cannot run twice, since it would remove later writes. Its receipt is kept under this
+                // id for its retries.
                 let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
-                let delete_id = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
+                let delete_id =
+                    if is_blind_delete { dedup_entry.as_ref().map(|entry| (entry.session, entry.number)) } else { None };
 
                 // The ring may have changed since the write was admitted.
                 let route = cx.cluster.route(pending.partition);
                 let w = |owners: &[_]| pending.quorum.capped_size(owners.len());
                 let mut write = Write::new(plan, route.owners(), WriteConcern { w: w(route.owners()), ..pending.concern });
                 if let Some(owners) = route.joint_owners() {
+                    // During a ring change, reads may ask either set of owners, so each set needs its own quorum.
                     write.require_joint_quorum(owners, w(owners));
                 }
                 if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
+                    // The delete learns all its dots before it has any effect. Otherwise its second round could remove a value that
+                    // was written because the first had freed the key.
                     write.probe_first();
                 } else if is_internal_key(&pending.key) {
+                    // An upload that ran at the pace of the majority would pile up its chunks in the link to the slowest owner.
                     write.linger_for(
                         route.writers().filter(|writer| paces_uploads(cx.health(), *writer)).collect(),
                         cx.now.monotonic_ms + OBJECT_LINGER_MS,
@@ -179,6 +198,7 @@ impl Requests {
                 }
                 let mut operation = caller.operation(Machine::Write { write, delete_id });
                 if matches!(pending.intent, Intent::Expire { .. }) {
+                    // Replicas reclaim an expired value once no extension can still be acknowledged, so that time is bounded.
                     operation.deadline_ms = operation.deadline_ms.min(cx.now.monotonic_ms + EXPIRY_CHANGE_MS_MAX);
                 }
                 let round = WriteRound { id, is_resumed: caller.resumed.is_some(), partition: pending.partition, lookup, merged };
@@ -197,6 +217,7 @@ impl Requests {
         }
     }
 
+    /// Turns a write into the plan that is sent to the owners, and issues its dots unless an earlier attempt has.
     fn prepare(
         &mut self,
         cx: &mut Cx<'_>,
@@ -211,6 +232,8 @@ impl Requests {
             return Err(NotPrepared::WaitsForFirstAttempt);
         }
 
+        // A retry reuses the dots of its first attempt, or an increment would count twice. Only a delete with a context is drafted
+        // again: it removes nothing outside that context, so repeating it is harmless.
         let is_increment = matches!(pending.intent, Intent::Increment { .. });
         let mut is_repeated = pending.repeated_delete().is_some();
         mutant!(IncrementAgain, is_repeated |= is_increment);
@@ -221,19 +244,23 @@ impl Requests {
         let mut draft = self.draft(cx, replica, pending, local, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
 
-        // Every storage format can hold a new value that keeps nothing of its key.
+        // A write that builds on the key may log lives or deadlines, which need storage format 7. Every format can hold a new
+        // value that keeps nothing of its key.
         if pending.intent.needs_values() || pending.kept.is_some() || draft.has_life() {
             replica.store_mut().allow_lives();
         }
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
+            // The increment folds earlier amounts. An owner may have missed an earlier fold, so this one also supersedes what the
+            // unacknowledged folds do.
             self.counter_compaction.begin_draft(&pending.key, first, &mut draft);
         }
 
         let time = cx.clock.issue(cx.now.wall_ms);
         let (plan, write) = draft.into_plan(pending.key.clone(), first, time, pending.expires_at, wants_context);
 
-        // A plain value that replaces the key is its own result.
+        // The coordinator merges once for all owners. A plain value that replaces the key needs no merge, and a fallback node
+        // lacks the state for one.
         let is_own_result = !needs_general_form(&write) && local.is_replaced_by(&write);
         let needs_result = !is_own_result && cx.cluster.is_holder(pending.partition);
         let merged = if needs_result { local.merge(replica.store(), pending.partition, lookup, &plan, first, write) } else { None };
@@ -251,18 +278,25 @@ impl Requests {
         is_repeated: bool,
     ) -> Result<Draft, NotPrepared> {
         let PendingWrite { partition, key, intent, .. } = pending;
+        // A path that has been read is not read again, so a write cannot loop. A fallback node has no replica to update.
         let is_unread =
             |path: &Path| pending.caught_up.as_ref().is_none_or(|read| !read.0.contains(path) || read.1 == PriorRead::Failed);
         let may_read = || cx.cluster.is_holder(*partition) && is_unread(&Path::ROOT);
+
+        // A numeric segment may be an array index or a field name. A stale replica could mistake one for the other, or edit the
+        // wrong element.
         let mut must_read = intent.may_index() && may_read() && !is_repeated;
         mutant!(StaleArrayEdit, must_read = false);
         if must_read {
-            let extent = intent.extent(entry).filter(|_| omitted.leaves > 0).cloned().unwrap_or_default();
+            // Of a large collection, only the subtree that decides the meaning of the path is read.
+            let is_partial = omitted.leaves > 0;
+            let extent = if is_partial { intent.extent(entry).cloned().unwrap_or_default() } else { Path::default() };
             if is_unread(&extent) {
                 return Err(NotPrepared::ReadFirst(extent, live_majority(cx.cluster, *partition)));
             }
         }
 
+        // Deleting expired members would make room, but only a majority can show that their TTL has not been extended.
         if expired::needs_room(cx, replica.store(), pending, entry) && pending.may_read_majority(cx, &Path::ROOT) {
             return Err(NotPrepared::ReadFirst(Path::ROOT, PriorRead::Optional));
         }
@@ -301,11 +335,14 @@ impl Requests {
             Ok(draft) => draft,
             Err(error) => return Err(not_prepared(error)),
         };
+        // The size limits apply to the whole collection, including the part that was not read.
         draft.count_omitted(view, signed, omitted).map_err(|error| not_prepared(error.into()))?;
         if let Some(superseded) = pending.repeated_delete() {
             draft.supersede(superseded);
         }
 
+        // The delete of a counter may first need the owners to report their amounts. Without a context it removes all of those;
+        // with one, only what its client has seen.
         pending.check_counters(cx, view)?;
         if signed.is_none()
             && let Some(reported) = &pending.reported
@@ -314,10 +351,12 @@ impl Requests {
         }
 
         if matches!(intent, Intent::Expire { .. }) {
+            // A majority has been read by now, so a key without a value here is missing, and an expiry must not revive it.
             if !entry.has_winner(cx.now.wall_ms) {
                 return Err(NotPrepared::Reply(Box::new(missing(cx.cluster, replica, pending, entry))));
             }
 
+            // Only a transaction is ordered with the collector, which may be about to retire a large object.
             let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
             mutant!(ExpireRevives, has_object = false);
             // An eviction that has already read the key would delete it in spite of a plain write.

@@ -81,8 +81,10 @@ impl Requests {
 
         if !cx.cluster.is_confirmed() {
             // This peer's quorums may be those of an outdated ring.
-            let other = cx.health().best_owner(partition, purpose, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
-            return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
+            if !was_forwarded && let Some(other) = cx.health().best_owner(partition, purpose, |owner| owner != cx.cluster.me()) {
+                return Ok(Some(other));
+            }
+            return Err(unconfirmed(cx.cluster));
         }
 
         if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
@@ -164,10 +166,11 @@ impl Requests {
         partition: PartitionId,
         was_forwarded: bool,
     ) -> Result<Option<MemberId>, RequestError> {
-        match cx.health().best_owner(partition, Purpose::Write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
-            Some(other) => Ok(Some(other)),
-            None => Err(disk_is_full(cx.cluster)),
+        // A write is not forwarded again, or two full owners would pass it back and forth.
+        if !was_forwarded && let Some(other) = cx.health().best_owner(partition, Purpose::Write, |owner| owner != cx.cluster.me()) {
+            return Ok(Some(other));
         }
+        Err(disk_is_full(cx.cluster))
     }
 }
 

@@ -56,18 +56,21 @@ impl Store {
         }
 
         let EntrySummary { hash, expiry, .. } = self.index.summarize(key, merged);
+        let is_unchanged = hash == base_digest;
+        if is_unchanged {
+            return None;
+        }
+
         let is_whole_in_write = count_versions(write) == Some(merged.live().len() as u64);
-        (hash != base_digest).then(|| {
-            Box::new(MergeResult {
-                base_digest,
-                digest: hash,
-                entry: (!is_whole_in_write).then(|| pack_versions(merged)),
-                first_expiry: expiry.map_or(ExpiresAt::NEVER, |expiry| ExpiresAt::at(expiry.first_ms)),
-                hidden_at: expiry.map_or(ExpiresAt::NEVER, |expiry| expiry.hidden_at()),
-                new_dots,
-                newest,
-            })
-        })
+        Some(Box::new(MergeResult {
+            base_digest,
+            digest: hash,
+            entry: (!is_whole_in_write).then(|| pack_versions(merged)),
+            first_expiry: expiry.map_or(ExpiresAt::NEVER, |expiry| ExpiresAt::at(expiry.first_ms)),
+            hidden_at: expiry.map_or(ExpiresAt::NEVER, |expiry| expiry.hidden_at()),
+            new_dots,
+            newest,
+        }))
     }
 
     /// Has the effect of [`Store::merge`], but reports no versions of a `result`. Does nothing and returns `None` if the result

@@ -83,7 +83,10 @@ impl Store {
         let Some((unpacker, context)) = Unpacker::if_larger(incoming, self.steps.keys) else { return Ok(None) };
         let mut is_superseded = self.is_superseded(partition, key, &context)?;
         mutant!(ReplacementDropsUnseen, is_superseded = self.is_collection(partition, key));
-        let Some(replaces) = self.index.location(partition, key).filter(|_| is_superseded) else { return Ok(None) };
+        if !is_superseded {
+            return Ok(None);
+        }
+        let Some(replaces) = self.index.location(partition, key) else { return Ok(None) };
 
         Ok(Some(Box::new(Replacement {
             unpacker,
