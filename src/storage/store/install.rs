@@ -26,6 +26,13 @@ const RESULT_BYTES_MAX: usize = 4 << 10;
 /// Roughly what a packed version takes besides its path and value.
 const VERSION_BYTES: usize = 8;
 
+/// The counts of the simulator's comparisons between installed results and merges.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct InstallAudit {
+    compared: u64,
+    wrong: u64,
+}
+
 fn is_small(entry: &Entry) -> bool {
     let bytes = entry.live().iter().map(|version| VERSION_BYTES + version.path.as_bytes().len() + version.value.len());
     bytes.sum::<usize>() <= RESULT_BYTES_MAX
@@ -125,7 +132,7 @@ impl Store {
         }
 
         let record = result.and_then(|result| result.entry.as_ref()).map_or(versions.pieces(), |entry| entry.split_at(0).into());
-        if self.wrong_installs.is_some() {
+        if self.install_audit.is_some() {
             self.compare_with_merge(partition, key, write, record, summary, new_dots);
         }
         if !self.watches.is_empty() {
@@ -166,13 +173,18 @@ impl Store {
     /// For the simulator: from now on each installed result is compared with a merge, if the key's record is in memory.
     #[doc(hidden)]
     pub fn audit_installs(&mut self) {
-        self.wrong_installs = Some(0);
+        self.install_audit = Some(InstallAudit::default());
     }
 
     /// The number of comparisons that have failed since [`Store::audit_installs`].
     #[doc(hidden)]
     pub fn wrong_installs(&self) -> u64 {
-        self.wrong_installs.unwrap_or(0)
+        self.install_audit.map_or(0, |audit| audit.wrong)
+    }
+
+    /// The number of comparisons since [`Store::audit_installs`]. An install over a record that is only on disk is not compared.
+    pub(crate) fn compared_installs(&self) -> u64 {
+        self.install_audit.map_or(0, |audit| audit.compared)
     }
 
     #[cold]
@@ -196,7 +208,10 @@ impl Store {
         let expected =
             plain(&merged).map_or_else(|| self.index.summarize(key, &entry), |it| self.index.summarize_plain(key, &merged, &it));
         let is_equal = has_same_dots && merged == record.concat() && summary == expected;
-        self.wrong_installs = self.wrong_installs.map(|wrong| wrong + u64::from(!is_equal));
+        if let Some(audit) = &mut self.install_audit {
+            audit.compared += 1;
+            audit.wrong += u64::from(!is_equal);
+        }
     }
 
     /// Reads a key without changing the cache. `None` for a collection or a record that is only on disk.

@@ -109,7 +109,7 @@ pub struct Store {
     space: DiskSpace,
     steps: Steps,
     /// `None` unless installs are audited.
-    wrong_installs: Option<u64>,
+    install_audit: Option<install::InstallAudit>,
     /// True if the last search found no background job and nothing has since happened that could create one.
     is_idle: bool,
 }
@@ -209,7 +209,7 @@ impl Store {
             unloader: Unloader::default(),
             space: Default::default(),
             steps: Steps::default(),
-            wrong_installs: None,
+            install_audit: None,
             is_idle: false,
         };
 

@@ -51,6 +51,7 @@ fn state(store: &mut Store) -> impl PartialEq + std::fmt::Debug + use<> {
 #[test]
 fn only_an_amount_beside_other_versions_needs_a_result() {
     let [mut coordinator, mut installer] = [1; 2].map(|seed| Harness::new(seed).store);
+    installer.audit_installs();
     for (actor, has_result) in [(7, false), (8, true)] {
         let dot = Dot { actor: Actor(actor), counter: 1 };
         let (kind, value) = (Kind::Amount, Bytes::copy_from_slice(&1i64.to_be_bytes()));
@@ -63,6 +64,7 @@ fn only_an_amount_beside_other_versions_needs_a_result() {
         assert!(install(&mut installer, &KEYS[0], &write, result.as_deref()));
     }
     assert_eq!(state(&mut installer), state(&mut coordinator));
+    assert_eq!((installer.compared_installs(), installer.wrong_installs()), (2, 0));
 }
 
 #[test]
