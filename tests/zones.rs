@@ -77,8 +77,12 @@ async fn measured_status(address: &str) -> Vec<Value> {
 async fn up_delays_the_links_between_zones() {
     let local = Local::new("zones-delay");
     let up = local.up("up", &format!("--zones 3 --zone-delay {DELAY_MS}ms"), "Ctrl-C").await;
-    let redis_port = (local.base_port + 206).to_string();
-    assert_contains(&up.stdout(), &["formed: 6 peers in 3 zones", "delayed by 30 ms", "zone-3", &redis_port]);
+    let [sharded_port, serial_port] = [206, 406].map(|offset| (local.base_port + offset).to_string());
+    assert_contains(&up.stdout(), &["formed: 6 peers in 3 zones", "delayed by 30 ms", "zone-3", &sharded_port, &serial_port]);
+    let serial = format!("unchanged Redis application at the serial port: redis://{}", local.address(401));
+    let sharded = format!("sharded port has the same keys as the henge command and HTTP: redis://{}", local.address(201));
+    assert_contains(&up.stdout(), &[&serial, &sharded]);
+
     let first = local.address(1);
     assert_eq!(henge(&["--peer", &first, "put", "-w", "all", "key", "value"]).await.code, Some(0));
 

@@ -97,7 +97,7 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
     #[arg(help_heading = "Frontends")]
     pub http_allowed_hosts: Option<Vec<String>>,
-    /// Address of the Redis (RESP) listener
+    /// Address of the sharded Redis (RESP) port; an unchanged Redis application should use --resp-serial
     #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub resp: Option<String>,
     /// Address that Redis Sentinel clients are given; needed behind NAT or a port mapping [default: where their connection arrived]
@@ -124,7 +124,7 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_W", value_name = "W", value_parser = parse_quorum, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
     pub resp_w: Option<Quorum>,
-    /// Address of a second Redis listener, with serial databases for job queues and large collections. It runs Lua scripts
+    /// Address of the serial Redis port, for unchanged Redis applications, job queues and large collections. It runs Lua scripts
     #[arg(long, env = "HENGE_RESP_SERIAL", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub resp_serial: Option<String>,
     /// Like --resp-advertise, for that listener

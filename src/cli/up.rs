@@ -49,7 +49,7 @@ pub struct Args {
     /// Delay all messages between peers in different zones by this long, each way, for example 30ms
     #[arg(long, value_name = "DURATION", value_parser = parse_zone_delay, help_heading = "Network")]
     zone_delay: Option<u64>,
-    /// Peer i listens on 127.0.0.1 at this port + i, and 100 to 400 ports above that for HTTP, Redis, S3 and serial Redis clients
+    /// Peer i listens on 127.0.0.1 at this port + i, and 100 to 400 ports above that for HTTP, sharded Redis, S3 and serial Redis
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
     /// Parent of the peers' data directories

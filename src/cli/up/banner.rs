@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 pub(super) struct Row<'a> {
     spec: &'a PeerSpec,
     status: &'a Status,
-    /// As the cluster has it, which `henge cluster set` may have changed. `None` if the first peer has just stopped.
+    /// The member's zone, which `henge cluster set` may have changed. `None` if the first peer has just stopped.
     zone: Option<String>,
 }
 
@@ -51,7 +51,8 @@ const IDENTITY_COLUMNS: &[Column] =
 const ZONE_COLUMNS: &[Column] = &[
     ("zone", |row| row.zone.clone().unwrap_or_default()),
     ("http", |row| port_of(&row.spec.http).to_string()),
-    ("redis", |row| port_of(&row.spec.resp).to_string()),
+    ("redis serial", |row| row.spec.serial.as_deref().map_or("-", port_of).to_string()),
+    ("redis sharded", |row| port_of(&row.spec.resp).to_string()),
     ("s3", |row| row.spec.s3.as_deref().map_or("-", port_of).to_string()),
 ];
 
@@ -101,6 +102,7 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
         let scheme = if args.security().is_some() { "https" } else { "http" };
         output::print_line(format!("The console is at {scheme}://{}/", row.spec.http))?;
     }
+    show_redis_ports(args, rows)?;
     output::print_line("\nTry, in another terminal:")?;
 
     let mut redis = "redis-cli".to_string();
@@ -116,10 +118,10 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
     for line in ["put ada '{\"name\": \"Ada\", \"born\": 1815}'", "query ada.name", "status"] {
         output::print_line(format!("  henge{peer} {line}"))?;
     }
-    output::print_line(format!("  {redis} -p {} get ada", port + 200))?;
     if let Some(address) = rows.iter().find_map(|row| row.spec.serial.as_deref()) {
         output::print_line(format!("  {redis} -p {} lpush jobs first", port_of(address)))?;
     }
+    output::print_line(format!("  {redis} -p {} get ada", port + 200))?;
     output::print_line(format!("  {curl}://127.0.0.1:{}/doc/ada/name", port + 100))?;
     if has_s3 {
         let path = s3::path(&args.dir);
@@ -127,6 +129,18 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
         output::print_line(format!("  set -a; . {path}; set +a; aws s3 mb s3://files"))?;
     }
     output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
+}
+
+/// Says which Redis port is for what. The serial port comes first, since most applications need commands that only it has.
+fn show_redis_ports(args: &Args, rows: &[Row]) -> Result<(), Exit> {
+    let scheme = if args.security().is_some() { "rediss" } else { "redis" };
+    if let Some(address) = rows.iter().find_map(|row| row.spec.serial.as_deref()) {
+        output::print_line(format!("Point an unchanged Redis application at the serial port: {scheme}://{address}"))?;
+    }
+    if let Some(address) = rows.first().map(|row| &row.spec.resp) {
+        output::print_line(format!("The sharded port has the same keys as the henge command and HTTP: {scheme}://{address}"))?;
+    }
+    Ok(())
 }
 
 pub(super) fn show_json(rows: &[Row]) -> Result<(), Exit> {
