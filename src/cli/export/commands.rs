@@ -25,7 +25,7 @@ pub(super) fn of_item(name: &[u8], item: &Item) -> impl Iterator<Item = Vec<u8>>
     all.map(move |(name, arguments)| encode_command([words(name), vec![key.clone()], arguments].concat()).to_vec())
 }
 
-/// A value of the first port, with the type that TYPE reports. An `expiry_ms` of 0 means never.
+/// A value of the sharded port, with the type that TYPE reports. An `expiry_ms` of 0 means never.
 pub(super) fn of_value(name: &[u8], value: &message::Value, expiry_ms: u64) -> Vec<u8> {
     of_item(name, &to_item(value, (expiry_ms != 0).then_some(expiry_ms))).flatten().collect()
 }

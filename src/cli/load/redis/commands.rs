@@ -29,7 +29,7 @@ struct KeyPositions {
 /// The served commands that a port lacks, each with its number of calls.
 #[derive(Default)]
 pub(super) struct MissingCommands {
-    pub first_port: BTreeMap<String, u64>,
+    pub sharded_port: BTreeMap<String, u64>,
     pub serial_port: BTreeMap<String, u64>,
     /// The commands that the sharded port limits to one hash tag, or has only as an option.
     pub restricted: BTreeMap<String, u64>,
@@ -89,7 +89,7 @@ impl MissingCommands {
 
         let container = name.split('|').next().unwrap_or(name);
         let command = Command::<LocalClient>::find(container.as_bytes()).filter(|_| !MISSING_SUBCOMMANDS.contains(&name));
-        for (is_serial, lacking) in [(false, &mut self.first_port), (true, &mut self.serial_port)] {
+        for (is_serial, lacking) in [(false, &mut self.sharded_port), (true, &mut self.serial_port)] {
             if command.is_none_or(|command| command.refusal(is_serial).is_some()) {
                 lacking.insert(name.into(), calls);
             }

@@ -1,8 +1,8 @@
 //! The cluster's side of a load or a verification, at either port.
 
-use super::first_port::FirstPort;
 use super::serial::SerialPort;
 use super::server::Server;
+use super::sharded_port::ShardedPort;
 use super::summary::Summary;
 use super::{Args, Batch, Exit, GlobalArgs, KeyName, Sink};
 use crate::cli::clock::RemoteClock;
@@ -32,14 +32,14 @@ pub(super) struct Destination {
 }
 
 enum Port {
-    First(FirstPort),
+    Sharded(ShardedPort),
     Serial(Box<SerialPort>),
 }
 
 impl Port {
     async fn write(&mut self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
         match self {
-            Port::First(port) => port.write(entries, missing, summary).await,
+            Port::Sharded(port) => port.write(entries, missing, summary).await,
             Port::Serial(port) => port.write(entries, missing, summary).await,
         }
     }
@@ -71,7 +71,7 @@ impl Destination {
 
         let port = if !args.redis.serial {
             let in_flight = requests_in_flight(&client, args, global).await;
-            Port::First(FirstPort { client, clock, compatibility, patience, in_flight, r: args.r, w: args.w })
+            Port::Sharded(ShardedPort { client, clock, compatibility, patience, in_flight, r: args.r, w: args.w })
         } else if compatibility.may_have_serial_databases() {
             summary.serial_memory_bytes = Some(0);
             if !args.verify {
@@ -101,7 +101,7 @@ impl Destination {
                 Ok(())
             };
             let is_listed = match &mut self.port {
-                Port::First(port) => port.list(database, check).await?,
+                Port::Sharded(port) => port.list(database, check).await?,
                 Port::Serial(port) => port.list(database, check).await?,
             };
             unlisted.extend((!is_listed).then(|| database.to_string()));
@@ -132,7 +132,7 @@ impl Sink for Destination {
 
         let followed = if self.deletes { entries.iter().map(KeyName::of).collect() } else { Vec::new() };
         let mut result = match &mut self.port {
-            Port::First(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
+            Port::Sharded(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
             Port::Serial(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
             port => port.write(entries, missing, summary).await,
         };

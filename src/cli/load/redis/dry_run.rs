@@ -1,7 +1,7 @@
 //! `--dry-run`: says which port can take the keys and the commands of Redis, and how much memory it needs.
 
 use super::commands::MissingCommands;
-use super::record::{first_port_record, serial_item};
+use super::record::{serial_item, sharded_port_record};
 use super::summary::{Findings, print_notes};
 use super::{Batch, Exit, KeyName, Sink};
 use crate::cli::layout::{plural, table};
@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The index of the first port takes this much more for a key with a TTL. Values are on disk.
+/// The index of the sharded port takes this much more for a key with a TTL. Values are on disk.
 const INDEX_EXPIRY_BYTES: usize = 11;
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(super) struct Survey {
     /// By the name of their type. Those that neither port knows are left out.
     types: BTreeMap<&'static str, Sizes>,
     expired: u64,
-    first_port: Fit,
+    sharded_port: Fit,
     serial_port: Fit,
     restricted_commands: BTreeMap<String, u64>,
 }
@@ -58,9 +58,9 @@ impl Sink for Survey {
 }
 
 impl Survey {
-    pub fn of_commands(MissingCommands { first_port, serial_port, restricted }: MissingCommands) -> Survey {
+    pub fn of_commands(MissingCommands { sharded_port, serial_port, restricted }: MissingCommands) -> Survey {
         Survey {
-            first_port: Fit { missing_commands: first_port, ..Fit::default() },
+            sharded_port: Fit { missing_commands: sharded_port, ..Fit::default() },
             serial_port: Fit { missing_commands: serial_port, ..Fit::default() },
             restricted_commands: restricted,
             ..Survey::default()
@@ -69,12 +69,12 @@ impl Survey {
 
     fn add(&mut self, entry: Entry, now_ms: u64) {
         let key = KeyName::of(&entry);
-        match first_port_record(&entry, now_ms) {
+        match sharded_port_record(&entry, now_ms) {
             Ok(record) => {
                 let expiry_bytes = if entry.expiry_ms.is_some() { INDEX_EXPIRY_BYTES } else { 0 };
-                self.first_port.memory_bytes += (INDEX_BYTES_PER_KEY + record.key.len() + expiry_bytes) as u64;
+                self.sharded_port.memory_bytes += (INDEX_BYTES_PER_KEY + record.key.len() + expiry_bytes) as u64;
             }
-            Err(reason) => self.first_port.misfits.add(&key, &reason),
+            Err(reason) => self.sharded_port.misfits.add(&key, &reason),
         }
 
         if let Ok(Contents::Document(json)) = &entry.contents {
@@ -94,7 +94,7 @@ impl Survey {
         if is_json {
             let describe = |fit: &Fit| json!({ "unsupported": fit.misfits.json(), "memory_bytes": fit.memory_bytes, "missing_commands": fit.missing_commands });
             print_line(json!({
-                "types": self.types, "expired": self.expired, "first_port": describe(&self.first_port),
+                "types": self.types, "expired": self.expired, "first_port": describe(&self.sharded_port),
                 "serial_port": describe(&self.serial_port), "restricted_commands": self.restricted_commands, "notes": notes,
             }))?;
         } else {
@@ -102,7 +102,7 @@ impl Survey {
             self.print()?;
         }
 
-        if [&self.first_port, &self.serial_port].iter().all(|fit| fit.misfits.count() > 0 || !fit.missing_commands.is_empty()) {
+        if [&self.sharded_port, &self.serial_port].iter().all(|fit| fit.misfits.count() > 0 || !fit.missing_commands.is_empty()) {
             return Err(Exit::new(Exit::REFUSED, "neither port can take all keys and commands"));
         }
         Ok(())
@@ -120,7 +120,7 @@ impl Survey {
         if self.expired > 0 {
             print_line(format!("Already expired: {}.", plural(self.expired, "key")))?;
         }
-        self.first_port.print("first port", "--memory")?;
+        self.sharded_port.print("sharded port", "--memory")?;
         print_commands("It has these only within a {hash tag}, or with --resp-allow", &self.restricted_commands)?;
         self.serial_port.print("serial port", "--serial-memory")
     }

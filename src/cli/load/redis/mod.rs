@@ -1,7 +1,7 @@
 //! Loads the keys of Redis, from a snapshot or from a running server.
 //!
 //! ```text
-//! snapshot ─────────────────┐           ┌─ destination ─┬─ first_port
+//! snapshot ─────────────────┐           ┌─ destination ─┬─ sharded_port
 //! server: a scan, or the    ├─ batches ─┤               └─ serial
 //! changes that follow finds ┘           └─ dry_run
 //! ```
@@ -12,13 +12,13 @@ mod connection;
 mod destination;
 mod dry_run;
 mod endpoint;
-mod first_port;
 mod follow;
 mod pipelines;
 mod record;
 pub(crate) mod reply;
 mod serial;
 mod server;
+mod sharded_port;
 mod snapshot;
 mod summary;
 

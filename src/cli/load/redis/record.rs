@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 /// The start of 2120, for expiries beyond the longest TTL. It is fixed so that `--verify` finds it again.
 pub(super) const DISTANT_EXPIRY_MS: u64 = 4_733_510_400_000;
-const EXCEEDS_LIMITS: &str = "the value or one of its members is too large for the first port";
+const EXCEEDS_LIMITS: &str = "the value or one of its members is too large for the sharded port";
 
 impl KeyName {
     /// Names it for a message.
@@ -36,7 +36,7 @@ impl KeyName {
         database.ok_or_else(|| format!("henge has only the databases 0 to {}", DatabaseId::COUNT - 1))
     }
 
-    pub fn first_port_key(&self) -> Result<Bytes, String> {
+    pub fn sharded_port_key(&self) -> Result<Bytes, String> {
         let key = self.database_id()?.key(&self.name);
         check_key(&self.name, 0).and(check_key(&key, 0)).map_err(|(_, reason)| try_serial(&reason))?;
         Ok(key)
@@ -50,8 +50,8 @@ impl KeyName {
     }
 }
 
-pub(super) fn first_port_record(entry: &Entry, wall_ms: u64) -> Result<Record, String> {
-    let key = KeyName::of(entry).first_port_key()?;
+pub(super) fn sharded_port_record(entry: &Entry, wall_ms: u64) -> Result<Record, String> {
+    let key = KeyName::of(entry).sharded_port_key()?;
     let content = match &entry.contents {
         Ok(Contents::String(bytes)) if bytes.len() > RESP_COMMAND_BYTES_MAX => Err(string_too_long()),
         Ok(document @ Contents::Document(_)) => content(document),
@@ -104,7 +104,7 @@ fn content(contents: &Contents) -> Result<Content, String> {
             leaves_of_long_text(&json, &Path::ROOT).map_err(|error| error.to_string())?;
             Ok(Content::Body(Body::Json(json)))
         }
-        Contents::List(_) | Contents::Stream(_) => Err("the first port has no lists or streams".into()),
+        Contents::List(_) | Contents::Stream(_) => Err("the sharded port has no lists or streams".into()),
     }
 }
 

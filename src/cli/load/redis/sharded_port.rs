@@ -1,7 +1,7 @@
-//! Writes, compares and lists the keys of the first port.
+//! Writes, compares and lists the keys of the sharded port.
 
 use super::destination::compare_expiries;
-use super::record::{DISTANT_EXPIRY_MS, first_port_record};
+use super::record::{DISTANT_EXPIRY_MS, sharded_port_record};
 use super::summary::Summary;
 use super::{Exit, KeyName};
 use crate::auth::BucketKey;
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 
-pub(super) struct FirstPort {
+pub(super) struct ShardedPort {
     pub client: Client,
     pub clock: RemoteClock,
     pub compatibility: Compatibility,
@@ -38,7 +38,7 @@ enum Update {
 fn convert(entries: Vec<Entry>, now_ms: u64, summary: &mut Summary) -> Vec<(KeyName, Record)> {
     let mut records = Vec::with_capacity(entries.len());
     for entry in entries {
-        match first_port_record(&entry, now_ms) {
+        match sharded_port_record(&entry, now_ms) {
             Ok(record) => {
                 summary.shortened_expiries += u64::from(record.expiry_ms == DISTANT_EXPIRY_MS);
                 records.push((KeyName::of(&entry), record));
@@ -49,11 +49,11 @@ fn convert(entries: Vec<Entry>, now_ms: u64, summary: &mut Summary) -> Vec<(KeyN
     records
 }
 
-impl FirstPort {
+impl ShardedPort {
     pub async fn write(&self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
         let puts =
             convert(entries, self.clock.earliest_ms(), summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
-        let deletes = missing.into_iter().filter_map(|name| name.first_port_key().ok().map(|key| (name, Update::Delete(key))));
+        let deletes = missing.into_iter().filter_map(|name| name.sharded_port_key().ok().map(|key| (name, Update::Delete(key))));
 
         let send = async |(name, update): (KeyName, Update)| {
             let result = self.patience.retry(|| self.send(&update)).await;
