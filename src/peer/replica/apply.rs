@@ -150,7 +150,7 @@ impl Replica {
             return None;
         }
 
-        let applied = match self.admit_write(cx.cluster, from, partition, write) {
+        let applied = match self.check_admission(cx.cluster, from, partition, write) {
             Ok(Admission::LacksValues) => {
                 self.declined.push((partition, from));
                 refuse_write(cx, from, apply.operation, RequestError::lacks_values());
@@ -175,7 +175,7 @@ impl Replica {
 
     /// Decides whether this replica can take a write. Fails if the write must wait, or its key cannot be read.
     #[inline(always)]
-    fn admit_write(
+    fn check_admission(
         &mut self,
         cluster: &Cluster,
         from: MemberId,
