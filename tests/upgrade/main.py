@@ -108,8 +108,8 @@ def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer) -> No
     first, second, third = cluster.members
     restart(cluster, workload, second, cluster.program)
     workload.report(f"upgraded {second.name}")
-    cluster.join([joiner])
-    workload.report(f"{joiner.name} joined the mixed cluster")
+    with workload.without_failures(f"{joiner.name} joined the mixed cluster"):
+        cluster.join([joiner])
 
     for peer, program in [(first, old), (third, cluster.program), (first, cluster.program)]:
         restart(cluster, workload, peer, program)
@@ -123,14 +123,14 @@ def native_errors(workload: Workload) -> int:
 def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
     # Stopping an old peer may leave a write with an unknown outcome. A planned ring change must not.
     errors = native_errors(workload)
-    cluster.join([peer for peer in joiners if peer not in cluster.members])
-    workload.report(f"grew to {len(cluster.members)} peers")
+    with workload.without_failures("grew the ring"):
+        cluster.join([peer for peer in joiners if peer not in cluster.members])
 
     # An old client needs one peer that it knows. The other two leave.
     leavers = cluster.members[:2]
-    cluster.leave(leavers)
-    wait_until("the leavers to exit", lambda: all(peer.has_exited() for peer in leavers))
-    workload.report(f"shrank to {len(cluster.members)} peers")
+    with workload.without_failures("shrank the ring", stopping=leavers):
+        cluster.leave(leavers)
+        wait_until("the leavers to exit", lambda: all(peer.has_exited() for peer in leavers))
     require(native_errors(workload) == errors, "requests of old clients failed during a ring change")
 
 
@@ -169,8 +169,10 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         restart(cluster, workload, cluster.members[0], cluster.program)
         cluster.run("cluster", "upgrade", "--yes")
         workload.report("required the newest protocol")
-        restart(cluster, workload, cluster.members[1], cluster.program)
-        workload.report(f"restarted {cluster.members[1].name}")
+
+        restarted = cluster.members[1]
+        with workload.without_failures(f"restarted {restarted.name}", stopping=[restarted]):
+            restart(cluster, workload, restarted, cluster.program)
 
     refuse_old_binary(cluster, old)
     workload.verify()

@@ -80,7 +80,12 @@ class QueueLoad(Load):
         return bool(reply)
 
     def send(self, peer: Peer, command: str, *arguments: str) -> Any:
-        with connect(peer, "resp-serial") as client:
-            reply = client.execute_command(command, self.name, *arguments)
+        try:
+            with connect(peer, "resp-serial") as client:
+                reply = client.execute_command(command, self.name, *arguments)
+        except Unanswered as error:
+            self.failures.append((peer, f"{command}: {error}"))
+            raise
+
         self.acknowledged.update(["writes", f"{command} at {peer.name}"])
         return reply

@@ -6,7 +6,7 @@ every point of every story, and each release continues what the other began.
 
 import random
 from collections.abc import Callable, Hashable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
 
@@ -98,9 +98,11 @@ class StoryLoad(Load):
     def advance(self, key: Key) -> None:
         members = self.cluster.members
         for peer in random.sample(members, len(members)):
-            with suppress(Unanswered):
+            try:
                 self.check(self.ledger, key, peer)
                 break
+            except Unanswered as error:
+                self.failures.append((peer, f"read of {key.name}: {error}"))
         else:
             return
 
@@ -122,6 +124,7 @@ class StoryLoad(Load):
                 write.send(client, key.name)
         except Unanswered as error:
             self.errors.append(f"write {key.position} of {key.name} at {peer.name}: {error}")
+            self.failures.append((peer, f"write {key.position} of {key.name}: {error}"))
             return False
         return True
 

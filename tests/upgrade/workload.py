@@ -4,12 +4,12 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 
 from ledger import Ledger
-from peers import wait_until
+from peers import Peer, require, wait_until
 
 
 class Load(ABC):
@@ -23,6 +23,8 @@ class Load(ABC):
         self.ledger = Ledger()
         self.acknowledged: Counter[str] = Counter()
         self.errors: list[str] = []
+        # The failed Redis and S3 requests, including reads, with the peer that each was sent to.
+        self.failures: list[tuple[Peer, str]] = []
 
     @abstractmethod
     def quota(self) -> dict[str, int]:
@@ -62,6 +64,19 @@ class Workload:
 
         for task in self.tasks:
             task.result()
+
+    @contextmanager
+    def without_failures(self, step: str, stopping: Sequence[Peer] = ()) -> Iterator[None]:
+        """Reports the body as a step, during which Redis and S3 requests may fail only at the peers that it stops."""
+        for load in self.loads:
+            load.failures.clear()
+
+        yield
+        self.report(step)
+
+        for load in self.loads:
+            failures = [f"{peer.name}: {error}" for peer, error in load.failures if peer not in stopping]
+            require(not failures, f"{step}, but {len(failures)} requests of {load.name} failed at running peers: {failures[:5]}")
 
     def report(self, step: str) -> None:
         """Prints a finished step, once every kind of write has succeeded after it."""
