@@ -1,4 +1,4 @@
-//! External tools that some tests need. `.ci/run` installs them all.
+//! External tools that some tests need, and the report of a skipped test. `.ci/run` installs all the tools.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -18,6 +18,16 @@ pub fn available(program: &str, arguments: &[&str]) -> bool {
 /// If the variable `CI` is set: there, a skipped test is a failure.
 pub fn skip(reason: &str) {
     assert!(std::env::var_os("CI").is_none(), "a test cannot be skipped in CI: {reason}");
+    report_skip(reason);
+}
+
+/// Reports that the machine was too slow for a check to decide anything. CI allows this, since it cannot control its load.
+#[allow(dead_code, reason = "the simulator's tests include this file too")]
+pub fn skip_as_too_slow(reason: &str) {
+    report_skip(&format!("the machine is too slow: {reason}"));
+}
+
+fn report_skip(reason: &str) {
     // The test runner would capture `eprintln!`.
     let _ = writeln!(std::io::stderr(), "SKIPPED {}: {reason}", std::thread::current().name().unwrap_or("a test"));
 }

@@ -128,10 +128,13 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     fails(&status(&site.peers[0].address, &site.path("other-tls/ca.pem")).await, 4, "not issued by a CA in --tls-ca");
     // A peer takes only a valid certificate, so this one must outlast the reload.
     until("a short-lived certificate", async || {
-        let expiry = UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() + 1);
+        let expiry = UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() + 3);
         site.issue("peer", "127.0.0.1", expire_at(expiry));
         let is_taken = reload(&mut site).await;
-        assert!(is_taken || SystemTime::now() >= expiry, "a valid certificate was refused");
+        if !is_taken {
+            assert!(SystemTime::now() >= expiry, "a valid certificate was refused");
+            tools::skip_as_too_slow("a certificate expired during its reload, so its refusal is not checked");
+        }
         is_taken.then_some(())
     })
     .await;
