@@ -1,4 +1,4 @@
-//! One peer and its listeners.
+//! A peer and its listeners.
 
 use super::http::Endpoint;
 use super::process::Process;
@@ -32,7 +32,7 @@ impl Frontend {
     }
 }
 
-/// One peer, running or not.
+/// A peer, running or not.
 pub struct Peer {
     pub name: String,
     pub address: String,
@@ -162,7 +162,7 @@ impl Peer {
     /// On a busy machine even its timers keep it runnable, so a second of processor time also ends the wait.
     #[cfg(target_os = "linux")]
     pub async fn until_idle(&self) {
-        let threads = format!("/proc/{}/task", self.process.as_ref().expect("the peer runs").id());
+        let threads = format!("/proc/{}/task", self.process_id());
         let is_runnable =
             |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") R "));
 
@@ -179,19 +179,23 @@ impl Peer {
     /// The kernel's description of the process.
     #[cfg(target_os = "linux")]
     pub fn process_status(&self) -> String {
-        let id = self.process.as_ref().expect("the peer runs").id();
+        let id = self.process_id();
         std::fs::read_to_string(format!("/proc/{id}/status")).unwrap()
     }
 
     /// The time that the peer's threads have spent on a processor, in clock ticks.
     #[cfg(target_os = "linux")]
     pub fn processor_ticks(&self) -> u64 {
-        let id = self.process.as_ref().expect("the peer runs").id();
+        let id = self.process_id();
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap();
 
         // After the program's name, the 12th and 13th fields are the times in user and in kernel mode.
         let (_, fields) = stat.rsplit_once(") ").unwrap();
         fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    }
+
+    pub fn process_id(&self) -> u32 {
+        self.process.as_ref().expect("the peer runs").id()
     }
 
     pub fn is_running(&mut self) -> bool {

@@ -2,8 +2,8 @@
 
 use super::last_reply;
 use super::metered::{Metered, clients, sorted_integers};
-use crate::harness::stalls::StallWatch;
-use crate::harness::{Cluster, Frontend, Peer, assert_contains, until};
+use crate::harness::stalls::{Pause, StallWatch};
+use crate::harness::{Cluster, Frontend, Peer, tools, until};
 use crate::resp_client::{Redis, encoded};
 use rustix::process::Signal;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ async fn a_graceful_restart_repeats_no_count_and_fails_no_command() {
 }
 
 #[tokio::test]
-async fn a_frozen_peer_is_measured_as_stalled() {
+async fn a_frozen_peer_is_measured_as_paused() {
     let mut peers = Metered::start("resp-stall", 2, &[]).await;
     let watch = StallWatch::start(&peers.cluster.peers[1..]).await;
     peers.cluster.peers[1].signal(Signal::STOP);
@@ -89,7 +89,17 @@ async fn a_frozen_peer_is_measured_as_stalled() {
     until("the silence to be noticed", is_noticed).await;
     peers.cluster.peers[1].signal(Signal::CONT);
 
-    assert_contains(&watch.finish().await.concat(), &["did not respond"]);
+    assert!(!watch.into_pauses().is_empty());
+}
+
+#[test]
+fn only_a_pause_that_the_machine_caused_is_an_excuse() {
+    for (length_ms, withheld_ms, is_excuse) in
+        [(400, 0, false), (400, 90, false), (120, 30, false), (120, 80, true), (400, 150, true)]
+    {
+        let pause = Pause { length: Duration::from_millis(length_ms), withheld: Duration::from_millis(withheld_ms) };
+        assert_eq!(pause.is_caused_by_machine(), is_excuse, "{pause:?}");
+    }
 }
 
 #[tokio::test]
@@ -122,5 +132,9 @@ async fn a_command_at_a_restarted_peer_waits_for_its_first_links() {
     // One link makes a majority.
     cluster.peers[0].signal(Signal::CONT);
     let reply = redis.next().await.expect("a reply");
-    assert!(reply == "v" || started.elapsed() >= STARTUP, "{reply}");
+    if reply.starts_with('-') && started.elapsed() >= STARTUP {
+        tools::skip_as_too_slow(&format!("the peer may have stopped waiting before it had a link: {reply}"));
+        return;
+    }
+    assert_eq!(reply, "v");
 }
