@@ -1,4 +1,4 @@
-//! What the release archives and the image are built from, and what they hold besides the binary.
+//! The inputs of the release archives and the image, and what they hold besides the binary.
 
 use super::files::CONTAINERFILE;
 use crate::harness::process::{command, run};
@@ -69,5 +69,10 @@ fn the_image_and_the_archives_are_built_with_the_compiler_that_ci_tests() {
 
     for file in [CONTAINERFILE, include_str!("../../.github/workflows/release.yml")] {
         assert_contains(file, &[&format!("/rust:{version}-")]);
+    }
+    for workflow in [ci, include_str!("../../.github/workflows/nightly.yml")] {
+        for line in workflow.lines().filter(|line| line.contains("rustup ")) {
+            assert_contains(line, &[&format!("install {version} "), &format!("default {version}")]);
+        }
     }
 }

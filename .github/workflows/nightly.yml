@@ -1,0 +1,25 @@
+# The checks that take too long for every commit.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  long:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      # The backlog test alone takes half an hour, and a mutant that survives uses up all its seeds. The limit leaves time to
+      # save the logs within the six hours of a job.
+      - run: .ci/run long
+        timeout-minutes: 330
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: logs
+          path: target/ci/*.log
