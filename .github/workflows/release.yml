@@ -59,6 +59,22 @@ jobs:
           path: target/archives/
           if-no-files-found: error
 
+  crate:
+    needs: version
+    runs-on: ubuntu-24.04
+    container: docker.io/library/rust:1.95.0-bookworm
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: apt-get update && apt-get install -y --no-install-recommends python3
+      # Cargo asks git for the files of the package, and the checkout belongs to another user than the container's.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/release crate
+
   # Each architecture builds natively, because the compiler would take hours under emulation.
   image:
     needs: version
@@ -92,7 +108,7 @@ jobs:
 
   # The only job that may write. It runs no code of the repository or its dependencies, and only after all the others have passed.
   publish:
-    needs: [version, ci, binary, image]
+    needs: [version, ci, binary, crate, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
