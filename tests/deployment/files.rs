@@ -61,7 +61,7 @@ async fn the_commands_of_the_operating_pages_print_the_documented_output() {
 
 /// Runs some of the pytest tests in `containers/`. All their addresses, mounts and processes stay within new namespaces.
 async fn run_in_namespaces(name: &str, selection: &str) {
-    /// Each of the many waits has its own, shorter timeout, which should expire first: this one loses pytest's report.
+    /// The limit for the whole run. Reaching it loses pytest's report, so the shorter timeout of each wait should expire first.
     const TIMEOUT: Duration = Duration::from_secs(1_800);
     let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
     let network = ["sh", "-ec", "ip link add type bridge; ip link add type veth"];

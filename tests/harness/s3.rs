@@ -5,7 +5,7 @@ pub use super::s3_signature::{Credentials, sha256};
 
 use super::{Cluster, Folder, Frontend, Peer, henge};
 
-/// One peer's listener, and credentials for it.
+/// A peer's S3 listener, and credentials for it.
 #[derive(Clone)]
 pub struct S3 {
     pub address: String,

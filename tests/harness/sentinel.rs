@@ -41,7 +41,7 @@ impl Application {
     }
 }
 
-/// One application for each library and mode. They try the peers in order.
+/// The running applications, one for each library and mode. They try the peers in order.
 pub struct Applications(Vec<Application>);
 
 /// An application's name, interpreter, script and options.
@@ -106,7 +106,8 @@ impl Applications {
         assert_only_a_lost_connection(&self.arrive_at(next).await);
     }
 
-    /// The same with SIGKILL, after which a library may repeat an increment whose reply was lost.
+    /// Kills the peer that serves the applications, and checks that they go on at `next`. A library may repeat an increment whose
+    /// reply was lost.
     pub async fn survive_kill(&mut self, current: &mut Peer, next: &Peer) {
         // Predis tries each sentinel once in a request. One that began before `next` was started has already passed over it.
         for application in &self.0 {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Minimum fraction of requests answered during the fault phase. A seed below it has exercised too little and is discarded.
 pub const ANSWERED_MIN: f64 = 0.6;
-/// The same for a seed with only transactions, which need a majority and are not retried.
+/// Minimum fraction of requests evaluated in a seed with only transactions, which need a majority and are not retried.
 pub const EVALUATED_MIN: f64 = 0.3;
 /// Maximum fraction of discarded seeds. More means that the faults are too severe or the peers are stuck.
 pub const DISCARDED_MAX: f64 = 0.05;

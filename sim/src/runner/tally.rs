@@ -128,7 +128,7 @@ impl Tally {
         self.violations += omitted;
     }
 
-    /// As JSON, on one line.
+    /// The tally as JSON, on one line.
     pub fn json(&self) -> String {
         serde_json::to_string(self).expect("a tally is serializable")
     }
