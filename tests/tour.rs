@@ -53,7 +53,7 @@ fn without_count_before(text: &str, suffix: &str) -> String {
 
 #[tokio::test]
 async fn readme_examples_print_the_documented_output() {
-    let up = README.lines().find_map(|line| line.strip_prefix("henge up ")).expect("the README starts a cluster");
+    let up = README.lines().find_map(|line| line.strip_prefix("cargo run --release -- up ")).expect("the README starts a cluster");
     let flags = Vec::from_iter(up.split_whitespace().take_while(|word| *word != "#"));
     run_tour("tour", README, &flags).await;
 }
