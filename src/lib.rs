@@ -112,6 +112,9 @@ mod system;
 #[cfg_attr(doc, doc(hidden))]
 pub mod wire;
 
+#[cfg(feature = "server")]
+mod link;
+
 #[cfg_attr(doc, doc(hidden))]
 pub mod transport;
 

@@ -33,6 +33,7 @@ pub use crate::rdb::count_snapshot_keys;
 pub use crate::rdb::payload::survives_dump;
 pub use crate::ring::database::DatabaseId;
 pub use crate::serial::{Dataset, FormatError};
+pub use crate::server::deliveries::Deliveries;
 pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::checked_time::CheckedTime;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
@@ -40,9 +41,17 @@ pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwardin
 pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
 pub use crate::wire::extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};
 
+/// The queue in which a driver holds effects until the WAL is durable up to their LSN.
+pub type DurabilityQueue<T> = crate::peer::DurabilityQueue<T>;
+
 /// The wall time of `now`, if the clocks of the peer's other members confirm it.
 pub fn checked_time(peer: &crate::peer::Peer, now: crate::peer::Now) -> Option<CheckedTime> {
     peer.checked_time(now)
+}
+
+/// The rules of a link between two members.
+pub mod link {
+    pub use crate::link::*;
 }
 
 /// The S3 operations, and the parsers of their frontend.

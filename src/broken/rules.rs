@@ -863,4 +863,10 @@ rules! {
     ReturnKeepsHold("return_keeps_hold", "ops", Gate),
     /// A delete leaves the key's holds, so a purged job comes back.
     DeleteKeepsHolds("delete_keeps_holds", "serial", Gate),
+    /// A silent client's pop is confirmed although its host has not acknowledged the reply.
+    LostReplyConfirmed("lost_reply_confirmed", "server", Gate),
+    /// A driver sends messages and responses without waiting for the WAL.
+    EffectReleasedEarly("effect_released_early", "link", Gate),
+    /// A message is not translated for a link of an older protocol.
+    TranslationSkipped("translation_skipped", "link", Gate),
 }

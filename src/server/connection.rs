@@ -1,8 +1,8 @@
 //! The write half of a connection: send queue and backpressure.
 
-use super::bulk_queue::BulkQueue;
 use super::driver::Signals;
 use crate::limits;
+use crate::link::BulkQueue;
 use crate::transport::Writer;
 use crate::wire::{BatchRecord, OpenBatch};
 use bytes::{Buf, Bytes, BytesMut};

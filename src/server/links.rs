@@ -7,15 +7,11 @@ use super::handshake::{self, Credentials, DialError, Established};
 use super::link_input::LinkInput;
 use super::snapshots;
 use crate::limits;
+use crate::link::{DecodeError, Decoded, Decoder};
 use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{
-    ExtensionError, ExtensionKind, Reassembly, RefusalCode, WireError, decode_channels, decode_consensus, decode_control,
-    decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_lock, decode_message,
-    decode_mixed_batch, decode_partial_fetch, decode_refusal, decode_retired, decode_rounds, decode_token_sync, decode_values,
-    decode_writes,
-};
+use crate::wire::{ExtensionError, ExtensionKind, RefusalCode, WireError, decode_frontend_addresses, decode_token_sync};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -30,11 +26,11 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let link = Link { member, generation: other.start, link_id, protocol };
     connection.keep_buffer_between_bursts();
 
-    let mut reassembly = Reassembly::default();
+    let mut decoder = Decoder::new(protocol);
     let mut input = LinkInput::new(reader);
     while !connection.is_closed() {
         driver.borrow().apply_zone_delay(member, &mut input);
-        match submit_frames(&driver, &mut input, &mut reassembly, &connection, link) {
+        match submit_frames(&driver, &mut input, &mut decoder, &connection, link) {
             Ok(true) => tokio::task::yield_now().await,
             Ok(false) => {
                 if !input.read(&connection).await {
@@ -73,13 +69,15 @@ enum LinkError {
     Wire(#[from] WireError),
     #[error(transparent)]
     Extension(#[from] ExtensionError),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
 }
 
 /// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more.
 fn submit_frames(
     driver: &SharedDriver,
     input: &mut LinkInput,
-    reassembly: &mut Reassembly,
+    decoder: &mut Decoder,
     connection: &Connection,
     link: Link,
 ) -> Result<bool, LinkError> {
@@ -95,11 +93,8 @@ fn submit_frames(
             return Ok(false);
         }
 
-        let Some(mut frame) = input.next_frame()? else { return Ok(false) };
-        if ExtensionKind::Fragment.matches(&frame, protocol) {
-            let Some(whole) = reassembly.push(&frame)? else { continue };
-            frame = whole;
-        }
+        let Some(frame) = input.next_frame()? else { return Ok(false) };
+        let Some(frame) = decoder.reassemble(frame)? else { continue };
 
         if let Some(refused) = handshake::refusal(&frame) {
             if refused.code == RefusalCode::OldStart {
@@ -108,51 +103,30 @@ fn submit_frames(
             return Err(LinkError::Refused { message: refused.message });
         }
 
-        let received = |message| Event::Message { from: member, generation, message };
-        if ExtensionKind::Batch.matches(&frame, protocol) {
-            // An earlier message may make the peer notice a long pause, and close its links.
-            for message in decode_mixed_batch(&frame, protocol).take_while(|_| !connection.is_closed()) {
-                driver.on_link_message(member, generation, message?);
-                messages += 1;
-            }
-        } else if ExtensionKind::Writes.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Writes(decode_writes(&frame)?)));
-        } else if ExtensionKind::Forwarding.matches(&frame, protocol) {
-            driver.on_link_message(member, generation, decode_forwarding(&frame)?.into());
-        } else if ExtensionKind::Rounds.matches(&frame, protocol) {
-            let rounds = decode_rounds(&frame)?;
-            messages += rounds.len().saturating_sub(1);
-            driver.on_link_message(member, generation, PeerMessage::Consensus(rounds));
-        } else if ExtensionKind::Consensus.matches(&frame, protocol) {
-            let message = decode_consensus(&frame)?;
-            driver.on_link_message(member, generation, message.into());
-        } else if ExtensionKind::Lock.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame)?))));
-        } else if ExtensionKind::Values.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Values(decode_values(&frame)?)));
-        } else if ExtensionKind::Heartbeat.matches(&frame, protocol) {
-            let heartbeat = decode_heartbeat(&frame)?;
-            driver.enqueue(received(PeerMessage::Heartbeat(Box::new(heartbeat))));
-        } else if ExtensionKind::WriteRefusal.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Refusal(Box::new(decode_refusal(&frame)?))));
-        } else if ExtensionKind::PartialFetch.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame)?)));
-        } else if ExtensionKind::Folders.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Folders(decode_folders(&frame).map(Box::new)?)));
-        } else if ExtensionKind::Retired.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Retired(decode_retired(&frame)?)));
-        } else if ExtensionKind::Channels.matches(&frame, protocol) {
-            driver.enqueue(received(PeerMessage::Channels(decode_channels(&frame)?)));
-        } else if ExtensionKind::Control.matches(&frame, protocol) {
-            let message = decode_control(&frame)?;
-            driver.step_alone(received(PeerMessage::Control(Box::new(message))));
-        } else if ExtensionKind::HttpAddress.matches(&frame, protocol) {
+        // Addresses and tokens are the state of the driver, and never reach the peer.
+        if ExtensionKind::HttpAddress.matches(&frame, protocol) {
             driver.on_addresses(member, decode_frontend_addresses(&frame)?);
         } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
             driver.on_token_sync(member, &decode_token_sync(&frame)?);
         } else {
-            let message = decode_message(&frame)?;
-            driver.on_link_message(member, generation, message.into());
+            match decoder.decode(&frame)? {
+                Decoded::Batch(batch) => {
+                    // An earlier message may make the peer notice a long pause, and close its links.
+                    for message in batch.take_while(|_| !connection.is_closed()) {
+                        driver.on_link_message(member, generation, message?);
+                        messages += 1;
+                    }
+                }
+                Decoded::Message(message @ PeerMessage::Control(_)) => {
+                    driver.step_alone(Event::Message { from: member, generation, message });
+                }
+                Decoded::Message(message) => {
+                    if let PeerMessage::Consensus(rounds) = &message {
+                        messages += rounds.len().saturating_sub(1);
+                    }
+                    driver.on_link_message(member, generation, message);
+                }
+            }
         }
 
         // A batch is limited only in its number of messages, and holds all their frames until it runs.

@@ -8,7 +8,6 @@
 mod access;
 mod address;
 mod backlog;
-mod bulk_queue;
 mod clients;
 mod clock;
 mod compat;
@@ -16,6 +15,7 @@ mod completions;
 mod config;
 mod connection;
 pub(crate) mod data_dir;
+pub(crate) mod deliveries;
 pub mod disk;
 mod driver;
 mod fd_limit;

@@ -17,7 +17,7 @@ use henge::ring::{Founder, MemberId};
 use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
-use henge::unstable::{Effect, Event, EvictionPolicy};
+use henge::unstable::{DurabilityQueue, Effect, Event, EvictionPolicy};
 use henge::vclock::{Actor, Generation};
 use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
@@ -59,8 +59,8 @@ pub enum DiskDamage {
 
 /// An effect held until the WAL reaches an LSN.
 pub struct Held {
-    /// The LSN to wait for.
-    pub after: Lsn,
+    /// The position among all effects of its peer.
+    number: u64,
     /// The held effect.
     pub effect: Effect,
     /// The peer requests that it responds to, if any.
@@ -87,8 +87,10 @@ pub struct Node {
     pub inbox: Vec<Event>,
     /// Disk jobs in flight.
     pub jobs: BTreeMap<u64, DiskJob>,
-    /// Effects that wait for the log, in order.
-    pub held: Vec<Held>,
+    /// Effects that wait for the log.
+    pub held: DurabilityQueue<Held>,
+    /// The number of effects that have been held so far.
+    effects: u64,
     /// Time of the scheduled wake-up (microseconds).
     pub wake_at: Option<u64>,
     /// End of the current process pause (microseconds).
@@ -153,6 +155,8 @@ pub struct Node {
     pub(crate) hides_faults: bool,
     /// Added to each disk job (microseconds). Used only by directed runs.
     pub(crate) disk_delay: u64,
+    /// Added to each read of a record from the disk (microseconds). Used only by directed runs.
+    pub(crate) read_delay: u64,
     /// The policy of its next processes.
     pub eviction: EvictionPolicy,
     /// Added to each message from and to it (microseconds). Used only by directed runs.
@@ -186,7 +190,8 @@ impl Node {
             old_incarnation: None,
             inbox: Vec::new(),
             jobs: BTreeMap::new(),
-            held: Vec::new(),
+            held: DurabilityQueue::default(),
+            effects: 0,
             wake_at: None,
             paused_until: 0,
             stopping: false,
@@ -219,6 +224,7 @@ impl Node {
             drops_control: false,
             hides_faults: false,
             disk_delay: 0,
+            read_delay: 0,
             eviction: EvictionPolicy::default(),
             link_delay: 0,
             voter: None,
@@ -227,6 +233,19 @@ impl Node {
             disk: SimDisk::new(),
             files: OpenFiles::default(),
         }
+    }
+
+    /// Holds an effect, which responds to `requests`, until the WAL is durable up to `after`.
+    pub(crate) fn hold(&mut self, after: Lsn, effect: Effect, requests: Vec<PeerRequest>) {
+        self.effects += 1;
+        self.held.push(after, Held { number: self.effects, effect, requests });
+    }
+
+    /// Takes the effects that wait for no LSN above `durable`, in the order in which the peer produced them.
+    pub(crate) fn release(&mut self, durable: Lsn) -> Vec<Held> {
+        let mut released = Vec::from_iter(std::iter::from_fn(|| self.held.pop_durable(durable)));
+        released.sort_unstable_by_key(|held| held.number);
+        released
     }
 
     /// This peer's clock readings at true time `time`.
@@ -366,7 +385,7 @@ impl Node {
     pub fn go_down(&mut self, how: Down, rng: &mut SimRng) {
         (self.peer, self.tentative_epoch) = (None, None);
         self.inbox.clear();
-        self.held.clear();
+        self.held = DurabilityQueue::default();
         self.requests.clear();
         for (_, job) in std::mem::take(&mut self.jobs) {
             // A job in flight may have run fully, partly or not at all.

@@ -21,7 +21,7 @@ use henge::ring::PartitionId;
 
 pub(super) const X: &str = "{tag}x";
 const Y: &str = "{tag}y";
-const CLIENT: u64 = 800;
+pub(super) const CLIENT: u64 = 800;
 const DEADLINE_MS: u32 = 10_000;
 /// Ample for a round that nothing blocks.
 pub(super) const MOMENT: u64 = SECOND / 10;
@@ -41,7 +41,7 @@ fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     (world, owners)
 }
 
-fn read(key: &'static str) -> KeyOperation {
+pub(super) fn read(key: &'static str) -> KeyOperation {
     KeyOperation::new(key).returning_value()
 }
 
@@ -57,7 +57,7 @@ pub(super) fn delete(key: &'static str) -> KeyOperation {
     read(key).then(Mutation::Delete(String::new()))
 }
 
-fn transaction<const N: usize>(operations: [KeyOperation; N]) -> Transaction {
+pub(super) fn transaction<const N: usize>(operations: [KeyOperation; N]) -> Transaction {
     let mut transaction = Transaction::new(operations);
     transaction.deadline_ms = DEADLINE_MS;
     transaction
@@ -245,7 +245,7 @@ pub(super) fn proposer_restarts(seed: u64, print_trace: bool) -> Vec<Violation> 
 }
 
 /// Writes X plainly, with W = 1.
-fn put_on_one_owner(world: &mut World, peer: usize) {
+pub(super) fn put_on_one_owner(world: &mut World, peer: usize) {
     let request = Request::Put(Put {
         key: X.into(),
         body: Body::Bytes("1".into()),

@@ -1,7 +1,7 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
 use super::calls::{Call, LOCAL_CLIENT, Response, Sent};
-use super::{Event, World, frames};
+use super::{Event, World, frames, packets};
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
 use crate::plan::{EnvBug, NetworkPlan};
@@ -9,9 +9,11 @@ use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
+use henge::membership::PROTOCOL;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::Origin;
 use henge::ring::MemberId;
+use henge::unstable::link::Priority;
 use henge::unstable::{Call as PeerCall, Event as PeerEvent, Heartbeat, PeerMessage};
 use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
 use henge::wire::ExtensionKind;
@@ -25,56 +27,39 @@ impl World {
         };
 
         match payload {
-            PeerMessage::Forwarding(message) if !message.is_in(self.network.link(from, to).protocol) => {
-                let (announcement, message) = message.clone().into_released();
-                if let Some(announcement) = announcement {
-                    self.send_frame(from, to, &PeerMessage::Lock(Box::new(announcement)));
-                }
-                self.send_frame(from, to, &PeerMessage::Data(message));
-            }
-            PeerMessage::Refusal(refusal) if !ExtensionKind::WriteRefusal.is_in(self.network.link(from, to).protocol) => {
-                self.send_frame(from, to, &PeerMessage::Data(refusal.clone().into_released()));
-            }
-            PeerMessage::Consensus(messages) => self.send_consensus(from, to, messages),
             // Like the server, this skips a link that has been replaced by an older one.
             PeerMessage::Writes(_) if !ExtensionKind::Writes.is_in(self.network.link(from, to).protocol) => {}
-            // A filter decides for each write.
+            // A filter decides for each write, and for each consensus message.
             PeerMessage::Writes(writes) if self.interceptor.is_some() => {
-                writes.iter().for_each(|write| self.send_frame(from, to, &PeerMessage::Writes(vec![write.clone()])));
+                writes.iter().for_each(|write| self.send_packets(from, to, &PeerMessage::Writes(vec![write.clone()])));
             }
-            _ => self.send_frame(from, to, payload),
+            PeerMessage::Consensus(messages) if self.consensus_interceptor.is_some() => {
+                messages.iter().for_each(|message| self.send_packets(from, to, &PeerMessage::Consensus(vec![message.clone()])));
+            }
+            _ => self.send_packets(from, to, payload),
         }
     }
 
-    fn send_consensus(&mut self, from: usize, to: usize, mut messages: &[ConsensusMessage]) {
-        let protocol = self.network.link(from, to).protocol;
-        while !messages.is_empty() {
-            let candidates = if self.consensus_interceptor.is_some() { &messages[..1] } else { messages };
-            let (frame, count) = match frames::of_consensus(candidates, protocol) {
-                Ok(encoded) => encoded,
-                Err(error) => return self.report_codec_error(&error, &format!("{candidates:?}")),
-            };
-
-            let (sent, rest) = messages.split_at(count);
-            self.send_encoded(from, to, &PeerMessage::Consensus(sent.to_vec()), frame);
-            messages = rest;
+    fn send_packets(&mut self, from: usize, to: usize, payload: &PeerMessage) {
+        match packets::encode(payload, self.network.link(from, to).protocol, Priority::Urgent) {
+            Ok(packets) => packets.into_iter().for_each(|packet| self.transmit(from, to, &packet.message, packet.bytes)),
+            Err(error) => self.report_codec_error(&error.to_string(), &format!("{payload:?}")),
         }
     }
 
-    fn send_frame(&mut self, from: usize, to: usize, payload: &PeerMessage) {
-        match frames::of_payload(payload) {
-            Ok(frame) => self.send_encoded(from, to, payload, frame),
-            Err(error) => self.report_codec_error(&error, &format!("{payload:?}")),
+    /// Draws the faults and the delay of one packet, and schedules its arrival.
+    fn transmit(&mut self, from: usize, to: usize, sent: &PeerMessage, mut frame: Bytes) {
+        if let PeerMessage::Consensus(messages) = sent {
+            let reads = messages.iter().filter(|message| matches!(message, ConsensusMessage::Read(_))).count();
+            self.shared_read_frames += u64::from(reads > 1);
         }
-    }
 
-    fn send_encoded(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: Bytes) {
         // Consensus, locks, channels and draining rely on the order of a connection; the other protocols do not.
-        let is_barrier = match payload {
+        let is_barrier = match sent {
             PeerMessage::Forwarding(message) => message.clone().into_released().0.is_some(),
-            _ => matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_)),
+            _ => matches!(sent, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_)),
         };
-        let payload = &*frames::observed(payload);
+        let payload = &*frames::observed(sent);
         if !self.passes_interceptor(from, to, payload, &frame) {
             return;
         }
@@ -120,6 +105,7 @@ impl World {
             return;
         }
         let session = Some(self.network.link(from, to).session);
+        let protocol = self.network.link(from, to).protocol;
         if self.plan.env_bug == EnvBug::FalseAck
             && let PeerMessage::Data(message) = payload
             && !message.applies().is_empty()
@@ -133,7 +119,7 @@ impl World {
                 refused: None,
                 complete: true,
             });
-            let frame = frames::of_payload(&PeerMessage::Data(ack)).expect("an acknowledgement is small");
+            let frame = packets::encode_one(&PeerMessage::Data(ack), protocol, Priority::Urgent);
             let event = Event::Deliver { from: to, start: self.nodes[to].start, to: from, session, frame };
             return self.after(2 * delay, event);
         }
@@ -141,10 +127,11 @@ impl World {
             self.stats.count_fault("duplicate");
         }
         let recipient = [self.nodes[to].member];
-        let is_bulk = match (payload, &mut self.nodes[from].peer) {
-            (PeerMessage::Data(message), Some(peer)) => peer.take_is_bulk(&recipient, message),
-            _ => false,
-        };
+        let is_bulk =
+            self.nodes[from].peer.as_mut().is_some_and(|peer| Priority::take(peer, &recipient, payload) == Priority::Bulk);
+        if is_bulk {
+            frame = packets::encode_one(sent, protocol, Priority::Bulk);
+        }
         let is_drain_notice = match payload {
             PeerMessage::Data(Message::Forward(forward)) => forward.operation.0 == 0,
             PeerMessage::Data(Message::Forwarded(forwarded)) => forwarded.operation.0 == 0,
@@ -169,7 +156,7 @@ impl World {
         self.stats.heartbeats += 1;
         let is_idle = heartbeat.is_idle;
         let payload = PeerMessage::Heartbeat(Box::new(heartbeat));
-        let frame = frames::of_payload(&payload).expect("a heartbeat is small");
+        let frame = packets::encode_one(&payload, PROTOCOL, Priority::Urgent);
         for member in to {
             let Some(to) = self.index_of(*member).filter(|to| self.is_open(from, *to)) else { continue };
             if let Some(injection) = self.message_fault(Kind::HeartbeatLoss, self.plan.network.heartbeat_loss) {
@@ -224,9 +211,9 @@ impl World {
             self.network.link_mut(from, to).heals += 1;
         }
 
-        let mut payload = match frames::payload(frame.clone(), self.network.link(from, to).protocol) {
+        let mut payload = match packets::decode(frame.clone(), self.network.link(from, to).protocol) {
             Ok(payload) => payload,
-            Err(error) => return self.report_codec_error(&error, &format!("the message {frame:?}")),
+            Err(error) => return self.report_codec_error(&error.to_string(), &format!("the message {frame:?}")),
         };
         let names = (&self.nodes[from].name, &self.nodes[to].name);
         let observed = frames::observed(&payload);
@@ -249,8 +236,7 @@ impl World {
             self.nodes[to].requests.record(member, message);
         }
         let is_control = matches!(payload, PeerMessage::Control(_));
-        let message = if let PeerMessage::Data(message) = payload { message.into() } else { payload };
-        let event = PeerEvent::Message { from: member, generation: start, message };
+        let event = PeerEvent::Message { from: member, generation: start, message: payload };
         if !is_control {
             self.enqueue(to, event);
         } else if !self.nodes[to].drops_control {

@@ -13,7 +13,7 @@ use henge::membership::Control;
 use henge::message::{FetchMode, Lsn, Message, Reply};
 use henge::peer::{LookupHints, Peer};
 use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response};
+use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response, link};
 use std::collections::BTreeMap;
 
 impl World {
@@ -92,13 +92,11 @@ impl World {
                 for &to in to {
                     let requests = self.nodes[n].requests.resolve(to, message);
                     let effect = Effect::Send { to: [to].into_iter().collect(), after, message: payload.clone() };
-                    self.nodes[n].held.push(Held { after, effect, requests });
+                    self.nodes[n].hold(after, effect, requests);
                 }
             }
-            Effect::Send { after, .. } | Effect::Respond { after, .. } => {
-                self.nodes[n].held.push(Held { after, effect, requests: Vec::new() })
-            }
-            Effect::Removed => self.nodes[n].held.push(Held { after: Lsn(0), effect, requests: Vec::new() }),
+            Effect::Send { after, .. } | Effect::Respond { after, .. } => self.nodes[n].hold(after, effect, Vec::new()),
+            Effect::Removed => self.nodes[n].hold(Lsn(0), effect, Vec::new()),
             Effect::Deliver(delivery) => self.on_delivery(delivery),
             Effect::Disk(job) => self.start_job(n, job),
             Effect::MembersChanged => {
@@ -133,10 +131,7 @@ impl World {
         }
         let node = &mut self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
-        let released = if self.plan.env_bug == EnvBug::EarlyRelease { Lsn(u64::MAX) } else { peer.durable_lsn() };
-        let (mut ready, waiting): (Vec<Held>, _) =
-            std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
-        node.held = waiting;
+        let released = if self.plan.env_bug == EnvBug::EarlyRelease { Lsn(u64::MAX) } else { link::released_lsn(peer) };
         let is_finished = node.stopping && peer.is_drained() && node.jobs.is_empty();
         let is_drained = node.is_draining && peer.is_ready_to_stop();
         if let Some(wake_ms) = peer.next_wake() {
@@ -147,6 +142,7 @@ impl World {
                 self.after(at - self.time, Event::Wake { node: n, incarnation, at });
             }
         }
+        let mut ready = self.nodes[n].release(released);
         // The oracles learn of a new configuration before the effects that announce it.
         let from_ring = ready.split_off(ready.iter().position(|held| concerns_ring(&held.effect)).unwrap_or(ready.len()));
         ready.into_iter().for_each(|held| self.emit(n, held));
@@ -263,6 +259,9 @@ impl World {
         }
         if matches!(job, DiskJob::Write(_)) {
             latency += self.stall(n);
+        }
+        if matches!(job, DiskJob::Read(_)) {
+            latency += self.nodes[n].read_delay;
         }
         latency += self.nodes[n].disk_delay;
         self.nodes[n].jobs.insert(number, job);

@@ -22,6 +22,7 @@ mod interceptor;
 mod links;
 pub(crate) mod objects;
 mod observer;
+mod packets;
 mod phases;
 pub(crate) mod redis;
 mod restarts;
@@ -225,6 +226,8 @@ pub struct World {
     /// The payloads that each subscriber has received, in order.
     pub(crate) deliveries: BTreeMap<SubscriberId, Vec<Bytes>>,
     pub(crate) held_messages: Vec<interceptor::HeldMessage>,
+    /// The number of frames so far that have carried the reads of several rounds.
+    pub(crate) shared_read_frames: u64,
     jobs: u64,
     /// The number of the last disk job started during the fault phase.
     slow_jobs: u64,
@@ -302,6 +305,7 @@ impl World {
             channel_interceptor: None,
             deliveries: BTreeMap::new(),
             held_messages: Vec::new(),
+            shared_read_frames: 0,
             jobs: 0,
             slow_jobs: 0,
             outbox: Vec::new(),

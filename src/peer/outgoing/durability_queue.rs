@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 /// A queue ordered by LSN, and FIFO among equal LSNs. Almost all pushes go to the back.
 #[derive(Debug)]
-pub(crate) struct DurabilityQueue<T> {
+pub struct DurabilityQueue<T> {
     queue: VecDeque<(Lsn, T)>,
 }
 
@@ -16,7 +16,8 @@ impl<T> Default for DurabilityQueue<T> {
 }
 
 impl<T> DurabilityQueue<T> {
-    pub(crate) fn push(&mut self, after: Lsn, item: T) {
+    /// Holds an item until the WAL is durable up to `after`.
+    pub fn push(&mut self, after: Lsn, item: T) {
         match self.queue.back() {
             Some((last, _)) if *last > after => {
                 let index = self.queue.partition_point(|(lsn, _)| *lsn <= after);
@@ -26,8 +27,19 @@ impl<T> DurabilityQueue<T> {
         }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// The number of held items.
+    pub fn len(&self) -> usize {
         self.queue.len()
+    }
+
+    /// True if no item is held.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// The held items, in the order of their release.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.queue.iter_mut().map(|(_, item)| item)
     }
 
     /// True if [`DurabilityQueue::pop_durable`] has an item.
@@ -37,7 +49,7 @@ impl<T> DurabilityQueue<T> {
     }
 
     /// Pops the first item if its LSN is at most `durable`.
-    pub(crate) fn pop_durable(&mut self, durable: Lsn) -> Option<T> {
+    pub fn pop_durable(&mut self, durable: Lsn) -> Option<T> {
         self.queue.pop_front_if(|(after, _)| *after <= durable).map(|(_, item)| item)
     }
 }

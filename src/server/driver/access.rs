@@ -2,6 +2,7 @@
 
 use super::Driver;
 use crate::auth::{Action, TokenSync};
+use crate::link::SendQueues;
 use crate::message::RequestError;
 use crate::ring::MemberId;
 use crate::server::access::Principal;
@@ -55,7 +56,7 @@ impl Driver {
     }
 
     fn send_token_sync(&mut self, to: Vec<MemberId>, message: &TokenSync) {
-        self.send_extension(ExtensionKind::TokenSync, &to, &|out| wire::encode_token_sync(message, out));
+        self.queue_extension(ExtensionKind::TokenSync, &to, &|out| wire::encode_token_sync(message, out));
         self.signals.request_flush();
     }
 }

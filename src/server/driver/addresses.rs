@@ -1,6 +1,7 @@
 //! The addresses of the members' frontends, to which HTTP and Sentinel clients are sent.
 
 use super::Driver;
+use crate::link::SendQueues;
 use crate::ring::MemberId;
 use crate::server::address::check_http_address;
 use crate::server::port::RedisPort;
@@ -34,7 +35,7 @@ impl Driver {
             serial: self.redis.own.get(&RedisPort::Serial).cloned(),
             has_referred: self.redis.unreported_referrals.remove(&to),
         };
-        self.send_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));
+        self.queue_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));
     }
 
     /// Records a member's addresses. An invalid one only costs redirects, so the link stays up.

@@ -1,22 +1,16 @@
 //! Executes the peer's effects.
 
-use super::{Driver, LinkState};
-use crate::consensus::ConsensusMessage;
-use crate::message::Message;
-use crate::message::forwarding::{ForwardBody, ForwardMessage};
+use super::Driver;
+use crate::link::{self, Priority};
 use crate::peer::{Effect, Origin, PeerMessage, Response};
 use crate::ring::MemberId;
-use crate::server::connection::{Connection, queue_for_all};
-use crate::wire::{self, ExtensionKind, WireError};
-use bytes::BytesMut;
-use std::cell::Cell;
 
 impl Driver {
     /// Executes the held effects whose LSN is now durable, and then those of the latest batch.
     pub(super) fn execute_effects(&mut self) {
         self.request_metrics.refresh_clock();
 
-        let durable = self.peer.durable_lsn();
+        let durable = link::released_lsn(&self.peer);
         while let Some((to, message)) = self.held_messages.pop_durable(durable) {
             self.send(&to, &message);
         }
@@ -84,164 +78,7 @@ impl Driver {
     }
 
     fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
-        match message {
-            PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => {
-                self.send_bulk(to, |out| wire::encode_message(message, out))
-            }
-            PeerMessage::Data(message) => self.send_data(to, message),
-            PeerMessage::Writes(writes) => self.send_extension(ExtensionKind::Writes, to, &|out| wire::encode_writes(writes, out)),
-            PeerMessage::Refusal(refusal) => {
-                self.send_extension(ExtensionKind::WriteRefusal, to, &|out| wire::encode_refusal(refusal, out));
-                let is_older = |protocol| !ExtensionKind::WriteRefusal.is_in(protocol);
-                self.send_frame(to, is_older, |out| wire::encode_message(&refusal.clone().into_released(), out));
-            }
-            PeerMessage::Forwarding(message) => {
-                self.send_forwarding(to, message);
-                if matches!(message.body, ForwardBody::Reply(_)) {
-                    self.end_forwarded_read(to, message.id);
-                }
-            }
-            PeerMessage::PartialFetch(partial) => {
-                self.send_extension(ExtensionKind::PartialFetch, to, &|out| wire::encode_partial_fetch(partial, out))
-            }
-            PeerMessage::Consensus(messages) => self.send_consensus(to, messages),
-            PeerMessage::Lock(message) => self.send_extension(ExtensionKind::Lock, to, &|out| wire::encode_lock(message, out)),
-            PeerMessage::Values(message) => {
-                self.send_extension(ExtensionKind::Values, to, &|out| wire::encode_values(message, out))
-            }
-            PeerMessage::Heartbeat(heartbeat) => {
-                self.send_extension(ExtensionKind::Heartbeat, to, &|out| wire::encode_heartbeat(heartbeat, out))
-            }
-            PeerMessage::Folders(message) => {
-                self.send_extension(ExtensionKind::Folders, to, &|out| wire::encode_folders(message, out))
-            }
-            PeerMessage::Retired(message) => {
-                self.send_extension(ExtensionKind::Retired, to, &|out| wire::encode_retired(message, out))
-            }
-            PeerMessage::Channels(message) => {
-                self.send_extension(ExtensionKind::Channels, to, &|out| wire::encode_channels(message, out))
-            }
-            PeerMessage::Control(message) => {
-                self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
-            }
-        }
-    }
-
-    /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer's last event.
-    pub(super) fn send_extension(
-        &mut self,
-        kind: ExtensionKind,
-        to: &[MemberId],
-        encode: &dyn Fn(&mut BytesMut) -> Result<(), WireError>,
-    ) {
-        self.send_frame(to, |protocol| kind.is_in(protocol), encode);
-    }
-
-    fn send_data(&mut self, to: &[MemberId], message: &Message) {
-        let encode = |out: &mut BytesMut| wire::encode_message(message, out);
-        if self.record.encode(message) { self.send_record(to, encode) } else { self.send_frame(to, |_| true, encode) }
-    }
-
-    fn send_consensus(&mut self, to: &[MemberId], mut messages: &[ConsensusMessage]) {
-        let is_older = |protocol| ExtensionKind::Consensus.is_in(protocol) && !ExtensionKind::Rounds.is_in(protocol);
-        let has_older_link = to.iter().filter_map(|member| self.links.get(member)).any(|link| is_older(link.protocol));
-
-        while !messages.is_empty() {
-            let count = Cell::new(messages.len());
-            self.send_extension(ExtensionKind::Rounds, to, &|out| wire::encode_rounds(messages, out).map(|sent| count.set(sent)));
-            let (sent, rest) = messages.split_at(count.get());
-
-            if has_older_link {
-                for message in sent {
-                    self.send_frame(to, is_older, |out| wire::encode_consensus(message, out));
-                }
-            }
-            self.end_proposed_reads(to, sent);
-            messages = rest;
-        }
-    }
-
-    fn send_forwarding(&mut self, to: &[MemberId], message: &ForwardMessage) {
-        if to.iter().filter_map(|member| self.links.get(member)).any(|link| !message.is_in(link.protocol)) {
-            let (announcement, message) = message.clone().into_released();
-            if let Some(announcement) = announcement {
-                self.send(to, &PeerMessage::Lock(Box::new(announcement)));
-            }
-            return self.send(to, &PeerMessage::Data(message));
-        }
-
-        let encode = |out: &mut BytesMut| wire::encode_forwarding(message, out);
-        if self.peer.take_is_bulk_forwarding(to, message) {
-            self.send_bulk(to, encode);
-        } else if self.record.encode_forwarding(message) {
-            self.send_record(to, encode);
-        } else {
-            self.send_frame(to, |_| true, encode);
-        }
-    }
-
-    /// Sends the small message in `self.record`. It shares a frame with others if the link's protocol allows, and otherwise gets
-    /// the one that `encode` writes.
-    fn send_record(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        for (member, LinkState { connection, protocol, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
-            let needs_flush = if ExtensionKind::Batch.is_in(*protocol) {
-                connection.queue_record(&self.record)
-            } else {
-                connection.queue(|out| report_oversized(to, encode(out)))
-            };
-            if needs_flush {
-                self.unflushed.push(connection.clone());
-            }
-            self.close_if_overflowing(*member, connection);
-        }
-    }
-
-    fn send_bulk(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        let mut frame = BytesMut::new();
-        report_oversized(to, encode(&mut frame));
-        let frame = frame.freeze();
-        for link in to.iter().filter_map(|member| self.links.get(member)) {
-            if link.connection.queue_bulk(frame.clone(), ExtensionKind::Fragment.is_in(link.protocol)) {
-                self.unflushed.push(link.connection.clone());
-            }
-        }
-        self.close_overflowing_links(to);
-    }
-
-    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
-    fn send_frame(
-        &mut self,
-        to: &[MemberId],
-        is_in: impl Fn(u16) -> bool,
-        encode: impl Fn(&mut BytesMut) -> Result<(), WireError>,
-    ) {
-        queue_for_all(
-            to.iter().filter_map(|member| Some(&self.links.get(member).filter(|link| is_in(link.protocol))?.connection)),
-            |out| report_oversized(to, encode(out)),
-            |connection| self.unflushed.push(connection.clone()),
-        );
-        self.close_overflowing_links(to);
-    }
-
-    #[inline]
-    fn close_overflowing_links(&self, to: &[MemberId]) {
-        for (member, link) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
-            self.close_if_overflowing(*member, &link.connection);
-        }
-    }
-
-    #[inline]
-    fn close_if_overflowing(&self, member: MemberId, connection: &Connection) {
-        if connection.is_overflowing(self.link_queue_bytes_max) {
-            tracing::warn!(%member, "closed a link: the peer is not reading its messages");
-            connection.close();
-        }
-    }
-}
-
-#[inline]
-fn report_oversized(to: &[MemberId], encoded: Result<(), WireError>) {
-    if let Err(error) = encoded {
-        tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
+        let priority = Priority::take(&mut self.peer, to, message);
+        link::send(self, to, message, priority);
     }
 }

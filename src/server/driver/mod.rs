@@ -11,6 +11,7 @@ mod objects;
 mod readiness;
 mod reservations;
 mod ring;
+mod send_queues;
 mod signals;
 
 pub(super) use signals::Signals;

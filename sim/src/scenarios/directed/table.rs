@@ -7,9 +7,9 @@ use super::{
 };
 use crate::scenarios::journal_damage;
 use crate::scenarios::{
-    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, installs, isolation,
-    lifetimes, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites, ring_changes, s3,
-    scale, scarce_memory, serial, serial_outages, sites, transactions, upgrades,
+    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, handovers, installs,
+    isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
+    ring_changes, s3, scale, scarce_memory, serial, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -978,4 +978,21 @@ pub const DIRECTED: &[Directed] = &[
             Rule::DeleteKeepsHolds,
         ],
     },
+    Directed {
+        name: "a worker stays silent after its pop",
+        run: handovers::worker_stays_silent,
+        detects: &[Rule::LostReplyConfirmed],
+    },
+    Directed {
+        name: "a replica loses power before its sync",
+        run: links::replica_loses_power,
+        detects: &[Rule::EffectReleasedEarly],
+    },
+    Directed {
+        name: "a write crosses an older link",
+        run: links::write_crosses_an_older_link,
+        detects: &[Rule::TranslationSkipped],
+    },
+    Directed { name: "one of two rounds reads a cold key", run: shared_rounds::key_is_cold, detects: &[] },
+    Directed { name: "one of two rounds is rejected", run: shared_rounds::ballot_is_rejected, detects: &[] },
 ];

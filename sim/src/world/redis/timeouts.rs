@@ -17,15 +17,15 @@ use crate::workload::redis::expiry::KeyType;
 use crate::world::frames::is_proposal;
 use crate::world::impatient::Socket;
 use crate::world::tasks::Task;
-use crate::world::{Event, World, frames};
+use crate::world::{Event, World, packets};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
 use henge::membership::PROTOCOL;
 use henge::message::{Message, Request as NativeRequest};
 use henge::unstable::PeerMessage;
+use henge::unstable::link::Priority;
 use henge::unstable::redis::Response;
 use std::collections::BTreeSet;
-use std::slice;
 
 /// A write of each kind: plain with and without a read, a transaction, and a block. `$` stands for the key.
 const WRITES: [&[&str]; 6] =
@@ -299,14 +299,15 @@ impl World {
 
 /// The encodings of the writes in a message. None for reads, locks and all that is not about single keys.
 fn frames_of_writes(message: &PeerMessage) -> Vec<Bytes> {
+    let encode = |message: &PeerMessage| Some(packets::encode(message, PROTOCOL, Priority::Urgent).ok()?.pop()?.bytes);
     let carries_writes = match message {
         PeerMessage::Data(Message::Forward(forward)) => !matches!(forward.request, NativeRequest::Get(_)),
         PeerMessage::Data(message) => !message.applies().is_empty(),
         PeerMessage::Consensus(messages) => {
             let writes = messages.iter().filter(|it| is_proposal(it) || matches!(it, ConsensusMessage::Accept { .. }));
-            return writes.filter_map(|it| Some(frames::of_consensus(slice::from_ref(it), PROTOCOL).ok()?.0)).collect();
+            return writes.filter_map(|it| encode(&PeerMessage::Consensus(vec![it.clone()]))).collect();
         }
         _ => false,
     };
-    Vec::from_iter(carries_writes.then(|| frames::of_payload(message).ok()).flatten())
+    Vec::from_iter(carries_writes.then(|| encode(message)).flatten())
 }

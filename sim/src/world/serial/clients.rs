@@ -1,5 +1,6 @@
 //! The clients of the serial database. Each turn sends one random request to a random peer.
 
+use super::worker::{Worker, write_reply};
 use super::{HOLD_TIMEOUT, SECOND};
 use crate::oracle::redis::{OK, Outcome};
 use crate::oracle::serial::{Count, History, LeaseRead, Pop, Push, Refusal};
@@ -161,7 +162,7 @@ impl Client {
     async fn shrink_collection(&mut self) {
         let command = self.draw_command(&REMOVALS);
         if let (_, Outcome::Replied(Response::Held(_, receipt))) = self.remove(&command).await {
-            receipt.confirm();
+            write_reply(receipt, self.task.true_time()).settle(&Worker::Present);
         }
     }
 
@@ -227,9 +228,8 @@ impl Client {
         let is_delivered = !is_unreliable || self.task.rng().chance(0.85);
         let confirmed_at = is_delivered.then(|| self.task.true_time());
         self.history.borrow_mut().pops.push(Pop { during, job, confirmed_at });
-        if is_delivered {
-            receipt.confirm();
-        }
+        let worker = if is_delivered { Worker::Present } else { Worker::Gone };
+        write_reply(receipt, self.task.true_time()).settle(&worker);
         Some(true)
     }
 

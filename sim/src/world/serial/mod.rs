@@ -3,6 +3,7 @@
 mod audit;
 mod clients;
 mod faults;
+pub(crate) mod worker;
 
 use super::World;
 use super::redis::{Connection, Frontend};
@@ -22,7 +23,7 @@ use std::time::Duration;
 const SECOND: u64 = 1_000_000;
 /// In microseconds.
 pub(crate) const HOLD_TIMEOUT: u64 = 3 * SECOND;
-/// The subscriber of the first port. Those of clients have lower ids.
+/// The lowest subscriber id of a serial port. Clients have lower ids.
 const FIRST_SUBSCRIBER: u64 = 1 << 40;
 
 /// The state of the workload.

@@ -5,6 +5,8 @@
 use super::Connection;
 use crate::ops::Backend;
 use crate::ops::redis::{ErrorCode, Response};
+use crate::transport::send_queue;
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 impl Connection {
@@ -28,9 +30,15 @@ impl Connection {
 
         let now = Instant::now();
         if !self.watch.is_in_outage() && peer.checked_time().is_some() {
-            self.deliveries.settle_due(self.socket.tcp(), &self.watch, now);
+            self.deliveries.settle_due(unacknowledged_bytes(self.socket.tcp()), &*self.watch, now);
         }
         self.deliveries.extend_due(now);
+    }
+
+    /// Undoes the pops whose replies seem lost, as the connection ends. Requires: this end has not shut it down.
+    pub(super) fn undo_unacknowledged_pops(&mut self) {
+        let tcp = self.socket.tcp();
+        self.deliveries.undo_unacknowledged(|| unacknowledged_bytes(tcp), Instant::now());
     }
 
     /// Confirms the pops once the requests after them have been answered, or the client has moved on to its next job.
@@ -47,4 +55,10 @@ impl Connection {
             self.settle_deliveries();
         }
     }
+}
+
+/// How many written bytes the client's host has yet to receive: all after a reset, and none if the system cannot tell.
+fn unacknowledged_bytes(tcp: &TcpStream) -> u64 {
+    let (Ok(local), Ok(remote)) = (tcp.local_addr(), tcp.peer_addr()) else { return u64::MAX };
+    send_queue::unacknowledged_bytes(local, remote).unwrap_or(0).into()
 }

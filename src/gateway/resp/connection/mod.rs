@@ -6,7 +6,6 @@
 
 mod bounds;
 mod commands;
-mod deliveries;
 mod handover;
 mod pipeline;
 mod replies;
@@ -25,11 +24,11 @@ use crate::abandonment::{ConnectionWatch, Requester};
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{Connection as _, Queue};
+use crate::server::deliveries::Deliveries;
 use crate::server::{Backlog, Dropped, LocalClient, linger, on_behalf_of};
 use crate::transport::Socket;
 use bounds::has_expired;
 use bytes::Bytes;
-use deliveries::Deliveries;
 use pipeline::Pipeline;
 use std::future::poll_fn;
 use std::io::{Error, ErrorKind, Result};
@@ -59,7 +58,7 @@ struct Connection {
     /// The reply that follows `out` and precedes those in `queue`.
     streamed: StreamedReply,
     out: ChunkedBuffer,
-    deliveries: Deliveries,
+    deliveries: Deliveries<Instant>,
     /// True while the written pops wait for the result of the client's next request, which may be their record.
     awaits_record: bool,
     /// Set on the serial port once the peer is stopping. Until then the connection stays open, and serves all but blocking commands.
@@ -146,7 +145,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     };
     if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {
         tracing::debug!(%address, %error, "RESP connection ended");
-        connection.deliveries.undo_unacknowledged(connection.socket.tcp());
+        connection.undo_unacknowledged_pops();
     }
     connection.report_unanswered();
 
@@ -385,7 +384,7 @@ impl Connection {
     async fn close(&mut self) -> Result<()> {
         self.input = Input::default();
         self.update_budget();
-        self.deliveries.undo_unacknowledged(self.socket.tcp());
+        self.undo_unacknowledged_pops();
         self.socket.writer.shutdown().await?;
         linger(&mut self.socket.reader).await;
         Ok(())

@@ -120,7 +120,7 @@ impl Connection {
             match self.socket.writer.try_write(self.out.front()) {
                 Ok(written) => {
                     self.out.consume(written);
-                    self.deliveries.on_written(written);
+                    self.deliveries.on_written(written, Instant::now);
                     self.blocked_since = None;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -142,7 +142,7 @@ impl Connection {
     pub(super) fn settle_deliveries(&mut self) {
         if self.deliveries.due_at().is_some() {
             self.session.local_client().detect_pause();
-            self.deliveries.settle(&self.watch);
+            self.deliveries.settle(&*self.watch);
         }
     }
 

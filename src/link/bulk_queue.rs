@@ -5,8 +5,9 @@ use crate::wire::encode_fragment;
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 
+/// The bulk frames of one link. A fragment carries at most `PIECE_BYTES` of a frame.
 #[derive(Default)]
-pub(super) struct BulkQueue {
+pub struct BulkQueue<const PIECE_BYTES: usize = FRAGMENT_BYTES> {
     /// Part of the first frame may be gone.
     frames: VecDeque<Queued>,
     bytes: usize,
@@ -21,18 +22,20 @@ struct Queued {
     is_split: bool,
 }
 
-impl BulkQueue {
+impl<const PIECE_BYTES: usize> BulkQueue<PIECE_BYTES> {
+    /// The bytes that have yet to enter the send queue.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// `may_split` is false if the other side predates fragments.
+    /// Appends a frame. `may_split` is false if the other side predates fragments.
     pub fn push(&mut self, frame: Bytes, may_split: bool) {
         self.bytes += frame.len();
-        let is_split = may_split && frame.len() > FRAGMENT_BYTES;
+        let is_split = may_split && frame.len() > PIECE_BYTES;
         self.frames.push_back(Queued { frame, is_split });
     }
 
+    /// Counts bytes of any frame that the link has written.
     pub fn on_written(&mut self, bytes: usize) {
         self.overtaken_by = if self.frames.is_empty() { 0 } else { self.overtaken_by + bytes };
     }
@@ -40,16 +43,16 @@ impl BulkQueue {
     /// Moves the next fragment to the send queue, if that is empty or other frames have had their share of the link.
     #[inline]
     pub fn refill(&mut self, queue: &mut BytesMut) {
-        if self.frames.is_empty() || (!queue.is_empty() && self.overtaken_by < BULK_SHARE_DIVISOR * FRAGMENT_BYTES) {
+        if self.frames.is_empty() || (!queue.is_empty() && self.overtaken_by < BULK_SHARE_DIVISOR * PIECE_BYTES) {
             return;
         }
 
         self.overtaken_by = 0;
-        let end = queue.len() + FRAGMENT_BYTES;
+        let end = queue.len() + PIECE_BYTES;
         while queue.len() < end
             && let Some(Queued { frame, is_split }) = self.frames.front_mut()
         {
-            let piece = &frame[..if *is_split { frame.len().min(FRAGMENT_BYTES) } else { frame.len() }];
+            let piece = &frame[..if *is_split { frame.len().min(PIECE_BYTES) } else { frame.len() }];
             if *is_split {
                 encode_fragment(piece, queue).expect("a fragment is far below the frame size limit");
             } else {
@@ -79,7 +82,7 @@ mod tests {
     /// Sends three bulk frames over a link that takes 1,000 bytes at a time, and `urgent_bytes` of another frame with each write.
     /// Returns the bulk frames received, and the longest queue that another frame has met.
     fn transmit(urgent_bytes: usize, may_split: bool) -> (Vec<Bytes>, usize) {
-        let (mut bulk, mut queue, mut received) = (BulkQueue::default(), BytesMut::new(), BytesMut::new());
+        let (mut bulk, mut queue, mut received) = (BulkQueue::<FRAGMENT_BYTES>::default(), BytesMut::new(), BytesMut::new());
         [frame(1, 500_000), frame(2, 10), frame(3, 100_000)].into_iter().for_each(|frame| bulk.push(frame, may_split));
         let mut longest = 0;
         while bulk.bytes() > 0 {

@@ -5,92 +5,98 @@
 //! A client's silence is no proof either, since its packets may be lost. So its host must also have acknowledged the reply.
 //! `TCP_USER_TIMEOUT` would drop the connection without a reset, and leave a blocked worker waiting forever.
 
-use crate::abandonment::{ConnectionWatch, Requester};
+use crate::abandonment::Requester;
+use crate::broken::mutant;
 use crate::limits::SERIAL_HANDOVER;
 use crate::ops::redis::Receipt;
-use crate::transport::send_queue::unacknowledged_bytes;
 use std::collections::VecDeque;
+use std::ops::Add;
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::time::Instant;
 
 /// How much longer a handover lasts, each time that it cannot end yet.
 const EXTENSION: Duration = Duration::from_millis(500);
 /// A healthy host may take this long to acknowledge a reply (RFC 1122, section 4.2.3.2).
 const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(500);
 
-#[derive(Default)]
-pub(super) struct Deliveries {
-    /// Each with the value of `written_bytes` at the end of its reply.
+/// The unconfirmed pops of one connection, which are undone if this is dropped. `T` is a reading of the caller's monotonic clock.
+pub struct Deliveries<T> {
+    /// The pops with unwritten replies, each with the value of `written_bytes` at the end of its reply.
     unwritten: VecDeque<(u64, Receipt)>,
     written_bytes: u64,
-    /// These pops are confirmed when the client sends more or closes, or else after their handover.
-    written: VecDeque<WrittenPop>,
+    /// The pops with written replies, which are confirmed when the client sends more or closes, or else after their handover.
+    written: VecDeque<WrittenPop<T>>,
 }
 
-struct WrittenPop {
+struct WrittenPop<T> {
     receipt: Receipt,
     /// The value of `written_bytes` at the end of its reply.
     end: u64,
-    written_at: Instant,
+    written_at: T,
     /// The end of its handover.
-    due_at: Instant,
+    due_at: T,
 }
 
-impl Deliveries {
-    pub(super) fn has_unwritten(&self) -> bool {
+impl<T> Default for Deliveries<T> {
+    fn default() -> Deliveries<T> {
+        Deliveries { unwritten: VecDeque::new(), written_bytes: 0, written: VecDeque::new() }
+    }
+}
+
+impl<T: Copy + Ord + Add<Duration, Output = T>> Deliveries<T> {
+    pub(crate) fn has_unwritten(&self) -> bool {
         !self.unwritten.is_empty()
     }
 
     /// `None` unless a written pop awaits its confirmation.
-    pub(super) fn due_at(&self) -> Option<Instant> {
+    pub(crate) fn due_at(&self) -> Option<T> {
         self.written.front().map(|pop| pop.due_at)
     }
 
     /// Records a reply that ends an output of this length.
-    pub(super) fn push(&mut self, receipt: Receipt, unwritten_bytes: usize) {
+    pub fn push(&mut self, receipt: Receipt, unwritten_bytes: usize) {
         self.unwritten.push_back((self.written_bytes + unwritten_bytes as u64, receipt));
     }
 
-    pub(super) fn on_written(&mut self, bytes: usize) {
+    /// Counts bytes that the socket has taken. `now` is called only if they end the reply of a pop.
+    pub fn on_written(&mut self, bytes: usize, now: impl Fn() -> T) {
         self.written_bytes += bytes as u64;
         while let Some((end, receipt)) = self.unwritten.pop_front_if(|(end, _)| *end <= self.written_bytes) {
-            let written_at = Instant::now();
+            let written_at = now();
             self.written.push_back(WrittenPop { receipt, end, written_at, due_at: written_at + SERIAL_HANDOVER });
         }
     }
 
-    pub(super) fn undo_unwritten(&mut self) {
+    pub(crate) fn undo_unwritten(&mut self) {
         self.unwritten.clear();
     }
 
-    pub(super) fn undo_written(&mut self) {
+    pub(crate) fn undo_written(&mut self) {
         self.written.clear();
     }
 
-    /// Undoes the pops whose acknowledgement is overdue, as the connection ends. Requires: this end has not shut it down.
-    pub(super) fn undo_unacknowledged(&mut self, tcp: &TcpStream) {
-        let is_overdue = |pop: &WrittenPop| pop.written_at.elapsed() > ACKNOWLEDGEMENT_DELAY;
+    /// Undoes the pops whose acknowledgement is overdue, as the connection ends.
+    pub fn undo_unacknowledged(&mut self, unacknowledged_bytes: impl FnOnce() -> u64, now: T) {
+        let is_overdue = |pop: &WrittenPop<T>| now > pop.written_at + ACKNOWLEDGEMENT_DELAY;
         if self.written.front().is_some_and(is_overdue) {
-            let acknowledged = self.acknowledged_bytes(tcp);
+            let acknowledged = self.acknowledged_bytes(unacknowledged_bytes());
             self.written.retain(|pop| pop.end <= acknowledged || !is_overdue(pop));
         }
     }
 
     /// Confirms the written pops, unless the client has left while this peer was frozen or cut off.
-    pub(super) fn settle(&mut self, client: &ConnectionWatch) {
+    pub fn settle(&mut self, client: &impl Requester) {
         self.settle_first(self.written.len(), client);
     }
 
     /// Like [`Deliveries::settle`], for the acknowledged pops whose handover has ended.
-    pub(super) fn settle_due(&mut self, tcp: &TcpStream, client: &ConnectionWatch, now: Instant) {
-        let acknowledged = self.acknowledged_bytes(tcp);
+    pub fn settle_due(&mut self, unacknowledged_bytes: u64, client: &impl Requester, now: T) {
+        let acknowledged = self.acknowledged_bytes(unacknowledged_bytes);
         let due = self.written.iter().take_while(|pop| pop.due_at <= now && pop.end <= acknowledged).count();
         self.settle_first(due, client);
     }
 
     /// Extends the oldest handover if it has ended.
-    pub(super) fn extend_due(&mut self, now: Instant) {
+    pub(crate) fn extend_due(&mut self, now: T) {
         if let Some(pop) = self.written.front_mut()
             && pop.due_at <= now
         {
@@ -98,7 +104,7 @@ impl Deliveries {
         }
     }
 
-    fn settle_first(&mut self, count: usize, client: &ConnectionWatch) {
+    fn settle_first(&mut self, count: usize, client: &impl Requester) {
         let settled = self.written.drain(..count);
         if !client.has_given_up() {
             for pop in settled {
@@ -107,9 +113,9 @@ impl Deliveries {
         }
     }
 
-    /// How many of the written bytes the client's host has received: none after a reset, and all if the system cannot tell.
-    fn acknowledged_bytes(&self, tcp: &TcpStream) -> u64 {
-        let (Ok(local), Ok(remote)) = (tcp.local_addr(), tcp.peer_addr()) else { return 0 };
-        self.written_bytes.saturating_sub(unacknowledged_bytes(local, remote).unwrap_or(0).into())
+    /// How many of the written bytes the client's host has received.
+    fn acknowledged_bytes(&self, unacknowledged_bytes: u64) -> u64 {
+        mutant!(LostReplyConfirmed, return self.written_bytes);
+        self.written_bytes.saturating_sub(unacknowledged_bytes)
     }
 }
