@@ -304,11 +304,11 @@ rules! {
     LockDigestUnread("lock_digest_unread", "peer", Gate),
     /// A holder that delegates to a nearer owner does not send its clock.
     DelegationWithoutClock("delegation_without_clock", "peer", Gate),
-    /// That owner does not send its clock back before a receipt.
+    /// An owner to which a lock's holder has delegated does not send its clock back before a receipt.
     DelegateKeepsClock("delegate_keeps_clock", "peer", Gate),
     /// A proposer does not take the locks of another peer's transaction.
     ProposerSkipsLock("proposer_skips_lock", "peer", Gate),
-    /// That transaction times out in a long queue.
+    /// Another peer's transaction times out in a long queue for its locks.
     AttemptOutwaitsTimeout("attempt_outwaits_timeout", "peer", Gate),
     /// A starting or stopping owner is the only lock server.
     LockAtOneStage("lock_at_one_stage", "peer", Gate),
@@ -637,7 +637,7 @@ rules! {
     NewCountersDiffer("new_counters_differ", "coordinator", Gate),
     /// An addition does not take the life of its key.
     AdditionStartsLife("addition_starts_life", "coordinator", Gate),
-    /// The same, if the key has expired at a replica that has missed its extension.
+    /// An addition does not take the life of its key if the key has expired at a replica that has missed its extension.
     LateAdditionStartsLife("late_addition_starts_life", "coordinator", Gate),
     /// An addition takes the expiry that it read, but the life of a value that arrived after the read.
     AdditionTakesUnreadLife("addition_takes_unread_life", "coordinator", Gate),

@@ -30,9 +30,9 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Human-readable name of the peer.
     pub name: String,
-    /// Its failure zone.
+    /// The peer's failure zone.
     pub zone: String,
-    /// Its relative share of the data: 1 to `limits::WEIGHT_MAX`.
+    /// The peer's relative share of the data: 1 to `limits::WEIGHT_MAX`.
     pub weight: u16,
     /// Shared secret that authenticates peers and clients. Off loopback, it or TLS is required.
     pub secret: Option<Secret>,
@@ -143,7 +143,7 @@ impl ServeOptions {
 pub struct Replacement {
     /// The member.
     pub member: MemberId,
-    /// Its latest generation, according to a running peer.
+    /// The replaced member's latest generation, according to a running peer.
     pub last: Generation,
     /// The membership log from a running peer, including the cluster's secret.
     pub changes: Vec<Change>,
@@ -191,7 +191,7 @@ pub enum ServeError {
     PlainDoor {
         /// The frontend's name.
         door: &'static str,
-        /// Its listen address.
+        /// The frontend's listen address.
         listen: SocketAddr,
     },
     /// The listen address is a wildcard, so an advertised address is required.

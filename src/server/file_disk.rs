@@ -47,7 +47,7 @@ pub enum FileDiskError {
         /// The lock holder, as `pid N` if known.
         holder: String,
     },
-    /// It cannot be created, read or written.
+    /// The data directory cannot be created, read or written.
     #[error("the data directory {root:?} cannot be used: {}; choose a directory that this user can write to", describe(error))]
     Io {
         /// The data directory.

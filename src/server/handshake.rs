@@ -89,7 +89,7 @@ pub(super) enum HandshakeError {
     /// The remote side refused us.
     #[error("{}", .0.message)]
     Refused(Refused),
-    /// It sent a refusal without proving the secret. Only the message is kept, for the log.
+    /// The remote side sent a refusal without proving the secret. Only the message is kept, for the log.
     #[error("refused before authentication: {0}")]
     UnprovenRefusal(String),
     /// The connection closed or the input was malformed.
@@ -223,7 +223,7 @@ struct Handshake {
     is_trusted: bool,
     /// The negotiated version, once the other side's hello has arrived.
     protocol: u16,
-    /// That hello came from an [`OutdatedPeer`].
+    /// True if the other side's hello came from an [`OutdatedPeer`].
     is_outdated: bool,
 }
 

@@ -136,7 +136,7 @@ pub struct Usage {
 
 /// A frontend's name, listen address and server function.
 pub struct Gateway {
-    /// Its name, which is also its flag: `http` or `resp`.
+    /// The frontend's name, which is also its flag: `http` or `resp`.
     pub name: &'static str,
     /// Listen address, as `HOST:PORT`. Port 0 selects a free port.
     pub listen: String,
@@ -431,7 +431,7 @@ impl LocalClient {
         self.port.query(Query::RingReport).await
     }
 
-    /// What this peer can do now. Fails only if it is stopping.
+    /// This peer's current abilities. Fails only if it is stopping.
     pub(crate) async fn readiness(&self) -> Result<Readiness, Obstacle> {
         tokio::select! {
             biased;

@@ -37,7 +37,7 @@ struct Mailbox {
     backlog: VecDeque<Entry>,
     /// How many pairs of a message and a topic have been taken from the first entry.
     taken: usize,
-    /// One for each [`Loan`], in the order in which those end.
+    /// The messages of each [`Loan`], in the order in which those end.
     loans: VecDeque<Arc<Charged>>,
     /// The size of the messages in `backlog` and `loans`.
     bytes: usize,
@@ -68,7 +68,7 @@ struct Charged {
 #[derive(Debug)]
 struct Entry {
     charged: Arc<Charged>,
-    /// Its part of [`Charged::selections`].
+    /// The entry's part of [`Charged::selections`].
     selection: Range<u32>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Subscriber {
 /// Why a subscriber has lost messages. Its connection must close.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Dropped {
-    /// It was too slow.
+    /// The subscriber was too slow.
     Overflow,
     /// Another member could not deliver one.
     Gap,

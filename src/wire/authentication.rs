@@ -17,9 +17,9 @@ const PROOFS_MAX: usize = 2;
 /// The body of an `Authenticate` frame.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Authenticate {
-    /// One for each secret that the dialler has.
+    /// A proof for each secret that the dialler has.
     pub proofs: Vec<Bytes>,
-    /// Its token. The connection then has that token's rights and no others.
+    /// The dialler's token. The connection then has that token's rights and no others.
     pub token: Option<Token>,
 }
 
@@ -41,7 +41,7 @@ pub struct Authentication<'a> {
 pub struct Presented {
     /// Whether it has proved a secret.
     pub has_secret: bool,
-    /// Its token, which is not verified yet.
+    /// The dialler's token, which is not verified yet.
     pub token: Option<Token>,
     /// The frame that completes the handshake.
     pub response: BytesMut,

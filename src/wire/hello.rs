@@ -69,13 +69,13 @@ pub enum Role {
 /// A peer's identity: the wire form of `peer::NodeIdentity`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// Its cluster; `None` until the cluster is formed.
+    /// The sender's cluster; `None` until the cluster is formed.
     pub cluster: Option<ClusterId>,
-    /// Its permanent id.
+    /// The sender's permanent id.
     pub member: MemberId,
     /// The actor its store currently writes as.
     pub actor: Actor,
-    /// Its current generation.
+    /// The sender's current generation.
     pub start: Generation,
     /// The previous generation recorded in its data directory; 0 for a new directory.
     pub previous: Generation,

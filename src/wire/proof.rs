@@ -38,7 +38,7 @@ pub struct Secret {
      /dev/urandom | base64 > FILE"
 )]
 pub struct SecretError {
-    /// Its length in bytes, excluding leading and trailing whitespace.
+    /// The secret's length in bytes, excluding leading and trailing whitespace.
     pub bytes: usize,
 }
 

@@ -336,7 +336,7 @@ impl Recorder {
         Recorder::pinned(self.peer, address, &self.shared_history).await
     }
 
-    /// The same client, recording into another history.
+    /// A copy of this client, recording into another history.
     pub fn with_history(&self, shared_history: &SharedHistory) -> Recorder {
         Recorder { shared_history: shared_history.clone(), ..self.clone() }
     }

@@ -49,9 +49,9 @@ pub struct Faults {
 /// The effect of a power cut on an unsynced piece.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteFate {
-    /// It never reached the disk.
+    /// The write never reached the disk.
     Lost,
-    /// It reached the disk.
+    /// The write reached the disk.
     Kept,
     /// Only this many of its bytes reached the disk, along with all earlier writes to the sector. Applies to file data only.
     Torn(usize),

@@ -49,7 +49,7 @@ pub enum CrdtOp {
 /// A write.
 #[derive(Clone, Copy, Debug)]
 pub struct CrdtWrite {
-    /// Its entry in the history, which holds the outcome.
+    /// The write's entry in the history, which holds the outcome.
     pub write: WriteId,
     /// The index of its client.
     pub digit: usize,

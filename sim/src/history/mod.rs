@@ -48,14 +48,14 @@ pub struct Target {
 pub enum Outcome {
     /// No definite response; the write may or may not take effect.
     Unknown,
-    /// It was acknowledged.
+    /// The request was acknowledged.
     Acked {
         /// Time of the acknowledgement (microseconds).
         at: u64,
         /// Lower bound on the number of replicas that acknowledged.
         w: usize,
     },
-    /// It was rejected and had no effect.
+    /// The request was rejected and had no effect.
     Refused,
 }
 
@@ -91,7 +91,7 @@ pub struct Write {
     pub until: u64,
     /// Whether it was retried, in which case the receipt may omit values that the first attempt superseded.
     pub is_retried: bool,
-    /// Its outcome.
+    /// The write's outcome.
     pub outcome: Outcome,
     /// The values that its receipt lists as superseded.
     pub covered: Values,

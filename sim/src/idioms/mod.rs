@@ -56,7 +56,7 @@ pub(crate) enum Idiom {
     TokenBucket,
     /// A session in a string, with a sliding TTL and a logout.
     StringLogin,
-    /// The same in a hash.
+    /// A session in a hash, with a sliding TTL and a logout.
     HashLogin,
     /// GET, and SET PX after a miss.
     CacheFill,

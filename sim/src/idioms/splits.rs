@@ -61,7 +61,7 @@ const CASES: &[Case] = &[
     ],
 ];
 
-/// These need equal clocks, and a cut that heals before the majority has reclaimed what expired.
+/// The cases that need equal clocks, and a cut that heals before the majority has reclaimed what expired.
 const BRIEF_CASES: &[Case] = &[
     ["", "c SET # old; a GET #; a SET # new PXAT SOON", "", "a GET # -> nil; c GET # -> nil; a PERSIST # -> 0"],
     ["a SADD # x", "c SADD # y; a PEXPIREAT # SOON -> 1", "", GONE],
@@ -76,7 +76,7 @@ pub(crate) struct Step {
     expected: Option<String>,
 }
 
-/// One for each case.
+/// The key of each case.
 pub(crate) fn keys() -> impl Iterator<Item = String> {
     (0..CASES.len() + BRIEF_CASES.len()).map(|number| format!("split{number}"))
 }

@@ -62,9 +62,9 @@ struct Call {
 
 #[derive(Clone, Debug)]
 enum Status {
-    /// It may take effect at any later time, at most once.
+    /// The operation may take effect at any later time, at most once.
     Unknown,
-    /// It must never take effect.
+    /// The operation must never take effect.
     Failed(FailureKind),
     Returned {
         at: u64,

@@ -87,17 +87,17 @@ struct Plan {
     is_cold: bool,
     /// Whether future and former owners propose too, as they do for an abandoned batch.
     any_holder_proposes: bool,
-    /// These missed A's first accept, so their first ballot lies between A's current one and its next.
+    /// The peers that missed A's first accept, so their first ballot lies between A's current one and its next.
     behind: Set,
-    /// These run any number of read-only rounds.
+    /// The peers that run any number of read-only rounds.
     readers: Set,
     /// Unless set, a commit settles its batch everywhere at once.
     settles_late: bool,
     /// Whether one request may arrive after its stage has ended.
     may_delay: bool,
-    /// One of these may lose power.
+    /// The peers of which one may lose power.
     crashable: Set,
-    /// One of these may lose its disk.
+    /// The peers of which one may lose its disk.
     wipeable: Set,
     /// The member that seals the clock gap left by the crash.
     sealer: &'static str,

@@ -58,7 +58,7 @@ struct Plan {
     is_write_only: bool,
     /// Whether the write may arrive after it has ended. That only adds copies, so the largest cases leave it out.
     has_late_messages: bool,
-    /// One of these may be evicted, and keeps running without learning of it.
+    /// The peers of which one may be evicted, and keeps running without learning of it.
     evictable: Set,
 }
 

@@ -48,7 +48,7 @@ impl MessageOrder {
         earliest.max(self.last_barrier)
     }
 
-    /// The same for a bulk message.
+    /// Like [`MessageOrder::arrival`], for a bulk message.
     pub fn bulk_arrival(&mut self, mut earliest: u64, follows_all: bool) -> u64 {
         if follows_all {
             earliest = earliest.max(self.last_arrival).max(self.last_bulk_arrival);

@@ -73,11 +73,11 @@ pub struct Node {
     pub name: String,
     /// The peer; none while it is down.
     pub peer: Option<Peer>,
-    /// Its member id, set at the first startup.
+    /// The peer's member id, set at the first startup.
     pub member: MemberId,
     /// The actor under which it writes.
     pub actor: Actor,
-    /// Its current or most recent generation.
+    /// The peer's current or most recent generation.
     pub start: Generation,
     /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
@@ -97,7 +97,7 @@ pub struct Node {
     pub paused_until: u64,
     /// Whether it is shutting down and only flushing its WAL.
     pub stopping: bool,
-    /// It stops as soon as its forwarded requests are finished.
+    /// The peer stops as soon as its forwarded requests are finished.
     pub(crate) is_draining: bool,
     /// Set once its counters are near their limits: how long it runs on after asking for a restart (microseconds).
     pub(crate) restart_delay: Option<u64>,
@@ -115,7 +115,7 @@ pub struct Node {
     pub disk_damage: Option<DiskDamage>,
     /// Suppresses automatic restarts while set.
     pub stays_down: bool,
-    /// It is started with `--quarantine`.
+    /// The peer is started with `--quarantine`.
     pub(crate) quarantine: bool,
     /// The snapshot for a disk rollback.
     pub(crate) disk_snapshot: Option<SimDisk>,
@@ -139,11 +139,11 @@ pub struct Node {
     pub(crate) loaded_checkpoint: bool,
     /// Whether it is a participant of the newest ring configuration.
     pub(crate) is_member: bool,
-    /// It has never been a member.
+    /// The peer has never been a member.
     pub(crate) is_spare: bool,
-    /// It is dead or cut off, and an operator evicts it.
+    /// The peer is dead or cut off, and an operator evicts it.
     pub(crate) is_lost: bool,
-    /// It accepts no connections and never starts again.
+    /// The peer accepts no connections and never starts again.
     pub(crate) is_retired: bool,
     /// The epoch in which it was last observed.
     pub(crate) epoch: Option<u64>,
@@ -151,7 +151,7 @@ pub struct Node {
     pub(crate) tentative_epoch: Option<(u64, Lsn)>,
     /// Control messages to it are lost. Used only by directed runs.
     pub(crate) drops_control: bool,
-    /// Its heartbeats report no faults. Used only by directed runs.
+    /// The peer's heartbeats report no faults. Used only by directed runs.
     pub(crate) hides_faults: bool,
     /// Added to each disk job (microseconds). Used only by directed runs.
     pub(crate) disk_delay: u64,
@@ -161,7 +161,7 @@ pub struct Node {
     pub eviction: EvictionPolicy,
     /// Added to each message from and to it (microseconds). Used only by directed runs.
     pub(crate) link_delay: u64,
-    /// Its actor, if it last reported that it can vote.
+    /// The peer's actor, if it last reported that it can vote.
     pub(crate) voter: Option<Actor>,
     zone: String,
     tuning: Tuning,
@@ -253,12 +253,12 @@ impl Node {
         self.clock.now(time)
     }
 
-    /// Its advertised address.
+    /// The peer's advertised address.
     pub fn address(&self) -> String {
         format!("{}:7400", self.name)
     }
 
-    /// Its entry in a member list.
+    /// The peer's entry in a member list.
     pub fn founder(&self) -> Founder {
         Founder { member: self.member, name: self.name.clone(), address: self.address(), zone: self.zone.clone(), weight: 1 }
     }

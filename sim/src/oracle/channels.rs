@@ -10,7 +10,7 @@ pub struct Message {
     pub channel: u64,
     /// Identifies the publishing connection.
     pub publisher: u64,
-    /// Its position on that connection.
+    /// The message's position on that connection.
     pub index: u64,
 }
 

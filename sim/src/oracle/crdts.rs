@@ -38,9 +38,9 @@ pub fn check_reads(history: &History, crdts: &CrdtHistory, guarantees: Guarantee
 
 /// The visibility of a write to a read.
 struct Visibility {
-    /// It has to be seen.
+    /// The write has to be seen.
     must: bool,
-    /// It may be seen.
+    /// The write may be seen.
     may: bool,
 }
 

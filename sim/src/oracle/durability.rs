@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The data that one peer must recover.
 #[derive(Default, Debug)]
 pub struct Shadow {
-    /// Its votes.
+    /// The peer's votes.
     pub promises: Promises,
     keys: BTreeMap<Bytes, AckedEntry>,
     /// Acknowledged hints, by key and target.

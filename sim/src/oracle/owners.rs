@@ -11,7 +11,7 @@ use henge::vclock::{Entry, Version};
 pub struct OwnerState {
     /// The owner's name.
     pub owner: String,
-    /// Its entry, or `None` if it did not respond.
+    /// The owner's entry, or `None` if it did not respond.
     pub entry: Option<Entry>,
     /// The values of its live dots.
     pub values: Values,

@@ -47,11 +47,11 @@ pub struct Count {
 /// The outcome of a push.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Push {
-    /// It may or may not take effect.
+    /// The push may or may not take effect.
     Unknown,
-    /// It must not.
+    /// The push must not take effect.
     Refused,
-    /// Its block has also raised the counter to this value.
+    /// The push's block has also raised the counter to this value.
     Acknowledged(i64),
 }
 
@@ -73,7 +73,7 @@ pub struct LeaseRead {
     pub during: Range<u64>,
     /// The number of the key.
     pub lease: u64,
-    /// Its result.
+    /// The read's result.
     pub exists: bool,
 }
 

@@ -14,7 +14,7 @@ const RELEASED_PROTOCOLS: [u16; 2] = [6, 7];
 /// A peer that runs the current code, but links at the protocol of an earlier release.
 #[derive(Clone, Copy, Debug)]
 pub struct OldPeer {
-    /// Its machine.
+    /// The peer's machine.
     pub node: usize,
     /// The time into the fault phase at which it restarts with the current protocol, if it does (microseconds).
     pub upgrade_after: Option<u64>,

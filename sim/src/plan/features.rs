@@ -12,7 +12,7 @@ const STREAMS: u64 = 1 << 47;
 pub enum Feature {
     /// Operators change the ring.
     Ring,
-    /// They also change N. It implies [`Feature::Ring`].
+    /// Operators also change N. This feature implies [`Feature::Ring`].
     Replicas,
     /// Clients send transactions.
     Transactions,

@@ -134,7 +134,7 @@ pub struct Plan {
     pub skew_ms_max: u64,
     /// The peers that still link at an earlier protocol.
     pub old_peers: Vec<OldPeer>,
-    /// That protocol.
+    /// The protocol at which the old peers link.
     pub old_protocol: u16,
     /// See [`Feature::Restarts`].
     pub has_rolling_restarts: bool,
@@ -208,7 +208,7 @@ pub struct NetworkPlan {
     pub tail: f64,
     /// Probability that a message is lost.
     pub loss: f64,
-    /// The same for a heartbeat.
+    /// Probability that a heartbeat is lost.
     pub heartbeat_loss: f64,
     /// Probability that a message is duplicated.
     pub duplicates: f64,
@@ -555,7 +555,7 @@ impl NetworkPlan {
         }
     }
 
-    /// The same delays without faults.
+    /// A network with this plan's delays, but without faults.
     pub fn fault_free(&self) -> NetworkPlan {
         NetworkPlan {
             tail: 0.0,

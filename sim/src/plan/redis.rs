@@ -23,7 +23,7 @@ pub struct RedisPlan {
     pub period: u64,
     /// Clients that race with every write command.
     pub racing_clients: u64,
-    /// Their period (microseconds).
+    /// The period of the racing clients (microseconds).
     pub racing_period: u64,
     /// The most connections that one of them opens at once; at least 2.
     pub burst_max: u64,

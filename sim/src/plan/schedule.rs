@@ -253,7 +253,7 @@ fn numbers_in(text: &str) -> Result<Numbers, String> {
 /// A record of an injected fault or a started client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Occurrence {
-    /// Its kind and sequence number.
+    /// The occurrence's kind and sequence number.
     pub name: OccurrenceId,
     /// Simulated time (microseconds).
     pub time: u64,
@@ -284,7 +284,7 @@ pub struct Schedule {
 /// An enabled occurrence that is about to be injected.
 #[derive(Debug)]
 pub struct Injection {
-    /// Its kind and sequence number.
+    /// The injection's kind and sequence number.
     pub name: OccurrenceId,
     /// The RNG stream for all of its parameters.
     pub rng: SimRng,

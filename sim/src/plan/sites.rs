@@ -54,7 +54,7 @@ impl Plan {
         node % self.zones as usize
     }
 
-    /// What the distance of two machines adds to the delay of a message (microseconds).
+    /// The delay that the distance of two machines adds to a message (microseconds).
     pub fn distance(&self, a: usize, b: usize) -> u64 {
         let (a, b) = (self.zone_of(a), self.zone_of(b));
         self.sites.filter(|_| a != b).map_or(0, |sites| sites.delays[3 - a - b])

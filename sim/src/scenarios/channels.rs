@@ -121,7 +121,7 @@ pub(super) fn publisher_restarts(seed: u64, print_trace: bool) -> Vec<Violation>
     world.violations
 }
 
-/// The same for the commands that count subscribers without publishing at once.
+/// A peer that has just restarted gets the commands that count subscribers without publishing at once.
 pub(super) fn counts_follow_restart(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_subscribed(seed, print_trace);
     let news = Response::Bulk("news".into());
@@ -144,7 +144,7 @@ pub(super) fn counts_follow_restart(seed: u64, print_trace: bool) -> Vec<Violati
     world.violations
 }
 
-/// The same at a peer that has long been running outside the cluster.
+/// A client publishes at a peer that joins after it has long been running outside the cluster.
 pub(super) fn publisher_joins(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_ring(seed, print_trace, 3);
     subscribe(&mut world, 0);

@@ -180,7 +180,7 @@ pub(super) fn stale_replica_deletes_a_deadline<const MEMBERS: usize>(seed: u64, 
     finish(world)
 }
 
-/// The same for a large string, whose second deadline is sent alone.
+/// A replica that has missed a large string is sent its second deadline alone, and then deletes the key.
 pub(super) fn stale_replica_deletes_a_string_deadline(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace, 3);
     block_applies(&mut world, |_, to, _| to == SITE);

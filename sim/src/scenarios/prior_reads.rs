@@ -144,7 +144,7 @@ pub(crate) fn count_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violat
     count_three_fields(seed, print_trace, r#"{"a":1,"b":1}"#, r#"{"c":1}"#)
 }
 
-/// The same, at an owner whose whole collection is what the others have as their summary.
+/// The fields are counted at a stale owner whose whole collection is what the others have as their summary.
 pub(crate) fn count_at_an_owner_of_one_field(seed: u64, print_trace: bool) -> Vec<Violation> {
     count_three_fields(seed, print_trace, r#"{"a":1}"#, r#"{"b":1,"c":1}"#)
 }

@@ -39,9 +39,9 @@ pub struct Shown {
 pub enum Extent {
     /// All. The expiry is the earliest.
     Whole,
-    /// This one, and no other.
+    /// The named member, and no other.
     Path(String),
-    /// These, and at least one if there is any. The expiry is the latest of all.
+    /// The named members, and at least one if there is any. The expiry is the latest of all.
     Sample(Vec<String>),
 }
 

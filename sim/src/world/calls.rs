@@ -18,7 +18,7 @@ const GRACE: u64 = 1_000_000;
 
 /// The client id of the calls that a frontend passes to its peer without delay.
 pub(super) const LOCAL_CLIENT: u64 = 751;
-/// The same, if its calls are delayed like those of a remote client.
+/// The client id of a frontend whose calls are delayed like those of a remote client.
 pub(super) const DELAYED_CLIENT: u64 = 750;
 
 /// A message from a client.
@@ -26,7 +26,7 @@ pub(super) const DELAYED_CLIENT: u64 = 750;
 pub(crate) enum Call {
     Request(Request),
     Transaction(Transaction),
-    /// That of a frontend, which reaches its peer without a frame.
+    /// A transaction of a frontend, which reaches its peer without a frame.
     Frontend(TransactionRequest),
 }
 

@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// What congestion and distance add to every message (microseconds).
+    /// The delay that congestion and distance add to every message (microseconds).
     fn path_delay(&self, from: usize, to: usize) -> u64 {
         self.nodes[from].link_delay + self.nodes[to].link_delay + self.plan.distance(from, to)
     }

@@ -58,13 +58,13 @@ pub struct Stats {
     pub s3_listings: u64,
     /// Redis commands and blocks that ended.
     pub redis_requests: u64,
-    /// Those that were neither refused nor unknown.
+    /// Redis commands and blocks that were neither refused nor unknown.
     pub redis_replies: u64,
     /// Pops of the serial database that the oracle has checked.
     pub serial_jobs: u64,
     /// Histories of plain Redis commands whose order was checked.
     pub ordered_histories: u64,
-    /// The same for keys with a linearizable prefix.
+    /// Checked histories of keys with a linearizable prefix.
     pub linearizable_histories: u64,
     /// Replies on plain racing keys that were checked in a run with faults.
     pub plain_replies_under_faults: u64,
@@ -74,7 +74,7 @@ pub struct Stats {
     pub database_histories: u64,
     /// Writes that were given up before they began, while their peer was paused.
     pub abandoned_in_pauses: u64,
-    /// The same while their peer was cut off.
+    /// Writes that were given up before they began, while their peer was cut off.
     pub abandoned_in_cuts: u64,
     /// Messages that subscribers have received.
     pub deliveries: u64,
@@ -88,7 +88,7 @@ pub struct Stats {
     pub scans: u64,
     /// Commands with R = W = 1 that had to be answered within their site.
     pub local_commands: u64,
-    /// Those of them that began while the site was cut off.
+    /// Commands with R = W = 1 that began while their site was cut off.
     pub cut_off_commands: u64,
     /// Majority commands that had to succeed although a zone was lost.
     pub surviving_commands: u64,
@@ -103,14 +103,14 @@ pub struct TransactionCounts {
     pub succeeded: u64,
     /// A condition was false.
     pub condition_failed: u64,
-    /// They may have taken effect.
+    /// The transactions may have taken effect.
     pub unknown: u64,
-    /// They failed without effect.
+    /// The transactions failed without effect.
     pub refused: u64,
 }
 
 impl TransactionCounts {
-    /// Those that returned a result.
+    /// The number of transactions that returned a result.
     pub fn evaluated(&self) -> u64 {
         self.succeeded + self.condition_failed
     }

@@ -23,9 +23,9 @@ struct PendingAck {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) enum AckClass {
     Plain,
-    /// It waits for a sync in every sync mode.
+    /// The ack waits for a sync in every sync mode.
     Synced,
-    /// It has a payload of its own, or paces an upload.
+    /// The ack has a payload of its own, or paces an upload.
     Alone,
 }
 

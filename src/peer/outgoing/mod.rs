@@ -56,9 +56,9 @@ pub(super) struct Outgoing {
     held_loopback: DurabilityQueue<PeerMessage>,
     /// Write acks to send at the end of this batch.
     pub acks: PendingAcks,
-    /// Those for this peer's own writes, until the next [`Outgoing::release`].
+    /// The acks for this peer's own writes, until the next [`Outgoing::release`].
     pub own_acks: PendingAcks,
-    /// What the state machines have sent since the last write was queued.
+    /// The messages that the state machines have sent since the last write was queued.
     messages: Effects,
     sends: Vec<(Recipients, Queued)>,
     /// The queries of batched reads. They follow the writes of their batch, so that both replicas describe the same state.

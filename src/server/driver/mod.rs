@@ -102,7 +102,7 @@ pub(super) struct Driver {
     link_queue_bytes_max: usize,
     /// When resident memory was last measured, in monotonic milliseconds.
     measured_ms: u64,
-    /// The same for the last report of calls that have partly ended.
+    /// When the calls that have partly ended were last reported, in monotonic milliseconds.
     reported_ms: u64,
     /// Bytes of unsent responses and of partially received frames, across all clients.
     pub(super) unsent: BufferBudget,

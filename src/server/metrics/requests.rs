@@ -75,7 +75,7 @@ pub(in crate::server) struct RequestMetrics {
     pub siblings: u64,
     /// Siblings that last-writer-wins has hidden.
     pub hidden: u64,
-    /// One per label combination seen so far; a few dozen at most.
+    /// A series per label combination seen so far; a few dozen at most.
     series: Vec<Series>,
     /// In-flight requests, keyed by slot rather than by client-chosen IDs.
     in_flight: SlotMap<DefaultKey, InFlight>,

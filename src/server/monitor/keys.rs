@@ -8,7 +8,7 @@ const KEYS_MAX: u16 = 1_000;
 /// The encoding of an empty name in a database that does not exist.
 const GAP: [u8; 2] = [u8::MAX, 0];
 
-/// It has copies, since a slice would keep the request's whole buffer alive.
+/// The keys of a request. They are copies, since a slice would keep the request's whole buffer alive.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KeyList {
     /// For each key its database, the length of its name, and that name.

@@ -16,7 +16,8 @@ const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
 
 /// Streams get at most 1/n of the process's memory.
 const CEILING_SHARE: usize = 4;
-/// They always get 1/n, out of the store's reserve for untracked memory, so that a full peer still serves downloads.
+/// Streams always get 1/n of the process's memory, out of the store's reserve for untracked memory, so that a full peer still
+/// serves downloads.
 const FLOOR_SHARE: usize = 32;
 
 /// The memory of all streams.

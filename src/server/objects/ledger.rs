@@ -38,7 +38,7 @@ pub(super) struct Ledger {
     lanes: [Lane; 2],
     /// The limit for all admitted streams, without their windows.
     bytes_max: usize,
-    /// The same for one direction.
+    /// The limit for the admitted streams of one direction.
     lane_bytes_max: usize,
     /// When a stream last gave up waiting.
     pub refused_at: Option<Instant>,
@@ -71,7 +71,7 @@ pub(super) enum State {
     #[default]
     Queued,
     Admitted,
-    /// It must end, and holds its memory until then.
+    /// The stream must end, and holds its memory until then.
     Evicted,
 }
 
@@ -86,7 +86,7 @@ pub(super) struct Stream {
     waiting_since: Option<Instant>,
     /// Time spent waiting for the client, less the time that its data would take at the live rate. A burst earns no credit.
     idle: Duration,
-    /// The same at the steady rate.
+    /// Time spent waiting for the client, less the time that its data would take at the steady rate.
     lag: Duration,
 }
 

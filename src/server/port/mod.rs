@@ -51,7 +51,7 @@ impl LaneId {
     pub(super) const DEFAULT: LaneId = LaneId(0);
     /// The chunk writes of all streams, limited by a congestion window.
     pub(super) const CHUNK_WRITES: LaneId = LaneId(1);
-    /// Their chunk reads, with a window of their own.
+    /// The chunk reads of all streams, with a window of their own.
     pub(super) const CHUNK_READS: LaneId = LaneId(2);
     /// The large reads of all frontends, limited by their cost.
     const LARGE_READS: LaneId = LaneId(3);
@@ -60,7 +60,7 @@ impl LaneId {
 #[derive(Debug)]
 pub(super) struct Port {
     state: Mutex<State>,
-    /// Those of the batch that the driver has taken last. Only the core's thread uses them.
+    /// The requesters of the batch that the driver has taken last. Only the core's thread uses them.
     taken_requesters: Mutex<BatchRequesters<u64>>,
     /// See `Peer::window_factor`.
     window_factor: AtomicUsize,
@@ -80,7 +80,7 @@ struct State {
     /// Added to a slot's key to give the call's id. Grows when the slots are freed, so that an old id matches no new slot.
     id_offset: u64,
     lanes: Vec<Lane>,
-    /// What the driver takes next.
+    /// The batch that the driver takes next.
     batch: Batch,
     requesters: BatchRequesters<u64>,
     dropped: DroppedValues,

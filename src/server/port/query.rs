@@ -22,7 +22,7 @@ pub(in crate::server) enum Query {
     Usage(Sender<Usage>),
     /// This peer's view of the membership.
     RingReport(Sender<RingReport>),
-    /// What this peer can do now.
+    /// This peer's current abilities.
     Readiness(Sender<Readiness>),
     /// The status of every member.
     Survey(Sender<Arc<Survey>>),

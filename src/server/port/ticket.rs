@@ -14,10 +14,10 @@ pub(crate) trait ReadGate: ReplyBudget {
     /// True if a read of this cost may start now.
     fn admits_read(&self, cost: usize, waker: &Waker) -> bool;
 
-    /// The same for a write that returns what it reads, and has yet to request its locks.
+    /// True if a write of this cost may start now. Such a write returns what it reads, and has yet to request its locks.
     fn admits_write(&self, cost: usize, waker: &Waker) -> bool;
 
-    /// The same for replies of this many bytes, which a caller that holds no lock makes itself.
+    /// True if a caller that holds no lock may now make replies of this many bytes itself.
     fn admits_replies(&self, bytes: usize, waker: &Waker) -> bool;
 
     /// True if a response of this many bytes, which has arrived without having been admitted, may be kept.

@@ -21,7 +21,7 @@ pub(in crate::server) enum Work {
     Locked(Box<LockedCall>),
     /// A frontend's call that the driver has found to be a large read, with its cost.
     LargeRead(Box<Call>, u32),
-    /// The same for a transaction that takes its own locks, and returns a large value.
+    /// A transaction that takes its own locks and returns a large value, with its cost.
     LargeWrite(Box<Call>, u32),
 }
 
@@ -29,13 +29,13 @@ pub(in crate::server) enum Work {
 #[derive(Debug)]
 pub(in crate::server) enum Completion {
     Response(Box<Response>),
-    /// It has not ended, but now counts as only this many requests. The caller does not see this.
+    /// The work has not ended, but now counts as only this many requests. The caller does not see this.
     Partial(usize),
-    /// It has not begun, and must be submitted again as this large read or write. The caller does not see this.
+    /// The work has not begun, and must be submitted again as this large read or write. The caller does not see this.
     Deferred(Box<Admitted>),
-    /// It never reached the peer.
+    /// The work never reached the peer.
     Rejected,
-    /// It reached the peer, which will not respond.
+    /// The work reached the peer, which will not respond.
     Lost,
 }
 

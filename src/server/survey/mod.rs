@@ -40,7 +40,7 @@ pub(crate) struct Survey {
     pub(crate) topology: Option<Topology>,
     /// The status of this peer and of each other participant, or why it is missing.
     pub(crate) statuses: BTreeMap<MemberId, Result<Status, String>>,
-    /// What each member that has given its status can do.
+    /// The abilities of each member that has given its status.
     pub(crate) readiness: BTreeMap<MemberId, Readiness>,
     /// The round trips of each member that has given its status.
     pub(crate) round_trips: BTreeMap<MemberId, RoundTrips>,
@@ -48,7 +48,7 @@ pub(crate) struct Survey {
     pub(crate) options: BTreeMap<MemberId, SharedOptions>,
     /// The counters of those that are new enough to report them.
     pub(crate) counters: BTreeMap<MemberId, Counters>,
-    /// Their activity, while a viewer asks for it.
+    /// The members' activity, while a viewer asks for it.
     pub(crate) activity: BTreeMap<MemberId, Report>,
     /// The warnings of their frontends.
     pub(crate) warnings: BTreeMap<MemberId, Vec<String>>,
@@ -69,7 +69,7 @@ pub(super) struct SurveyRequests {
     arrived: Notify,
     /// When a request last asked for the members' activity.
     activity_asked_at: Cell<Option<Instant>>,
-    /// The same for key counts.
+    /// The requests that wait for key counts.
     counting: RefCell<Vec<oneshot::Sender<KeyCounts>>>,
     count_arrived: Notify,
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// What a member reports.
+/// A member's report.
 #[derive(Clone)]
 pub(super) struct Response {
     pub(super) status: Status,

@@ -85,7 +85,7 @@ pub(super) enum Protocol {
 }
 
 pub(super) struct Client {
-    /// Its position among the application's clients.
+    /// The client's position among the application's clients.
     pub index: usize,
     pub peer: usize,
     pub rng: SimRng,

@@ -15,7 +15,7 @@ const UNKNOWN_STATUS: u16 = 504;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Failure {
     NotDone(String),
-    /// It may apply, once, even later.
+    /// The request may apply, once, even later.
     Unknown(String),
     /// The manual allows no such reply to a valid request. This is a violation.
     Unexpected(String),
@@ -48,7 +48,7 @@ impl Failure {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
     Acknowledged,
-    /// It was refused, or its condition was false.
+    /// The request was refused, or its condition was false.
     NotDone,
     Unknown,
 }

@@ -7,7 +7,7 @@ use super::{no_fix_up, no_structure};
 use bytes::Bytes;
 use henge::message::{Manifest, Typed, Value};
 
-/// Those of an object in two parts, with headers and a checksum.
+/// The attributes of an object in two parts, with headers and a checksum.
 pub(super) const ATTRIBUTES: &[u8] = b"\x95\xc4\x10sixteen id bytes\x92\xc4\x10sixteen md5bytes\x02\xcf\0\0\x01\x8b\xcf\xe5\x68\0\
     \x82\xaccontent-type\xc4\x09video/mp4\xacx-amz-meta-a\xc4\x01b\x93\xa5Crc32\xc4\x04four\x02";
 const HAS_ATTRIBUTES: u8 = 0x80;
@@ -42,7 +42,7 @@ pub(super) fn pack(typed: &Typed, attributes: &[u8]) -> Vec<u8> {
     [&[first | HAS_ATTRIBUTES], content_type, &length, attributes, &typed.bytes()].concat()
 }
 
-/// What lies between a value's type and its data, after the length.
+/// The bytes between a value's type and its data, after the length.
 fn attributes(typed: &Typed) -> &[u8] {
     let packed = typed.as_packed();
     packed[1 + typed.content_type().len()..packed.len() - typed.bytes().len()].get(size_of::<u16>()..).unwrap_or_default()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// What one write stored.
+/// The value that one write stored.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Version {
     /// Writes of the same bytes have the same ETag.

@@ -47,7 +47,7 @@ struct Call {
 /// The evidence that a call gives the search for a serial order.
 enum Evidence<'a> {
     None,
-    /// It may take effect at any time after its start, or never.
+    /// The call may take effect at any time after its start, or never.
     PossibleWrite,
     Reply(&'a Response),
 }
@@ -133,7 +133,7 @@ impl History {
         self.calls.iter().filter(|call| call.reply_before(end).is_some()).count()
     }
 
-    /// Those of them that belong to plain reads that overlap a write.
+    /// The number of covered replies that belong to plain reads that overlap a write.
     pub fn covered_racing_reads(&self) -> usize {
         let end = self.disturbed_at().unwrap_or(u64::MAX);
         self.calls.iter().filter(|call| call.reply_before(end).is_some() && self.is_racing_read(call)).count()

@@ -32,7 +32,7 @@ pub struct Circumstances {
 pub struct Model {
     /// The key.
     pub key: String,
-    /// Its type.
+    /// The key's type.
     pub key_type: KeyType,
     /// The state after all steps.
     members: Members,

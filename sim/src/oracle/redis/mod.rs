@@ -16,11 +16,11 @@ pub const OK: Response = Response::Simple("OK");
 /// The outcome of a command, as its client sees it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
-    /// It ran, with this reply. That may be an error which depends on the data.
+    /// The request ran, with this reply. That may be an error which depends on the data.
     Replied(Response),
-    /// It was refused, and must never take effect.
+    /// The request was refused, and must never take effect.
     Refused,
-    /// It may take effect at any later time, at most once.
+    /// The request may take effect at any later time, at most once.
     Unknown,
 }
 

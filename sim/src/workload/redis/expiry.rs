@@ -11,11 +11,11 @@ const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 /// The type of a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum KeyType {
-    /// It has one member, without a name.
+    /// The string has one member, without a name.
     String,
-    /// Its members are fields.
+    /// The hash's members are fields.
     Hash,
-    /// Its members have empty values.
+    /// The set's members have empty values.
     Set,
 }
 
@@ -24,7 +24,7 @@ pub enum KeyType {
 pub enum Step {
     /// HSET, SADD or SET KEEPTTL of a name and a value.
     Add(String, String),
-    /// The same with an expiry of its own, as another frontend writes it.
+    /// The addition of a name and a value with an expiry of its own, as another frontend writes it.
     AddUntil(String, String, u64),
     /// HDEL, SREM or DEL.
     Remove(String),

@@ -46,7 +46,7 @@ pub struct Workload {
     connections: u64,
     /// Most commands on a group are of one family, since the others would mostly fail.
     family: Family,
-    /// Those that the cluster accepts.
+    /// The families of commands that the cluster accepts.
     families: &'static [Family],
     /// The databases in use, from 0 on.
     databases: usize,

@@ -36,7 +36,7 @@ struct Subscription {
     incarnation: u64,
     /// An index of [`TOPICS`].
     topic: usize,
-    /// It was confirmed, and its client has not begun to leave.
+    /// The subscription was confirmed, and its client has not begun to leave.
     is_active: bool,
 }
 

@@ -76,7 +76,7 @@ enum HoldUp {
 }
 
 impl World {
-    /// Their oracle needs plain writes that survive a crash.
+    /// Whether the run has clients that time out. Their oracle needs plain writes that survive a crash.
     fn has_impatient_clients(&self) -> bool {
         let has_hold_ups = self.plan.process.pause_interval.or(self.plan.network.cut_interval).is_some();
         has_hold_ups && self.plan.redis.is_some_and(|plan| plan.adding_clients > 0)

@@ -12,7 +12,7 @@ fn expiring_tags() -> Tags {
 }
 
 impl Client {
-    /// It is not recorded, so the key's history fails its check if this changes or revives any contents.
+    /// The tagging is not recorded, so the key's history fails its check if this changes or revives any contents.
     pub(super) async fn tag(&self, name: &str, is_expiring: bool) -> Result<(), Error> {
         let tags = if is_expiring { expiring_tags() } else { Tags::default() };
         self.bucket.set_tags(name.as_bytes(), &tags).await?;

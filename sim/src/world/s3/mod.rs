@@ -32,7 +32,7 @@ pub(super) struct S3 {
     records: Rc<RefCell<Records>>,
 }
 
-/// What all clients have sent and received.
+/// Everything that all clients have sent and received.
 #[derive(Default)]
 struct Records {
     /// By the name of the object.

@@ -13,7 +13,7 @@ use std::rc::Rc;
 /// The clients move to new keys after this many operations, which keeps each history short enough to search.
 const OPERATIONS_PER_PREFIX: u64 = 60;
 const CHUNKS_MAX: u64 = 4;
-/// They lie on both sides of a boundary between pages of the table.
+/// The part numbers lie on both sides of a boundary between pages of the table.
 const PART_NUMBERS: [u16; 4] = [1, 2, 1_001, 10_000];
 /// Operations start within this time of a multiple of the think time, so that they race (microseconds).
 const JITTER_MAX: u64 = 20_000;

@@ -96,7 +96,7 @@ impl World {
         });
     }
 
-    /// That port has no copy, so it notices any damage to the journal.
+    /// Flushes the database at a new port, which has no copy, so it notices any damage to the journal.
     fn flush_at_new_port(&mut self) {
         self.run_to(self.time + SETTLING);
         self.repeat_after_healing("a flush after the loss of a majority", |world, node| {

@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 /// The longest pause between two turns of a client (microseconds).
 const PAUSE_MAX: u64 = 300_000;
-/// Its pause while all clients are nearly idle (microseconds).
+/// A client's pause while all clients are nearly idle (microseconds).
 const IDLE_PAUSE: u64 = 20_000_000;
 /// The hash tags of the keys whose values are not checked.
 const TAGS: u64 = 4;

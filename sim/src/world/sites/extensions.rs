@@ -19,7 +19,7 @@ enum Stage {
     Permanent,
     /// A change of expiry is in flight, has failed or was too late, so members may expire.
     Uncertain,
-    /// It expires at this time (Unix milliseconds).
+    /// The key expires at this time (Unix milliseconds).
     Short(u64),
     Extended,
 }

@@ -13,9 +13,9 @@ pub(super) const RECOVERY: u64 = 3 * SECOND;
 /// How a zone is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
-    /// Its peers reach only each other.
+    /// The site's peers reach only each other.
     Cut,
-    /// They lose power.
+    /// The site's peers lose power.
     Stop,
 }
 

@@ -52,7 +52,7 @@ struct Connection {
     input: Input,
     queue: Queue<Protocol>,
     pipeline: Pipeline,
-    /// One for each response of `queue`.
+    /// The cause of each response of `queue`.
     unanswered: Unanswered,
     scripts: Rc<ScriptHost>,
     /// The reply that follows `out` and precedes those in `queue`.

@@ -51,11 +51,11 @@ struct Watched {
     cause: Cause,
 }
 
-/// What a response answers. A command has its size.
+/// The input that a response answers. A command has its size.
 #[derive(Clone, Copy)]
 enum Cause {
     Command(usize),
-    /// Its keys have had their requests counted when they were queued.
+    /// The block's keys have had their requests counted when they were queued.
     Exec(usize),
     Nothing,
 }

@@ -109,7 +109,7 @@ fn replies() -> Vec<PlainReply> {
     ]
 }
 
-/// Those that one message of an older link expresses exactly.
+/// The messages that one message of an older link expresses exactly.
 fn translatable() -> Vec<ForwardMessage> {
     let requests = requests().into_iter().map(|request| ForwardBody::Request(request, None));
     let bodies = requests.chain(replies().into_iter().map(ForwardBody::Reply));

@@ -207,7 +207,7 @@ fn replies_match_the_golden_file() {
     );
 }
 
-/// Those of protocol 6, and then a proposal and its outcome.
+/// The consensus messages of protocol 6, and then a proposal and its outcome.
 fn consensus_messages() -> Vec<ConsensusMessage> {
     let (id, partition, ballot, batch, is_voter) = (OperationId(7), 3, BALLOT, batch("e".into()), true);
     let mut votes = Acceptor::NEW;

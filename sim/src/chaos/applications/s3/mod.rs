@@ -32,7 +32,7 @@ use crate::chaos::keeper::run;
 use crate::chaos::nemesis::injector::Injector;
 use crate::s3_signature::Credentials;
 
-/// What a key holds before its clients start.
+/// The version that a key holds before its clients start.
 const INITIAL: Version = Version { amount: 0, update: register::INITIAL_ID };
 
 /// Creates a token. It must reach later members, and members that lose their disk, by itself.

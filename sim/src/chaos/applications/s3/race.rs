@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Race {
-    /// Its initial value stands for the absence of the key.
+    /// The history's initial value stands for the absence of the key.
     pub history: History,
     /// The writes that were refused because the key existed.
     pub losers: Vec<Call>,

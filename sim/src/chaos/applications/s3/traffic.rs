@@ -21,7 +21,7 @@ pub(super) struct Exchange {
     pub method: String,
     pub time: Range<Duration>,
     pub is_calm: bool,
-    /// Its status and code. A false condition is no error.
+    /// The response's status and code. A false condition is no error.
     pub error: Option<String>,
 }
 

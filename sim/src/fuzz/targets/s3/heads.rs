@@ -80,7 +80,7 @@ struct Input<'a> {
     headers: Vec<(&'a [u8], &'a [u8])>,
 }
 
-/// What a signature must protect.
+/// The parts of a request that a signature must protect.
 #[derive(PartialEq, Debug)]
 struct Meaning {
     /// `BUCKET/NAME`, in either style of address.

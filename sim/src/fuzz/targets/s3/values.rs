@@ -8,9 +8,9 @@ use crate::fuzz::{Outcome, Probe, Target, outcome_class};
 use bytes::Bytes;
 use henge::unstable::s3::{Algorithm, Attributes, Checksum, Digester, Headers, UploadId, parse_tag_header, tag_header};
 
-/// Those of an object with neither headers nor a checksum.
+/// The attributes of an object with neither headers nor a checksum.
 const BARE_ATTRIBUTES: &[u8] = b"\x95\xc4\x10sixteen id bytes\x92\xc4\x10sixteen md5bytes\x00\x00\x80\xc0";
-/// The same, after it was tagged.
+/// The attributes of a bare object after it was tagged.
 const TAGGED_ATTRIBUTES: &[u8] = b"\x96\xc4\x10sixteen id bytes\x92\xc4\x10sixteen md5bytes\x00\x00\x80\xc0\x92\x81\xa1k\xa1v\x07";
 
 pub(super) fn targets() -> Vec<Target> {

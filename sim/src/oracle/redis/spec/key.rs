@@ -44,7 +44,7 @@ impl Key {
         self.key_type.is_some()
     }
 
-    /// The same contents, as new versions.
+    /// The key's contents, as new versions.
     pub fn written_by(mut self, writer: usize) -> Key {
         self.members.values_mut().for_each(|version| version.writer = writer);
         self
