@@ -2,11 +2,11 @@
 #   head -c 32 /dev/urandom | base64 | sudo install -D -o 7401 -m 400 /dev/stdin /etc/henge/container.secret
 #   docker compose -f docs/deploy/compose.yaml up -d
 #   docker compose -f docs/deploy/compose.yaml exec henge-1 henge cluster status
-# The host reaches HTTP and the console at ports 7501 to 7503, and Redis at 7601 to 7603, with a token:
+# The host reaches HTTP and the console at ports 7501 to 7503, and the sharded Redis port at 7601 to 7603, with a token:
 #   token=$(docker compose -f docs/deploy/compose.yaml exec -T henge-1 henge token create app --rights write)
 #   curl --oauth2-bearer "$token" -X PUT -d hello 127.0.0.1:7501/kv/greeting
 #   REDISCLI_AUTH=$token redis-cli -p 7602 GET greeting
-# Job queues use the serial Redis port, at 7801 to 7803:
+# Point an unchanged Redis application at the serial port, at 7801 to 7803:
 #   REDISCLI_AUTH=$token redis-cli -p 7803 LPUSH jobs first
 # The host reaches S3 at 7701 to 7703, with credentials:
 #   export $(docker compose -f docs/deploy/compose.yaml exec -T henge-1 henge token create files --rights write --s3)
