@@ -1,4 +1,5 @@
 //! Checks that the links, anchors and paths in the Markdown pages resolve, and that the pages which the code names exist.
+//! Also checks that no numbered list has been wrapped into a paragraph.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -95,6 +96,25 @@ fn missing_pages(text: &str) -> Vec<&str> {
     words.filter(|word| word.ends_with(".md") && is_missing_path(word)).collect()
 }
 
+/// The lines in which a list's number follows other text, as happens when a numbered list is wrapped like a paragraph.
+fn collapsed_lists(page: &str) -> Vec<&str> {
+    let has_inner_number = |line: &&str| {
+        let words = line.split_whitespace();
+        words.clone().zip(words.skip(1)).any(|(previous, word)| begins_list_item(previous, word))
+    };
+    prose(page).filter(has_inner_number).collect()
+}
+
+/// True if `word` is a number such as `2.` that begins a sentence. The number in "exits with 2." ends one instead.
+fn begins_list_item(previous: &str, word: &str) -> bool {
+    let Some(digits) = word.strip_suffix('.') else { return false };
+    let Ok(number) = digits.trim_end_matches('\\').parse::<u32>() else { return false };
+
+    let follows_sentence = previous.trim_end_matches(['*', ')']).ends_with('.');
+    let follows_introduction = number == 1 && previous.ends_with(':');
+    follows_sentence || follows_introduction
+}
+
 #[test]
 fn every_reference_resolves() {
     let pages = Vec::from_iter(FILES.iter().filter(|file| is_page(file)));
@@ -128,4 +148,22 @@ fn broken_references_are_found() {
     let page = "## 1. A `b`, c\n[a](#1-a-b-c) [b](#d) [c](README.md#tour) [d](README.md#none) [e](none.md) [f](https://example.org)\n\
                 `src/lib.rs` `src/none.rs` `[g](code.md)`\n```sh\n# d\n[h](block.md)\n```\n";
     assert_eq!(broken_references(&Path::new(ROOT).join("page.md"), page), ["#d", "README.md#none", "none.md", "src/none.rs"]);
+}
+
+#[test]
+fn no_paragraph_has_a_list_number_inside() {
+    for file in FILES.iter().filter(|file| is_page(file)) {
+        let page = std::fs::read_to_string(file).unwrap();
+        assert_eq!(collapsed_lists(&page), [""; 0], "in {}", file.display());
+    }
+}
+
+#[test]
+fn collapsed_lists_are_found() {
+    for line in ["1. **Parse.** Read it (`a`). 2. **Lock.**", "Do this: 1. Stop.", "**Stop.** 2\\. Start.", "Stop it. 3."] {
+        assert_eq!(collapsed_lists(line), [line]);
+    }
+
+    let page = "## 1. Steps\n1. Stop.\n2. It exits with 4. 0.5.0 does not.\n```text\nStop. 2. Start.\n```\n";
+    assert_eq!(collapsed_lists(page), [""; 0]);
 }
