@@ -214,6 +214,15 @@ fn frontends_leave_requests_on_keys_to_the_operations() {
 }
 
 #[test]
+fn redis_commands_do_not_ask_which_port_they_serve() {
+    for (file, code) in production_sources(Path::new("src/ops/redis/commands")) {
+        for word in ["workspace()", "is_serial", "Mode::Serial", "db.mode"] {
+            assert!(!code.contains(word), "{} has `{word}`; put both forms into a method in `execution/`", file.display());
+        }
+    }
+}
+
+#[test]
 fn only_the_clock_check_issues_the_time_by_which_data_is_deleted() {
     let issuers = ["gossip/clock_skew.rs", "peer/cluster/liveness.rs"];
     // These work on a block's private copy, or serve released functions whose callers pass the time.

@@ -3,7 +3,7 @@
 //! There are four layers. Each imports only those before it, which `tests/layers.rs` checks:
 //!
 //! 1. The files of this directory: arguments, responses and the backend.
-//! 2. `execution`: a `Database` reads keys and commits operations. It knows no command.
+//! 2. `execution`: a `Database` reads keys and commits operations. Only its methods differ between the two ports.
 //! 3. `commands`: one function for each command.
 //! 4. `session`: the command table, a connection's queue, blocks and scripts, and the serial databases.
 
@@ -30,12 +30,12 @@ pub(crate) use arguments::parse_integer;
 pub use backend::{Authority, Authorizer, RedisBackend, Uploaded};
 pub(crate) use commands::channels::SWITCH_MASTER;
 pub use commands::hyperloglog::count_sketch;
-pub(crate) use commands::keys::INDEX_BYTES_PER_KEY;
-pub(crate) use commands::payloads::{FIRST_PORT_VALUE_BYTES_MAX, to_item};
 pub(crate) use error::ErrorCode;
 pub use error::ErrorReply;
+pub(crate) use execution::keys::INDEX_BYTES_PER_KEY;
 pub use execution::listener::Policy;
 pub use execution::quorums::Quorums;
+pub(crate) use execution::values::{FIRST_PORT_VALUE_BYTES_MAX, to_item};
 pub use feature::{Feature, ParseFeatureError};
 pub use receipt::Receipt;
 pub(crate) use reply_budget::{ReplyBudget, ReplyCharge};

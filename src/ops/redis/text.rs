@@ -13,7 +13,7 @@ use std::ops::Range;
 pub(super) const TEXT_BYTES_MAX: u64 = RESP_COMMAND_BYTES_MAX as u64;
 
 /// Bytes verbatim regardless of content type, a document as JSON, or a counter in decimal.
-pub(super) enum Text {
+pub(crate) enum Text {
     Inline(Bytes),
     /// A large object, whose data has not been read.
     Object(Box<Manifest>),
@@ -72,6 +72,26 @@ impl Text {
             ))),
             Text::Object(manifest) => Ok(Response::Object(manifest, range)),
         }
+    }
+}
+
+/// The result of a read for which a value without a text is not an error, as for MGET.
+pub(crate) enum TextLookup {
+    Missing,
+    Text(Text),
+    /// A value without a text, such as a set, of which this much had to be read.
+    Other {
+        read_bytes: usize,
+    },
+}
+
+impl TextLookup {
+    pub(super) fn of(found: Option<Found>) -> TextLookup {
+        let Some(found) = found else { return TextLookup::Missing };
+        if let Some(Value::Set(members)) = &found.value {
+            return TextLookup::Other { read_bytes: members.as_packed().len() };
+        }
+        Text::of(found).map_or(TextLookup::Other { read_bytes: 0 }, TextLookup::Text)
     }
 }
 

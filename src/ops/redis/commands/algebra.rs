@@ -1,25 +1,18 @@
 //! Unions, intersections and differences of sets and sorted sets. Outside a block, the first port reads their keys one by one.
 
 use super::pop_arguments::popped_keys;
-use super::sets::SET;
-use super::sorted_sets::{SCORES, members_reply, parse_score};
+use super::sorted_sets::{members_reply, parse_score};
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
-use crate::message;
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::collection::Entries;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_type};
+use crate::ops::redis::execution::operands::Operand;
+use crate::ops::redis::response::{CommandResult, Response, syntax_error};
 use crate::ops::redis::unsupported::SERIAL_ADVICE;
 use crate::rdb::Contents;
-use crate::serial::{Members, Value};
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
-
-/// The memory of a member that has been read, besides its name.
-const MEMBER_BYTES: usize = 64;
-/// The score of a member of a set.
-const SET_SCORE: f64 = 1.0;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Operator {
@@ -45,39 +38,6 @@ struct Query<'a> {
     has_scores: bool,
     /// The greatest count to report.
     limit: Option<usize>,
-}
-
-/// The value of an input. That of a serial database is not copied.
-enum Input {
-    Set(Members<()>),
-    SortedSet(Members<Score>),
-    Read(Entries<f64>),
-}
-
-impl Input {
-    fn len(&self) -> usize {
-        match self {
-            Input::Set(members) => members.len(),
-            Input::SortedSet(scores) => scores.len(),
-            Input::Read(scores) => scores.len(),
-        }
-    }
-
-    fn get(&self, name: &Bytes) -> Option<f64> {
-        match self {
-            Input::Set(members) => members.get(name).map(|()| SET_SCORE),
-            Input::SortedSet(scores) => scores.get(name).map(|score| score.get()),
-            Input::Read(scores) => scores.get(name).copied(),
-        }
-    }
-
-    fn iter(&self) -> Box<dyn Iterator<Item = (&Bytes, f64)> + '_> {
-        match self {
-            Input::Set(members) => Box::new(members.iter().map(|(name, ())| (name, SET_SCORE))),
-            Input::SortedSet(scores) => Box::new(scores.iter().map(|(name, score)| (name, score.get()))),
-            Input::Read(scores) => Box::new(scores.iter().map(|(name, score)| (name, *score))),
-        }
-    }
 }
 
 /// Redis counts the product of 0 and infinity as 0, and also the sum of opposite infinities.
@@ -131,35 +91,14 @@ impl<'a> Query<'a> {
         Ok(self)
     }
 
-    async fn read(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Input, Response> {
-        if let Some(mut workspace) = db.workspace() {
-            return match workspace.item(key).map(|item| &item.value) {
-                None => Ok(Input::Read(Entries::new())),
-                Some(Value::Set(members)) => Ok(Input::Set(members.clone())),
-                Some(Value::SortedSet(set)) if self.accepts_sorted_sets => Ok(Input::SortedSet(set.scores.clone())),
-                Some(_) => Err(wrong_type()),
-            };
-        }
-
-        let found = db.get(key).await?;
-        let is_set = matches!(found.as_ref().and_then(|found| found.value.as_ref()), Some(message::Value::Set(_)));
-        Ok(Input::Read(if is_set || !self.accepts_sorted_sets {
-            (SET.parse)(found)?.into_keys().map(|name| (name, SET_SCORE)).collect()
-        } else {
-            (SCORES.parse)(found)?.into_iter().map(|(name, score)| (name, score.get())).collect()
-        }))
-    }
-
     /// The inputs with their weights. Unless their order matters, the smallest comes first: an intersection then costs only its
     /// members, and Redis also adds the scores in this order.
-    async fn read_all(&self, db: &Database<impl RedisBackend>) -> Result<Vec<(Input, f64)>, Response> {
+    async fn read_all(&self, db: &Database<impl RedisBackend>) -> Result<Vec<(Operand, f64)>, Response> {
         let mut inputs = Vec::with_capacity(self.inputs.len());
         let mut read_bytes = 0;
         for (key, weight) in &self.inputs {
-            let input = self.read(db, key).await?;
-            if let Input::Read(members) = &input {
-                read_bytes += members.keys().map(|name| MEMBER_BYTES + name.len()).sum::<usize>();
-            }
+            let input = db.read_operand(key, self.accepts_sorted_sets).await?;
+            read_bytes += input.copied_bytes();
             if read_bytes > RESP_RESPONSE_BYTES_MAX {
                 return Err(Response::error(format!("the inputs exceed {RESP_RESPONSE_BYTES_MAX} bytes. {SERIAL_ADVICE}")));
             }
@@ -181,7 +120,7 @@ impl<'a> Query<'a> {
         Ok(result)
     }
 
-    fn combine(&self, operator: Operator, result: &mut Entries<f64>, input: &Input, weight: f64) {
+    fn combine(&self, operator: Operator, result: &mut Entries<f64>, input: &Operand, weight: f64) {
         let add = |total: &mut f64, score: f64| *total = (self.aggregate)(*total, or_zero(weight * score));
         match operator {
             Operator::Union => {

@@ -1,6 +1,5 @@
 //! BITFIELD, which treats a string as an array of integers. Bit 0 is the highest of the first byte.
 
-use super::patch::{patch_parts, read_string};
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
@@ -58,14 +57,14 @@ pub(crate) async fn bitfield_ro(db: &Database<impl RedisBackend>, args: &[Bytes]
 }
 
 async fn run(db: &Database<impl RedisBackend>, key: &Bytes, steps: &[Step]) -> CommandResult {
-    let stored = read_string(db, key).await?.unwrap_or_default();
+    let stored = db.read_string(key).await?.unwrap_or_default();
     let mut bits = Bits { stored, changed: BTreeMap::new() };
     let replies =
         steps.iter().map(|step| step.run(&mut bits).map_or(Response::Null, |number| Response::Integer(number as i64))).collect();
 
     let parts = bits.changed_parts();
     if !parts.is_empty() {
-        patch_parts(db, key, bits.stored, parts).await?;
+        db.patch_parts(key, bits.stored, parts).await?;
     }
     Ok(Response::Array(replies))
 }

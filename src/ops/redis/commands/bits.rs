@@ -1,6 +1,5 @@
 //! The commands that treat a string as an array of bits. Bit 0 is the highest of the first byte.
 
-use super::patch::{patch, read_string};
 use super::strings::range;
 use crate::message::Expiry;
 use crate::message::operation::Operation;
@@ -49,7 +48,7 @@ fn parse_offset(arg: &[u8]) -> Result<(usize, u8), Response> {
 /// `GETBIT key offset`.
 pub(crate) async fn getbit(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let (index, mask) = parse_offset(&args[2])?;
-    let stored = read_string(db, &args[1]).await?.unwrap_or_default();
+    let stored = db.read_string(&args[1]).await?.unwrap_or_default();
     Ok(Response::Integer(stored.get(index).is_some_and(|byte| byte & mask != 0).into()))
 }
 
@@ -62,11 +61,11 @@ pub(crate) async fn setbit(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         _ => return Err(Response::invalid("bit is not an integer or out of range")),
     };
 
-    let stored = read_string(db, &args[1]).await?.unwrap_or_default();
+    let stored = db.read_string(&args[1]).await?.unwrap_or_default();
     let old = stored.get(index).copied();
     let new = (old.unwrap_or(0) & !mask) | bit;
     if old != Some(new) {
-        patch(db, &args[1], stored, index, vec![new].into()).await?;
+        db.patch(&args[1], stored, index, vec![new].into()).await?;
     }
     Ok(Response::Integer(old.is_some_and(|byte| byte & mask != 0).into()))
 }
@@ -87,7 +86,7 @@ pub(crate) async fn bitcount(db: &Database<impl RedisBackend>, args: &[Bytes]) -
     }
 
     let span = Span::parse(&args[2..])?;
-    let stored = read_string(db, &args[1]).await?.unwrap_or_default();
+    let stored = db.read_string(&args[1]).await?.unwrap_or_default();
     Ok(Response::Integer(masked(&stored, span.bits_of(&stored), 0).map(|(_, byte)| i64::from(byte.count_ones())).sum()))
 }
 
@@ -98,7 +97,7 @@ pub(crate) async fn bitpos(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         _ => return Err(Response::invalid("The bit argument must be 1 or 0.")),
     };
     let span = Span::parse(&args[3..])?;
-    let Some(stored) = read_string(db, &args[1]).await? else { return Ok(Response::Integer(if seeks_zero { 0 } else { -1 })) };
+    let Some(stored) = db.read_string(&args[1]).await? else { return Ok(Response::Integer(if seeks_zero { 0 } else { -1 })) };
 
     let bits = span.bits_of(&stored);
     let found = masked(&stored, bits.clone(), if seeks_zero { 0xff } else { 0 }).find(|(_, byte)| *byte != 0);
@@ -123,7 +122,7 @@ pub(crate) async fn bitop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 
     let mut result = Vec::new();
     for (index, key) in args[3..].iter().enumerate() {
-        let operand = read_string(db, key).await?.unwrap_or_default();
+        let operand = db.read_string(key).await?.unwrap_or_default();
         let padding = if index == 0 && operator == b"AND" { 0xff } else { 0 };
         result.resize(result.len().max(operand.len()), padding);
 

@@ -1,16 +1,15 @@
 //! PUBLISH and PUBSUB. Subscriptions belong to a connection, so the frontend runs their commands.
 
 use crate::auth::Action;
-use crate::broken::mutant;
 use crate::limits::{CHANNEL_BYTES_MAX, RESP_COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::channel::{ChannelCall, PROTOCOL_LARGE_MESSAGES, Published, Topic};
+use crate::message::channel::{ChannelCall, PROTOCOL_LARGE_MESSAGES, Topic};
 use crate::message::is_reserved_name;
 use crate::message::reserved_channels::is_sentinel_channel;
+use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, bounded};
-use crate::ops::{Backend, unexpected_reply};
 use bytes::Bytes;
 
 /// The channel on which a peer tells Sentinel clients where to connect.
@@ -34,19 +33,7 @@ pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
         return Err(Response::error(format!("a message must be at most {VALUE_BYTES_MAX} bytes until `henge cluster upgrade`")));
     }
 
-    // A slice would keep its whole input buffer alive for as long as a subscriber is behind.
-    let message = Published { channel: Bytes::copy_from_slice(&args[1]), payload: Bytes::copy_from_slice(&args[2]) };
-    let mut mode = &db.mode;
-    mutant!(PublishedBeforeCommit, mode = &Mode::Direct);
-    let count = || ChannelCall::CountReceivers(vec![args[1].clone()]);
-    let call = match mode {
-        Mode::Staged(stage) => stage.publish(message).map(|()| count())?,
-        Mode::Serial(workspace) => workspace.borrow_mut().publish(message).map(|()| count())?,
-        _ => ChannelCall::Publish(vec![message]),
-    };
-
-    let receivers = db.backend.call_channels(call).await?.counts.pop().ok_or_else(unexpected_reply)?;
-    Ok(Response::count(receivers as usize))
+    db.publish(&args[1], &args[2]).await.map(Response::count)
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `NUMSUB [channel …]` and `NUMPAT`.

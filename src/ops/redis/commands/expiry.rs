@@ -174,7 +174,7 @@ fn to_seconds(ms: u64) -> u64 {
 
 /// Reports a key's expiry as a function of that time and the current one, or -2 if the key is missing and -1 if it has no expiry.
 async fn report_expiry(db: &Database<impl RedisBackend>, args: &[Bytes], convert: fn(u64, u64) -> u64) -> CommandResult {
-    Ok(Response::Integer(match db.sample(&args[1], &[]).await?.map(|found| found.expires_at().unix_ms()) {
+    Ok(Response::Integer(match db.expires_at(&args[1]).await?.map(|expiry| expiry.unix_ms()) {
         None => -2,
         Some(None) => -1,
         Some(Some(expiry_ms)) => i64::try_from(convert(expiry_ms, db.wall_ms())).unwrap_or(i64::MAX),

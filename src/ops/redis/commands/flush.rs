@@ -1,42 +1,21 @@
-//! FLUSHDB and FLUSHALL. They delete the keys that a scan finds, and reply when done, also with ASYNC.
+//! FLUSHDB and FLUSHALL, which reply when done, also with ASYNC.
 
-use super::failures::Failures;
-use super::keys::remove;
-use super::scan::fetch_page;
-use crate::auth::{BucketKey, Role};
-use crate::concurrent::for_each_concurrent;
-use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::{DatabaseId, RequestError};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::quorums::Quorums;
+use crate::ops::redis::execution::flush::FlushScope;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::ops::redis::unsupported::FLUSHALL_IN_BLOCK;
-use crate::ops::s3::{CACHE_WAIT, UploadId, bucket_exists, is_written_by_s3};
-use crate::ops::{Backend, Page, Runtime, Scan};
 use bytes::Bytes;
-use std::collections::BTreeSet;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Scope {
-    /// In the selected database.
-    OutsideBuckets,
-    Everything,
-}
 
 /// `FLUSHDB [ASYNC | SYNC]`. Libraries clear their cache with it, so it spares the keys of S3 buckets.
 pub(crate) async fn flushdb(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    flush(db, args, Scope::OutsideBuckets).await
+    check_options(args)?;
+    db.flush(FlushScope::OutsideBuckets).await
 }
 
 /// `FLUSHALL [ASYNC | SYNC]`.
 pub(crate) async fn flushall(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    // On its own, it reaches each serial database as a FLUSHDB.
-    if db.is_serial() {
-        return Err(Response::error(FLUSHALL_IN_BLOCK));
-    }
-    flush(db, args, Scope::Everything).await
+    check_options(args)?;
+    db.flush(FlushScope::Everything).await
 }
 
 /// Fails unless these are the arguments of a flush.
@@ -45,159 +24,5 @@ pub(crate) fn check_options(args: &[Bytes]) -> Result<(), Response> {
         [] => Ok(()),
         [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => Ok(()),
         _ => Err(syntax_error()),
-    }
-}
-
-async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -> CommandResult {
-    check_options(args)?;
-    tracing::info!(by = db.backend.user(), ?scope, db = %db.selected, "deleting all keys for a Redis client");
-    if let Some(mut workspace) = db.workspace() {
-        workspace.flush();
-        return Ok(Response::OK);
-    }
-
-    // Like the read inside any other write, the scan ignores READONLY.
-    let reader = db.with_quorums(if db.writes_to_minority().await { db.listener.policy.quorums } else { Quorums::default() });
-    let first = if scope == Scope::Everything { DatabaseId::DEFAULT } else { db.selected };
-    let mut scan = Scan::of(first.key(b""));
-    let mut failures = Failures::default();
-    loop {
-        let page = match page_to_delete(&reader, &scan, scope).await {
-            Err(Response::Error(error)) if !scan.after.is_empty() || DatabaseId::of(&scan.prefix) != first => {
-                return Err(ErrorCode::Unknown.reply(format!("the flush stopped halfway, so repeat it: {error}")));
-            }
-            page => page?,
-        };
-
-        let deletes = page.keys.iter().map(|key| delete(db, key, scope));
-        for_each_concurrent(RESP_CONCURRENT_KEYS, deletes, |_, done| failures.record(done)).await;
-
-        // A peer that still has a deleted bucket in its cache would accept objects for it.
-        if page.keys.iter().filter_map(|key| BucketKey::of(key)).any(|key| key.role == Role::Configuration) {
-            db.runtime().sleep(CACHE_WAIT).await;
-        }
-
-        let Some(next) = page.next.filter(|_| failures.is_empty()) else { return failures.outcome(Response::OK) };
-        scan = next;
-    }
-}
-
-async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Scope) -> Result<Page, Response> {
-    let page = fetch_page(db, scan).await?;
-    if scope == Scope::Everything {
-        return Ok(page.or_next_database(scan));
-    }
-
-    // Reading the buckets after each page also finds one that was created during the flush.
-    let Page { keys, mut next } = page;
-    let buckets = existing_buckets(&*db.backend, &keys).await?;
-    let spared = |key| BucketKey::of(key).filter(|key| buckets.contains(key.bucket));
-
-    // Skip the rest of a bucket, so that its size costs nothing. UTF-8 never has the byte 0xff, and other names are merely listed.
-    if let Some(next) = &mut next
-        && let Some(BucketKey { bucket, role: Role::Object }) = keys.last().and_then(|key| spared(key))
-    {
-        let end = Bytes::from([bucket.as_bytes(), b"/\xff"].concat());
-        next.after = end.max(next.after.clone());
-    }
-
-    Ok(Page { keys: keys.iter().filter(|key| spared(key).is_none()).cloned().collect(), next })
-}
-
-/// The names of the buckets that these keys belong to.
-async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Result<BTreeSet<&'a str>, RequestError> {
-    let candidates: BTreeSet<&str> = keys.iter().filter_map(|key| BucketKey::of(key)).map(|key| key.bucket).collect();
-    let reads = candidates.into_iter().map(async |name| (name, bucket_exists(backend, name).await));
-
-    let mut buckets = BTreeSet::new();
-    let mut failed = None;
-    for_each_concurrent(RESP_CONCURRENT_KEYS, reads, |_, (name, exists)| {
-        match exists {
-            Ok(true) => {
-                buckets.insert(name);
-            }
-            Ok(false) => {}
-            Err(failure) => {
-                let message = format!("cannot tell whether the keys under {name}/ are S3 objects: {}", failure.message);
-                failed = Some(RequestError { message, ..failure });
-            }
-        }
-        failed.is_none()
-    })
-    .await;
-
-    failed.map_or(Ok(buckets), Err)
-}
-
-async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: Scope) -> Result<(), Response> {
-    let role = BucketKey::of(key).map(|key| key.role);
-
-    // A restore can write an object before its bucket.
-    if scope == Scope::OutsideBuckets && role == Some(Role::Object) && Box::pin(is_written_by_s3(&*db.backend, key)).await? {
-        return Ok(());
-    }
-
-    // Without this key nobody could find the upload, whose parts would take space for days.
-    if let Some(Role::Upload(entry)) = role
-        && let Some((object, id)) = UploadId::split(&key.slice_ref(entry))
-    {
-        Box::pin(db.backend.abort_upload(object, id)).await?;
-    }
-
-    remove(db, key).await.map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::message::{FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, TransactionOutcome, TransactionResult};
-    use crate::ops::redis::Policy;
-    use crate::ops::testing::{MockBackend, backend, found, run};
-
-    fn database(backend: &MockBackend) -> Database<MockBackend> {
-        Database::with_policy(backend.clone(), Policy::default())
-    }
-
-    /// A page that is not the last.
-    fn listed(keys: &[&'static [u8]]) -> PlainReply {
-        let keys: Vec<Bytes> = keys.iter().copied().map(Bytes::from).collect();
-        PlainReply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
-    }
-
-    fn bucket(exists: bool) -> TransactionResult {
-        let result = KeyResult { previous: exists.then(|| found("{}", 0)), ..KeyResult::default() };
-        Ok(TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false })
-    }
-
-    #[test]
-    fn a_bucket_is_spared_and_skipped_from_the_page_at_which_it_exists() {
-        let pages = [listed(&[b"a/1", b"new/1"]), listed(&[b"new/2", b"new/3"]), listed(&[b"new/\xff1"])];
-        let db = database(&backend(pages, [false, true, true].map(bucket)));
-
-        let mut scan = Scan::of(Bytes::new());
-        for (deleted, after) in [(2, &b"new/1"[..]), (0, b"new/\xff"), (0, b"new/\xff1")] {
-            let page = run(page_to_delete(&db, &scan, Scope::OutsideBuckets)).unwrap();
-            scan = page.next.unwrap();
-            assert_eq!((page.keys.len(), &scan.after[..]), (deleted, after));
-        }
-    }
-
-    #[test]
-    fn nothing_is_deleted_if_a_bucket_cannot_be_read() {
-        let backend = backend([listed(&[b"a", b"files/a"])], [Err(RequestError::new(FailureKind::Unavailable, "no majority"))]);
-
-        let Err(Response::Error(error)) = run(flushdb(&database(&backend), &["FLUSHDB".into()])) else { panic!("no error") };
-        assert!(error.code == ErrorCode::Unavailable && error.message.contains("files/"), "{error}");
-        assert!(matches!(&backend.requests.borrow()[..], [Request::List(_)]));
-    }
-
-    #[test]
-    fn flush_scans_one_replica_only_if_it_also_writes_to_one() {
-        for w in [Quorum::Default, Quorum::Exactly(1)] {
-            let backend = backend([PlainReply::Failed(RequestError::new(FailureKind::BadRequest, "refused"))], []);
-            let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
-            assert!(run(flushdb(&Database::with_policy(backend.clone(), policy), &["FLUSHDB".into()])).is_err());
-            assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));
-        }
     }
 }

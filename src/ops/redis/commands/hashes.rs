@@ -4,58 +4,13 @@
 
 use super::member_scan;
 use crate::message::operation::{Field, Operation};
-use crate::message::{Found, Value};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::execution::collection::{Collection, Entries};
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::response::{CommandResult, Response, bounded, wrong_arity, wrong_type};
-use crate::serial;
-use crate::vclock::element_member;
+use crate::ops::redis::execution::documents::HASH;
+use crate::ops::redis::response::{CommandResult, Response, bounded, wrong_arity};
 use bytes::Bytes;
-use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
-use std::fmt;
-
-pub(super) const HASH: Collection<Bytes> = Collection { parse: fields_of, view: serial::Value::as_hash };
-
-fn fields_of(found: Option<Found>) -> Result<Entries<Bytes>, Response> {
-    let Some(found) = found else { return Ok(Entries::new()) };
-    found.value.as_ref().and_then(fields_in).ok_or_else(wrong_type)
-}
-
-/// The fields that HGETALL returns. `None` for a value of the wrong type.
-pub(super) fn fields_in(value: &Value) -> Option<Entries<Bytes>> {
-    serde_json::Deserializer::from_slice(value.as_fields()?).deserialize_map(FieldVisitor).ok()
-}
-
-struct FieldVisitor;
-
-impl<'de> Visitor<'de> for FieldVisitor {
-    type Value = Entries<Bytes>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Entries<Bytes>, A::Error> {
-        let mut fields = Entries::new();
-        while let Some((name, value)) = members.next_entry()? {
-            fields.insert(from_json(name), from_json(value));
-        }
-        Ok(fields)
-    }
-}
-
-fn from_json(json: &RawValue) -> Bytes {
-    let json = json.get();
-    match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-        Some(text) if !text.contains('\\') => element_member(text),
-        Some(_) if let Ok(text) = serde_json::from_str::<String>(json) => element_member(&text),
-        _ => Bytes::copy_from_slice(json.as_bytes()),
-    }
-}
 
 /// `HSET key field value …`: returns the number of new fields.
 pub(crate) fn hset(args: &[Bytes]) -> Result<Operation, Response> {

@@ -1,13 +1,12 @@
 //! JSON.GET, JSON.SET and JSON.DEL on documents, with the replies of RedisJSON. Each write is one transaction.
 
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
-use crate::message::Value;
 use crate::message::operation::{JsonWrite, Operation};
 use crate::ops::Part;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::json_path::JsonPath;
-use crate::ops::redis::response::{CommandResult, Response, response_too_large, syntax_error, wrong_arity, wrong_type};
+use crate::ops::redis::response::{CommandResult, Response, response_too_large, syntax_error, wrong_arity};
 use crate::vclock::sorted::{escape_scores, unescape_scores};
 use crate::vclock::{Path, array, leaves_from_json};
 use bytes::Bytes;
@@ -37,8 +36,7 @@ pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
 
     // A read of a path alone would also find it in a sibling that GET hides.
     let subtrees = Vec::from_iter(paths.values().map(|parsed| parsed.path.clone()));
-    let Some(found) = db.read(&args[1], Part::sample_at(subtrees.clone())).await? else { return Ok(Response::Null) };
-    let Some(Value::Json(document)) = found.value else { return Err(wrong_type()) };
+    let Some(document) = db.read_document(&args[1], Part::sample_at(subtrees.clone())).await? else { return Ok(Response::Null) };
     let to_text = |json: &[u8]| String::from_utf8_lossy(&unescape_scores(document.slice_ref(json))).into_owned();
 
     let is_legacy = paths.values().all(|path| path.is_legacy);

@@ -1,7 +1,7 @@
 //! One function for each command, which either parses its arguments into an `Operation` or is given a `Database`.
 //!
-//! They reach the keys in no other way, so the same ones run alone, under a WATCH, in a block and in a script. `CONTRIBUTING.md`
-//! shows how to add one. A command that only serial databases have is given their `Workspace` instead.
+//! A function reaches the keys in no other way, so it runs unchanged on both ports: alone, under a WATCH, in a block and in a
+//! script. A command that only the serial port has is given a `Workspace` instead. `CONTRIBUTING.md` shows how to add a command.
 
 pub(super) mod algebra;
 pub(super) mod atomic;
@@ -10,7 +10,6 @@ pub(super) mod bits;
 pub(super) mod channels;
 pub(super) mod counters;
 pub(super) mod expiry;
-mod failures;
 pub(super) mod flush;
 pub(super) mod hashes;
 pub(super) mod hyperloglog;
@@ -18,7 +17,6 @@ pub(super) mod json;
 pub(super) mod keys;
 pub(super) mod lists;
 mod member_scan;
-pub(super) mod patch;
 pub(super) mod payloads;
 pub(super) mod pop_arguments;
 pub(super) mod random;
@@ -29,5 +27,4 @@ pub(super) mod sorted_sets;
 pub(super) mod streams;
 mod string_options;
 pub(super) mod strings;
-mod take;
 mod whole_reads;

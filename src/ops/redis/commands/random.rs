@@ -1,23 +1,17 @@
 //! The commands that return random members or keys.
 
-use super::hashes::HASH;
-use super::scan::fetch_page;
-use super::sets::SET;
-use super::sorted_sets::SCORES;
-use crate::auth::Action;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::collection::Collection;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::random::{Draw, random_index};
-use crate::ops::redis::response::{CommandResult, Response, bounded, name_reply, response_too_large, syntax_error};
-use crate::ops::{Backend, Runtime, Scan};
+use crate::ops::redis::execution::documents::HASH;
+use crate::ops::redis::execution::random::Draw;
+use crate::ops::redis::execution::sets::SET;
+use crate::ops::redis::execution::sorted_sets::SCORES;
+use crate::ops::redis::response::{CommandResult, Response, bounded, response_too_large, syntax_error};
 use crate::sequence::HeapSize;
 use bytes::Bytes;
-
-/// RANDOMKEY chooses among this many consecutive keys.
-const WINDOW_KEYS: usize = 100;
 
 /// The option that adds the members' values to a reply, and their form there.
 type ValueOption<V> = (&'static [u8], fn(V) -> Response);
@@ -74,29 +68,5 @@ async fn random_members<V: Clone + HeapSize>(
 
 /// `RANDOMKEY`.
 pub(crate) async fn randomkey(db: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
-    if let Some(mut workspace) = db.workspace() {
-        let keys = workspace.dataset().keys().clone();
-        let start = random_index(db.runtime(), keys.len());
-        let mut names = keys.range(start..keys.len()).chain(keys.range(0..start)).map(|(name, _)| name);
-        let found = names.find(|name| db.backend.may(Action::Read(&db.selected.key(name))) && workspace.item(name).is_some());
-        return Ok(found.cloned().map_or(Response::Null, Response::Bulk));
-    }
-
-    // This peer's replicas give a fair place to start. A scan then finds the live keys after it, whichever peers have them.
-    let start = db.backend.sample_key(db.selected, db.runtime().random_fraction()).await;
-    let mut window = Vec::new();
-    for after in start.into_iter().chain([Bytes::new()]) {
-        let mut next = Some(Scan { after, page_keys: WINDOW_KEYS as u32, ..Scan::of(db.selected.key(b"")) });
-        while let Some(scan) = next.filter(|_| window.len() < WINDOW_KEYS) {
-            let page = fetch_page(db, &scan).await?;
-            window.extend(page.keys);
-            next = page.next;
-        }
-    }
-
-    // A window that has wrapped around a small database has some keys twice.
-    window.truncate(WINDOW_KEYS);
-    window.sort();
-    window.dedup();
-    Ok(window.get(random_index(db.runtime(), window.len())).map_or(Response::Null, name_reply))
+    Ok(db.random_key().await?.map_or(Response::Null, Response::Bulk))
 }

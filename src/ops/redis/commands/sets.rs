@@ -3,27 +3,13 @@
 
 use super::member_scan;
 use super::pop_arguments::parse_pop_count;
-use super::take::{self, Removal};
 use crate::message::operation::Operation;
-use crate::message::{Found, Value};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::execution::collection::{Collection, Entries};
+use crate::ops::redis::execution::collection::Entries;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::random::Draw;
-use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_type};
-use crate::serial;
+use crate::ops::redis::execution::sets::SET;
+use crate::ops::redis::response::{CommandResult, Response, syntax_error};
 use bytes::Bytes;
-use std::collections::BTreeSet;
-
-pub(super) const SET: Collection<()> = Collection { parse: members_of, view: serial::Value::as_set };
-
-fn members_of(found: Option<Found>) -> Result<Entries<()>, Response> {
-    match found.map(|found| found.value) {
-        None => Ok(Entries::new()),
-        Some(Some(Value::Set(members))) => Ok(members.iter().map(|member| (member, ())).collect()),
-        Some(_) => Err(wrong_type()),
-    }
-}
 
 /// `SADD key member …`: returns the number of new members.
 pub(crate) fn sadd(args: &[Bytes]) -> Result<Operation, Response> {
@@ -63,7 +49,7 @@ pub(crate) async fn sscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 /// `SMOVE source destination member`, on a copy of the keys.
 pub(crate) async fn smove(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let [_, source, destination, member] = args else { return Err(syntax_error()) };
-    if db.sample(source, &[]).await?.is_none() {
+    if !db.exists(source).await? {
         return Ok(Response::Integer(0));
     }
 
@@ -84,56 +70,10 @@ pub(crate) async fn smove(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 /// `SPOP key [count]`.
 pub(crate) async fn spop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     match &args[2..] {
-        [] => Ok(pop(db, &args[1], 1).await?.pop().map_or(Response::Null, Response::Bulk)),
-        [count] => Ok(Response::Set(pop(db, &args[1], parse_pop_count(count)?).await?.into_iter().map(Response::Bulk).collect())),
+        [] => Ok(db.pop_random(&args[1], 1).await?.pop().map_or(Response::Null, Response::Bulk)),
+        [count] => {
+            Ok(Response::Set(db.pop_random(&args[1], parse_pop_count(count)?).await?.into_iter().map(Response::Bulk).collect()))
+        }
         _ => Err(syntax_error()),
-    }
-}
-
-async fn pop(db: &Database<impl RedisBackend>, key: &Bytes, count: usize) -> Result<Vec<Bytes>, Response> {
-    if !db.is_serial() {
-        return take::pop(db, key, &RandomPop(count)).await;
-    }
-
-    let members = RandomPop(count).find_on_copy(db, key).await?;
-    if let Some(mut workspace) = db.workspace() {
-        workspace.pop_members(key, members.clone());
-    }
-    Ok(members)
-}
-
-/// This many random members.
-struct RandomPop(usize);
-
-impl Removal for RandomPop {
-    type Member = Bytes;
-
-    fn name(member: &Bytes) -> &Bytes {
-        member
-    }
-
-    fn limit(&self) -> usize {
-        self.0
-    }
-
-    fn is_pop(&self) -> bool {
-        true
-    }
-
-    async fn find(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Vec<Bytes>>, Response> {
-        self.find_on_copy(db, key).await.map(Some)
-    }
-
-    async fn find_on_copy(&self, copy: &Database<impl RedisBackend>, key: &Bytes) -> Result<Vec<Bytes>, Response> {
-        Ok(SET.random(copy, key, Draw::Distinct(self.0)).await?.into_iter().map(|(name, ())| name).collect())
-    }
-
-    fn unchanged(members: &[Bytes], found: Option<Found>) -> Result<Vec<Bytes>, Response> {
-        let current = members_of(found)?;
-        Ok(members.iter().filter(|member| current.contains_key(*member)).cloned().collect())
-    }
-
-    fn operation(names: BTreeSet<Bytes>) -> Operation {
-        Operation::RemoveMembers(names)
     }
 }

@@ -1,20 +1,20 @@
 //! String commands, such as GET and SET.
 
 use super::expiry::parse_expiry;
-use super::failures::Failures;
 use super::string_options::SetOptions;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
+use crate::message::Expiry;
 use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
-use crate::message::{Expiry, Found, PlainReply, Value};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::failures::Failures;
 use crate::ops::redis::response::{CommandResult, Response, response_too_large, wrong_arity};
-use crate::ops::redis::text::{Text, text_reply};
-use crate::ops::{Part, unexpected_reply};
+use crate::ops::redis::text::{Text, TextLookup};
+use crate::ops::unexpected_reply;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,7 +25,7 @@ const MSET_CALLS: usize = 4;
 
 /// `GET key`.
 pub(crate) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    text_reply(db.get(&args[1]).await?)
+    db.get_text(&args[1]).await?.map_or(Ok(Response::Null), Text::reply)
 }
 
 /// `MGET key …`. Non-string values are returned as null, as in Redis. Owns its arguments, to pass them on without a copy.
@@ -34,7 +34,7 @@ pub(crate) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Byte
     let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
 
     if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.batches_read(key)) {
-        for reply in db.counted(read_batch(&db, keys).await) {
+        for reply in db.counted(db.read_batch(keys).await) {
             values.push_reply(&db, reply)?;
         }
     } else {
@@ -55,13 +55,13 @@ impl Values {
     async fn read_in_parts(&mut self, db: &Database<impl RedisBackend>, keys: &[Bytes]) -> Result<(), Response> {
         for keys in keys.chunks(RESP_CONCURRENT_KEYS) {
             let plain = Vec::from_iter(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
-            let mut replies = db.counted(read_plain_keys(db, plain).await).into_iter();
+            let mut replies = db.counted(db.read_plain_keys(plain).await).into_iter();
 
             for key in keys {
                 let reply = if db.reads_plainly(key) { replies.next() } else { None };
                 match reply {
                     Some(reply) => self.push_reply(db, reply)?,
-                    None => self.push_found(db.get(key).await?)?,
+                    None => self.push_lookup(db.look_up_text(key).await?)?,
                 }
             }
         }
@@ -73,16 +73,20 @@ impl Values {
         match reply {
             BriefReply::Bytes(value) => self.push(Some(Text::Inline(value))),
             BriefReply::Missing => self.push(None),
-            BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?),
+            BriefReply::Other(reply) => self.push_lookup(TextLookup::of(db.finish_get(*reply)?)),
             BriefReply::Large { .. } => Err(unexpected_reply().into()),
         }
     }
 
-    fn push_found(&mut self, found: Option<Found>) -> Result<(), Response> {
-        if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
-            self.bytes += members.as_packed().len();
+    fn push_lookup(&mut self, lookup: TextLookup) -> Result<(), Response> {
+        match lookup {
+            TextLookup::Missing => self.push(None),
+            TextLookup::Text(text) => self.push(Some(text)),
+            TextLookup::Other { read_bytes } => {
+                self.bytes += read_bytes;
+                self.push(None)
+            }
         }
-        self.push(found.and_then(|found| Text::of(found).ok()))
     }
 
     #[inline]
@@ -91,49 +95,6 @@ impl Values {
         self.texts.push(text.map_or(Ok(Response::Null), Text::reply)?);
         if self.bytes > limits::RESP_RESPONSE_BYTES_MAX { Err(response_too_large("ask for fewer keys at a time")) } else { Ok(()) }
     }
-}
-
-/// Reads keys in one call, and then each value that this has left out in a call of its own.
-async fn read_batch(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> Vec<BriefReply> {
-    let mut replies = db.backend.read_all(keys).await;
-
-    let mut left_out = Vec::new();
-    for (index, reply) in replies.iter().enumerate() {
-        if let BriefReply::Large { key, .. } = reply {
-            left_out.push((index, key.clone()));
-        }
-    }
-    if left_out.is_empty() {
-        return replies;
-    }
-
-    // Boxed, so that the future of the usual case stays small.
-    let reads = left_out.iter().map(|(_, key)| db.backend.read_all(vec![key.clone()]));
-    Box::pin(for_each_concurrent(RESP_CONCURRENT_KEYS, reads, |nth, mut alone| {
-        replies[left_out[nth].0] = alone.pop().unwrap_or_else(|| unexpected_reply().into());
-        true
-    }))
-    .await;
-    replies
-}
-
-/// Reads up to `RESP_CONCURRENT_KEYS` keys at the same time, and returns their replies in order. Requires: each reads plainly.
-async fn read_plain_keys(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> Vec<BriefReply> {
-    if keys.first().is_some_and(|key| db.batches_read(key)) {
-        return read_batch(db, keys).await;
-    }
-
-    let mut replies = vec![BriefReply::Missing; keys.len()];
-    for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| db.peek(key, Part::Whole)), |index, read| {
-        replies[index] = match read {
-            Ok(Some(found)) => BriefReply::take(&mut PlainReply::Found(found)),
-            Ok(None) => BriefReply::Missing,
-            Err(failure) => failure.into(),
-        };
-        true
-    })
-    .await;
-    replies
 }
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
@@ -190,14 +151,9 @@ pub(super) fn distinct_pairs<'a>(
     Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
 }
 
-/// Reads a key as a string; `None` if it is missing.
-async fn get_text(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Text>, Response> {
-    db.get(key).await?.map(Text::of).transpose()
-}
-
 /// `STRLEN key`.
 pub(crate) async fn strlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    Ok(Response::Integer(get_text(db, &args[1]).await?.map_or(0, |text| text.len() as i64)))
+    Ok(Response::Integer(db.get_text(&args[1]).await?.map_or(0, |text| text.len() as i64)))
 }
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
@@ -205,9 +161,19 @@ pub(crate) async fn getrange(db: &Database<impl RedisBackend>, args: &[Bytes]) -
     let start = parse_integer(&args[2])?;
     let end = parse_integer(&args[3])?;
 
-    let text = get_text(db, &args[1]).await?.unwrap_or_default();
+    let text = db.get_text(&args[1]).await?.unwrap_or_default();
     let wanted = range(text.len(), start, end);
     text.reply_with(wanted)
+}
+
+/// `SETRANGE key offset value`.
+pub(crate) async fn setrange(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let offset = usize::try_from(parse_integer(&args[2])?).map_err(|_| Response::invalid("offset is out of range"))?;
+    let stored = db.read_string(&args[1]).await?.unwrap_or_default();
+    if args[3].is_empty() {
+        return Ok(Response::count(stored.len()));
+    }
+    db.patch(&args[1], stored, offset, args[3].clone()).await.map(Response::count)
 }
 
 /// The inclusive range from `start` to `end`. Negative offsets count from the end; -1 is the last byte.

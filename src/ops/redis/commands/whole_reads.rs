@@ -1,19 +1,19 @@
 //! The commands that return a whole value, such as HGETALL.
 
-use super::hashes::HASH;
-use super::sets::SET;
 use crate::message::Found;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::collection::Entries;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::documents::HASH;
+use crate::ops::redis::execution::sets::SET;
 use crate::ops::redis::response::{CommandResult, ReadAs, Response};
-use crate::ops::redis::text::text_reply;
+use crate::ops::redis::text::{Text, text_reply};
 use bytes::Bytes;
 
 impl ReadAs {
     pub(crate) async fn read(self, db: &Database<impl RedisBackend>, key: &Bytes) -> CommandResult {
         match self {
-            ReadAs::Text => text_reply(db.get(key).await?),
+            ReadAs::Text => db.get_text(key).await?.map_or(Ok(Response::Null), Text::reply),
             ReadAs::Set => SET.all(db, key).await.map(set_reply),
             ReadAs::Hash | ReadAs::FieldNames | ReadAs::FieldValues => Ok(self.hash_reply(HASH.all(db, key).await?)),
         }

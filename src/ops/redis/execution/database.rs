@@ -1,4 +1,7 @@
 //! A command's access to the keys. Every read resolves siblings by last-writer-wins.
+//!
+//! The reads of this file return the versioned values of the sharded port, and fail in a serial database. So they are private to
+//! `execution`, and commands use the typed reads of the neighbouring files, which serve both ports.
 
 use super::listener::Listener;
 use super::lock::Hold;
@@ -11,7 +14,7 @@ use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Detail, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, RequestError, TransactionRequest,
+    DatabaseId, Detail, FailureKind, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, RequestError, TransactionRequest,
     TransactionResult, key_name,
 };
 use crate::ops::redis::arguments::check_key;
@@ -182,7 +185,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Reads a part of a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
-    pub(crate) async fn read(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Response> {
+    pub(super) async fn read(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Response> {
         let found = match &self.mode {
             // Boxed, so that the future of a plain read stays small.
             Mode::Watching(watches) if watches.shares_tag_with(key) => Box::pin(self.read_watched(watches, key, part)).await?,
@@ -208,10 +211,10 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
-    pub(crate) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
+    pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
         match &self.mode {
             Mode::Staged(stage) => return stage.read(key, &part),
-            Mode::Serial(workspace) => return Ok(workspace.borrow_mut().found(key)),
+            Mode::Serial(_) => return Err(RequestError::new(FailureKind::BadRequest, "this read needs the sharded port (--resp)")),
             _ => {}
         }
 
@@ -235,7 +238,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// Reads a whole key.
     #[inline]
-    pub(crate) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
+    pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
         let is_locked_read = matches!(self.mode, Mode::Locked(_)) && !self.is_linearizable(key);
         if !(is_locked_read || self.batches_read(key)) {
             // Boxed, so that the future of a plain read stays small.
@@ -268,7 +271,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// Like [`Database::get`], but a large set or document may lack members other than these. Only this read reports the key's
     /// expiry.
-    pub(crate) fn sample<'a>(
+    pub(super) fn sample<'a>(
         &self,
         key: &Bytes,
         members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>,
@@ -277,7 +280,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Runs a transaction of one step.
-    pub(crate) async fn apply(&self, step: KeyStep) -> Result<Applied, RequestError> {
+    pub(super) async fn apply(&self, step: KeyStep) -> Result<Applied, RequestError> {
         let transaction = TransactionRequest::new([KeyStep { last_writer_wins: true, ..step }]).with_detail(Detail::Values);
         let mut outcome = self.transact(transaction).await?;
         let previous = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;

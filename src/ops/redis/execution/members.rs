@@ -9,7 +9,7 @@ use crate::vclock::{Cardinality, MemberQuery, MemberReport, PageRequest};
 use bytes::Bytes;
 
 /// The reply to a query of members.
-pub(crate) enum Queried {
+pub(super) enum Queried {
     Answered(FoundMembers),
     /// The caller must evaluate the query on this value.
     Whole(Option<Found>),
@@ -19,7 +19,7 @@ pub(crate) enum Queried {
 
 impl<B: RedisBackend> Database<B> {
     /// Like [`Database::get`], but a value that comes with a cardinality may lack the members outside the page.
-    pub(crate) async fn cardinality(
+    pub(super) async fn cardinality(
         &self,
         key: &Bytes,
         page: PageRequest,
@@ -34,7 +34,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::read`].
-    pub(crate) async fn read_members(&self, key: &Bytes, query: MemberQuery) -> Result<Queried, Response> {
+    pub(super) async fn read_members(&self, key: &Bytes, query: MemberQuery) -> Result<Queried, Response> {
         if !self.reads_plainly(key) && !matches!(self.mode, Mode::Locked(_)) {
             return Ok(Queried::Whole(self.read(key, Part::Whole).await?));
         }
@@ -48,7 +48,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::peek`].
-    pub(crate) async fn peek_members(&self, key: &Bytes, mut query: MemberQuery) -> Result<Queried, RequestError> {
+    pub(super) async fn peek_members(&self, key: &Bytes, mut query: MemberQuery) -> Result<Queried, RequestError> {
         if self.is_staged() || self.is_linearizable(key) {
             return Ok(Queried::Whole(self.peek(key, Part::Whole).await?));
         }

@@ -15,8 +15,7 @@ impl<B: RedisBackend> Database<B> {
     /// Runs an operation in the order of the key's writes, and returns its command's reply.
     pub(crate) async fn run(&self, key: &Bytes, operation: Operation) -> CommandResult {
         if let Some(mut workspace) = self.workspace() {
-            let (outcome, previous) = workspace.run(key, &operation)?;
-            return outcome_reply(&operation, outcome, previous);
+            return workspace.run(key, &operation);
         }
         document_limits::check(&operation)?;
 

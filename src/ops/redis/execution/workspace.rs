@@ -6,9 +6,9 @@ use crate::broken::mutant;
 use crate::evaluate::{evaluate_serial, typed};
 use crate::limits::RESP_STAGED_MESSAGE_BYTES_MAX;
 use crate::message::channel::Published;
-use crate::message::operation::{Operation, OperationError, Outcome};
-use crate::message::{self, Found, key_name};
-use crate::ops::redis::response::Response;
+use crate::message::key_name;
+use crate::message::operation::{Operation, OperationError};
+use crate::ops::redis::response::{CommandResult, Response};
 use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, KeyChange, Popped, Record, Value};
 use crate::vclock::{CheckedTime, PageRequest};
 use bytes::Bytes;
@@ -106,23 +106,6 @@ impl Workspace {
         typed(self.item(key), view)
     }
 
-    /// A key as the commands on strings and expiries read it. Every collection appears as an empty set, which is not a string.
-    pub(super) fn found(&mut self, key: &Bytes) -> Option<Found> {
-        let item = self.item(key)?;
-        let value = item.value.as_string().cloned().map_or(message::Value::Set(Default::default()), message::Value::Bytes);
-        Some(Found {
-            value: Some(value),
-            conflicts: Vec::new(),
-            hidden: 0,
-            context: Bytes::new(),
-            answered: 0,
-            agreed: 0,
-            dots: Default::default(),
-            stood_in: 0,
-            expiry_ms: item.expiry_ms.unwrap_or(0),
-        })
-    }
-
     /// The names in a page of the keys that start with `prefix`, and the last position of that page.
     pub(crate) fn page(&mut self, page: PageRequest, prefix: &[u8]) -> (Vec<Bytes>, u64) {
         let keys = self.dataset.keys().clone();
@@ -139,10 +122,13 @@ impl Workspace {
         (names, last)
     }
 
-    /// Runs an operation. Also returns the previous value, if the reply needs it.
-    pub(super) fn run(&mut self, key: &Bytes, operation: &Operation) -> Result<(Outcome, Option<Found>), OperationError> {
+    /// Runs an operation, and returns its command's reply.
+    pub(super) fn run(&mut self, key: &Bytes, operation: &Operation) -> CommandResult {
         let time_ms = self.time_ms();
-        let previous = if operation.returns_previous() { self.found(key) } else { None };
+        let mut previous = None;
+        if operation.returns_previous() {
+            previous = self.get(key, Value::as_string)?.cloned();
+        }
         let (outcome, changes) = evaluate_serial(operation, self.item(key), time_ms)?;
 
         if matches!(operation, Operation::SetScoresIf(options, _) if options.increments) {
@@ -151,7 +137,7 @@ impl Workspace {
         for change in changes {
             self.change(key, change);
         }
-        Ok((outcome, previous))
+        Ok(if operation.returns_previous() { previous.map_or(Response::Null, Response::Bulk) } else { outcome.into() })
     }
 
     /// Begins a command whose changes usually have this event.

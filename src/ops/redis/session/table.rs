@@ -19,8 +19,8 @@ use super::property::Group::{
 use super::property::{Members, PlainForm, TypeGuard};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::{
-    algebra, atomic, bitfield, bits, channels, counters, expiry, flush, hashes, hyperloglog, json, keys, lists, patch, payloads,
-    random, rename, scan, sets, sorted_sets as zsets, streams, strings,
+    algebra, atomic, bitfield, bits, channels, counters, expiry, flush, hashes, hyperloglog, json, keys, lists, payloads, random,
+    rename, scan, sets, sorted_sets as zsets, streams, strings,
 };
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::workspace::Workspace;
@@ -157,11 +157,11 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[SerialOnly, Blocking]),
         serial("brpoplpush", Lists, 4, FirstTwo, Write(on_copy!(lists::brpoplpush)), "RPOPLPUSH, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
-        serial("bzmpop", SortedSets, -5, Counted, Write(run!(zsets::bzmpop)), "ZMPOP, waiting for a member.")
+        serial("bzmpop", SortedSets, -5, Counted, Write(on_copy!(zsets::bzmpop)), "ZMPOP, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
-        serial("bzpopmax", SortedSets, -3, AllButLast, Write(run!(zsets::bzpopmax)), "ZPOPMAX, waiting for a member.")
+        serial("bzpopmax", SortedSets, -3, AllButLast, Write(on_copy!(zsets::bzpopmax)), "ZPOPMAX, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
-        serial("bzpopmin", SortedSets, -3, AllButLast, Write(run!(zsets::bzpopmin)), "ZPOPMIN, waiting for a member.")
+        serial("bzpopmin", SortedSets, -3, AllButLast, Write(on_copy!(zsets::bzpopmin)), "ZPOPMIN, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
         local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
         refuse("cluster", unsupported::CLUSTER),
@@ -459,7 +459,7 @@ impl<B: RedisBackend> Command<B> {
         command("setnx", Strings, 3, First, Write(operation!(atomic::setnx)), "Sets a value if the key does not exist.")
             .type_guard(TypeGuard::Always)
             .event("set"),
-        command("setrange", Strings, 4, First, Write(run!(patch::setrange)), "Overwrites a part of a string.")
+        command("setrange", Strings, 4, First, Write(run!(strings::setrange)), "Overwrites a part of a string.")
             .flags(&[AlwaysBlock]),
         refuse("shutdown", unsupported::SERVER),
         command("sinter", Sets, -2, All, Read(run!(algebra::sinter)), "Returns the intersection of sets."),

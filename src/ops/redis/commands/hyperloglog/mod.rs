@@ -4,7 +4,6 @@ mod sketch;
 
 pub use sketch::count_sketch;
 
-use super::patch::{patch, read_string};
 use crate::message::Expiry;
 use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
@@ -25,7 +24,7 @@ impl From<FormatError> for Response {
 
 /// The key's sketch, and its string unless it is missing.
 async fn read(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<(Sketch, Option<Bytes>), Response> {
-    let stored = read_string(db, key).await?;
+    let stored = db.read_string(key).await?;
     Ok((stored.as_deref().map(Sketch::decode).transpose()?.unwrap_or_default(), stored))
 }
 
@@ -40,7 +39,7 @@ async fn write(db: &Database<impl RedisBackend>, key: &Bytes, sketch: &Sketch, s
     let differs = |index: &usize| stored.get(*index) != encoded.get(*index);
     let start = (0..encoded.len()).find(differs).unwrap_or(0);
     let end = (start..encoded.len()).rfind(differs).map_or(start, |last| last + 1);
-    patch(db, key, stored, start, encoded.slice(start..end)).await.map(drop)
+    db.patch(key, stored, start, encoded.slice(start..end)).await.map(drop)
 }
 
 /// `PFADD key [element …]`: returns 1 if the estimate may have changed.

@@ -16,7 +16,7 @@ pub(crate) use ranges::{
     zcard, zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrangestore, zrank, zrevrange, zrevrangebylex, zrevrangebyscore,
     zrevrank,
 };
-pub(super) use read::{SCORES, members_reply};
+pub(super) use read::members_reply;
 pub(crate) use read::{zmscore, zscan, zscore};
 
 use crate::broken::mutant;

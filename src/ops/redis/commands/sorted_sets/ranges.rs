@@ -1,7 +1,7 @@
 //! The commands that read counts, ranks and ranges.
 
 use super::arguments::{By, saturate};
-use super::read::{members_reply, read_ranks};
+use super::read::members_reply;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
@@ -69,7 +69,7 @@ impl RangeOptions {
 
 async fn range(db: &Database<impl RedisBackend>, args: &[Bytes], implied: RangeOptions) -> CommandResult {
     let options = implied.parse(&args[4..])?;
-    let members = read_ranks(db, &args[1], options.query(&args[2], &args[3])?).await?.members;
+    let members = db.read_ranks(&args[1], options.query(&args[2], &args[3])?).await?.members;
     Ok(members_reply(members, options.has_scores))
 }
 
@@ -80,7 +80,7 @@ pub async fn zrangestore(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         return Err(syntax_error());
     }
 
-    let members = read_ranks(db, &args[2], options.query(&args[3], &args[4])?).await?.members;
+    let members = db.read_ranks(&args[2], options.query(&args[3], &args[4])?).await?.members;
     let count = Response::count(members.len());
     db.store(&args[1], Contents::SortedSet(members)).await.map(|()| count)
 }
@@ -116,7 +116,7 @@ pub async fn zrevrangebylex(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
 }
 
 async fn count(db: &Database<impl RedisBackend>, key: &Bytes, span: Span) -> CommandResult {
-    Ok(Response::Integer(read_ranks(db, key, RankQuery { limit: 0, ..RankQuery::of(span) }).await?.count.into()))
+    Ok(Response::Integer(db.read_ranks(key, RankQuery { limit: 0, ..RankQuery::of(span) }).await?.count.into()))
 }
 
 /// `ZCARD key`.
@@ -141,7 +141,7 @@ async fn rank(db: &Database<impl RedisBackend>, args: &[Bytes], is_reversed: boo
         _ => return Err(syntax_error()),
     };
 
-    let ranked = read_ranks(db, &args[1], RankQuery { is_reversed, ..RankQuery::of(Span::Member(args[2].clone())) }).await?;
+    let ranked = db.read_ranks(&args[1], RankQuery { is_reversed, ..RankQuery::of(Span::Member(args[2].clone())) }).await?;
     let rank = Response::Integer(ranked.rank.into());
     Ok(match ranked.members.first() {
         Some(member) if has_score => Response::Array(vec![rank, Response::Double(member.score)]),

@@ -5,7 +5,7 @@ use crate::ops::redis::response::{CommandResult, Response};
 
 /// The results of a write of several keys.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(crate) struct Failures {
     keys: usize,
     failed: usize,
     first: Option<Response>,
@@ -15,7 +15,7 @@ pub(super) struct Failures {
 
 impl Failures {
     /// Records one result. Always returns true, so that `for_each_concurrent` continues.
-    pub(super) fn record(&mut self, done: Result<(), Response>) -> bool {
+    pub(crate) fn record(&mut self, done: Result<(), Response>) -> bool {
         self.keys += 1;
         self.may_have_written |= done.as_ref().err().is_none_or(Response::is_unknown);
         if let Err(error) = done {
@@ -25,12 +25,12 @@ impl Failures {
         true
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.failed == 0
     }
 
     /// Returns `response` if no key failed. Only `-UNKNOWN` leaves open that some were written, so other codes are replaced.
-    pub(super) fn outcome(self, response: Response) -> CommandResult {
+    pub(crate) fn outcome(self, response: Response) -> CommandResult {
         let Failures { keys, failed, first, may_have_written } = self;
         match first {
             None => Ok(response),

@@ -3,6 +3,8 @@
 //! Under the key's lock, a query finds the members. A conditional write then removes them if they are unchanged. So even without
 //! the lock no member is popped twice, and the cost does not depend on the other members.
 
+use super::database::Database;
+use super::optimistic::{run_on_copy, try_on_copy};
 use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::Found;
@@ -11,8 +13,6 @@ use crate::message::operation::Operation;
 use crate::ops::Part;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
-use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::optimistic::{run_on_copy, try_on_copy};
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
 use std::collections::BTreeSet;

@@ -1,0 +1,149 @@
+//! Lists and counts the keys of the selected database.
+//!
+//! The sharded port lists keys in order, from a read quorum of each partition. A serial database lists them in the order of their
+//! hashes, as HSCAN does, so its cursors have no state.
+
+use super::database::Database;
+use super::random::random_index;
+use super::workspace::Workspace;
+use crate::auth::Action;
+use crate::limits::{KEY_BYTES_MAX, RESP_COUNTED_KEYS_MAX};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, RequestError, is_reserved_name, key_name};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::response::Response;
+use crate::ops::{Backend, Page, Runtime, Scan};
+use crate::vclock::{PageRequest, member_position};
+use bytes::Bytes;
+
+/// RANDOMKEY chooses among this many consecutive keys.
+const WINDOW_KEYS: usize = 100;
+
+impl<B: RedisBackend> Database<B> {
+    /// The keys at a cursor of SCAN, and the next cursor. The prefix only narrows the search, so the caller must filter the keys.
+    pub(crate) async fn page_at_cursor(&self, cursor: u64, prefix: &[u8], count: usize) -> Result<(Vec<Bytes>, u64), Response> {
+        if let Some(mut workspace) = self.workspace() {
+            return Ok(self.serial_page(&mut workspace, prefix, PageRequest { from: cursor, members: count as u32 }));
+        }
+
+        let after = match cursor {
+            0 => Bytes::new(),
+            _ => self.listener.reads.cursors().resume_key(self.backend.user(), cursor).ok_or_else(|| {
+                Response::error(
+                    "invalid cursor: it has expired, predates a restart or belongs to another peer or token; restart the scan at 0 \
+                     and stay on one peer",
+                )
+            })?,
+        };
+
+        if cursor != 0 && DatabaseId::of(&after) != self.selected {
+            return Err(Response::error("invalid cursor: it belongs to another database"));
+        }
+
+        let page = self.fetch_page(&Scan { after, ..scan_of(self.selected, prefix, count) }).await?;
+        let next = if let Some(next) = page.next {
+            self.listener.reads.cursors().advance(self.backend.user(), cursor, next.after)
+        } else {
+            self.listener.reads.cursors().finish(self.backend.user(), cursor);
+            0
+        };
+        Ok((page.keys, next))
+    }
+
+    /// Begins a listing that needs no cursor. A serial database returns all keys in this page. The caller must filter the keys.
+    pub(crate) async fn first_page(&self, prefix: &[u8], count: usize) -> Result<Page, Response> {
+        if let Some(mut workspace) = self.workspace() {
+            let (keys, _) = self.serial_page(&mut workspace, prefix, PageRequest { from: 0, members: u32::MAX });
+            return Ok(Page { keys, next: None });
+        }
+        self.fetch_page(&scan_of(self.selected, prefix, count)).await
+    }
+
+    /// Reads a page of the sharded port, such as the one that follows [`Database::first_page`].
+    pub(crate) async fn fetch_page(&self, scan: &Scan) -> Result<Page, Response> {
+        let scan = Scan { r: self.quorums.r, ..scan.clone() };
+        Ok(scan.page(&*self.backend).await.map_err(RequestError::from)?)
+    }
+
+    /// The number of keys. The sharded port counts up to `RESP_COUNTED_KEYS_MAX`, and beyond that adds up the partitions' sizes.
+    pub(crate) async fn count_keys(&self) -> Result<usize, Response> {
+        if let Some(mut workspace) = self.workspace() {
+            workspace.sweep();
+            let keys = workspace.dataset().keys();
+            let may_read = |name: &[u8]| self.backend.may(Action::Read(&self.selected.key(name)));
+            return Ok(if may_read(b"") { keys.len() } else { keys.iter().filter(|(name, _)| may_read(name)).count() });
+        }
+
+        let mut count = 0;
+        let mut scan = Scan::of(self.selected.key(b""));
+        while count <= RESP_COUNTED_KEYS_MAX {
+            let page = self.fetch_page(&scan).await?;
+            count += page.keys.len();
+            let Some(next) = page.next else { return Ok(count) };
+            scan = next;
+        }
+
+        let unavailable = || ErrorCode::Unavailable.reply("no owner of some partitions has reported its number of keys; try again");
+        let total = self.backend.cluster_keys(self.selected).await.ok_or_else(unavailable)?;
+        Ok(count.max(usize::try_from(total).unwrap_or(usize::MAX)))
+    }
+
+    /// The name of a random key; `None` if the database has none that the user may read.
+    pub(crate) async fn random_key(&self) -> Result<Option<Bytes>, Response> {
+        if let Some(mut workspace) = self.workspace() {
+            let keys = workspace.dataset().keys().clone();
+            let start = random_index(self.runtime(), keys.len());
+            let mut names = keys.range(start..keys.len()).chain(keys.range(0..start)).map(|(name, _)| name);
+            let found =
+                names.find(|name| self.backend.may(Action::Read(&self.selected.key(name))) && workspace.item(name).is_some());
+            return Ok(found.cloned());
+        }
+
+        // This peer's replicas give a fair place to start. A scan then finds the live keys after it, whichever peers have them.
+        let start = self.backend.sample_key(self.selected, self.runtime().random_fraction()).await;
+        let mut window: Vec<Bytes> = Vec::new();
+        for after in start.into_iter().chain([Bytes::new()]) {
+            let mut next = Some(Scan { after, page_keys: WINDOW_KEYS as u32, ..Scan::of(self.selected.key(b"")) });
+            while let Some(scan) = next.filter(|_| window.len() < WINDOW_KEYS) {
+                let page = self.fetch_page(&scan).await?;
+                window.extend(page.keys);
+                next = page.next;
+            }
+        }
+
+        // A window that has wrapped around a small database has some keys twice.
+        window.truncate(WINDOW_KEYS);
+        window.sort();
+        window.dedup();
+        Ok(window.get(random_index(self.runtime(), window.len())).map(|key| key.slice_ref(key_name(key))))
+    }
+
+    /// The keys of a page that the user may read, and the next cursor.
+    fn serial_page(&self, workspace: &mut Workspace, prefix: &[u8], mut page: PageRequest) -> (Vec<Bytes>, u64) {
+        let may_read = |key: &Bytes| self.backend.may(Action::Read(key));
+
+        loop {
+            let (names, last) = workspace.page(page, prefix);
+            let keys = Vec::from_iter(names.iter().map(|name| self.selected.key(name)).filter(may_read));
+            if last == u64::MAX || may_read(&self.selected.key(b"")) {
+                return (keys, last.wrapping_add(1));
+            }
+
+            // A cursor reveals the hash of the key before it, so that must be one that the user may read.
+            match keys.last().map(|key| member_position(key_name(key))) {
+                Some(position) => return (keys, position + 1),
+                None => page.from = last + 1,
+            }
+        }
+    }
+}
+
+/// A scan of at least the keys whose names start with `name`, in pages of `count` keys.
+fn scan_of(database: DatabaseId, name: &[u8], count: usize) -> Scan {
+    // A reserved prefix would lead into another database.
+    let length = if is_reserved_name(name) { INTERNAL_PREFIX.len() } else { name.len() };
+
+    let mut prefix = database.key(&name[..length]);
+    prefix.truncate(KEY_BYTES_MAX);
+    Scan { page_keys: count as u32, ..Scan::of(prefix) }
+}
