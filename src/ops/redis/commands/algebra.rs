@@ -91,8 +91,7 @@ impl<'a> Query<'a> {
         Ok(self)
     }
 
-    /// The inputs with their weights. Unless their order matters, the smallest comes first: an intersection then costs only its
-    /// members, and Redis also adds the scores in this order.
+    /// The inputs with their weights.
     async fn read_all(&self, db: &Database<impl RedisBackend>) -> Result<Vec<(Operand, f64)>, Response> {
         let mut inputs = Vec::with_capacity(self.inputs.len());
         let mut read_bytes = 0;
@@ -105,19 +104,29 @@ impl<'a> Query<'a> {
             inputs.push((input, *weight));
         }
 
-        if self.operator != Operator::Difference {
-            inputs.sort_by_key(|(input, _)| input.len());
-        }
+        self.order(&mut inputs);
         Ok(inputs)
     }
 
+    /// Unless their order matters, puts the smallest input first: an intersection then costs only its members, and Redis also adds
+    /// the scores in this order.
+    fn order(&self, inputs: &mut [(Operand, f64)]) {
+        if self.operator != Operator::Difference {
+            inputs.sort_by_key(|(input, _)| input.len());
+        }
+    }
+
     async fn run(&self, db: &Database<impl RedisBackend>) -> Result<Entries<f64>, Response> {
+        Ok(self.combine_all(self.read_all(db).await?))
+    }
+
+    fn combine_all(&self, inputs: Vec<(Operand, f64)>) -> Entries<f64> {
         let mut result = Entries::new();
-        for (index, (input, weight)) in self.read_all(db).await?.into_iter().enumerate() {
+        for (index, (input, weight)) in inputs.into_iter().enumerate() {
             let operator = if index == 0 { Operator::Union } else { self.operator };
             self.combine(operator, &mut result, &input, weight);
         }
-        Ok(result)
+        result
     }
 
     fn combine(&self, operator: Operator, result: &mut Entries<f64>, input: &Operand, weight: f64) {
@@ -135,9 +144,17 @@ impl<'a> Query<'a> {
 
     /// Counts the intersection, and stops at the limit.
     async fn count(mut self, db: &Database<impl RedisBackend>) -> CommandResult {
+        self.drop_repeated_keys();
+        let inputs = self.read_all(db).await?;
+        self.count_common(&inputs)
+    }
+
+    fn drop_repeated_keys(&mut self) {
         self.inputs.sort_by_key(|(key, _)| *key);
         self.inputs.dedup_by_key(|(key, _)| *key);
-        let inputs = self.read_all(db).await?;
+    }
+
+    fn count_common(&self, inputs: &[(Operand, f64)]) -> CommandResult {
         let Some(((smallest, _), others)) = inputs.split_first() else { return Err(syntax_error()) };
 
         let common = smallest.iter().filter(|(name, _)| others.iter().all(|(other, _)| other.get(name).is_some()));

@@ -17,6 +17,7 @@ use super::property::Group::{
     Strings, Transactions,
 };
 use super::property::{Members, PlainForm, TypeGuard};
+use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::{
     algebra, atomic, bitfield, bits, channels, counters, expiry, flush, hashes, hyperloglog, json, keys, lists, payloads, random,
@@ -24,7 +25,7 @@ use crate::ops::redis::commands::{
 };
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::workspace::Workspace;
-use crate::ops::redis::response::{CommandFuture, CommandResult, ReadAs};
+use crate::ops::redis::response::{CommandFuture, CommandResult, ReadAs, Response};
 use crate::ops::redis::unsupported;
 use bytes::Bytes;
 use std::rc::Rc;
@@ -39,25 +40,38 @@ macro_rules! run {
 /// The handler of a command that is one operation on its first key, given the function that parses it.
 macro_rules! operation {
     ($parse:path) => {
-        |db, args| Box::pin(async move { db.run(&args[1], $parse(&args)?).await })
+        |db, args| run_operation(db, args, $parse)
     };
 }
 
 /// The handler of a command that reads its whole key.
 macro_rules! read {
     ($read_as:path) => {
-        |db, args| Box::pin(async move { $read_as.read(&db, &args[1]).await })
+        |db, args| run_read(db, args, $read_as)
     };
 }
 
-/// The handler of a command that needs the copy of a serial database.
-macro_rules! on_copy {
+/// The handler of a command that only the serial port has.
+macro_rules! on_workspace {
     ($handler:path) => {
-        |db, args| run_on_copy(db, args, $handler)
+        |db, args| run_on_workspace(db, args, $handler)
     };
 }
 
-fn run_on_copy<B: RedisBackend>(
+/// Takes a function pointer, so that all such commands share one type of future, which is compiled once for each backend.
+fn run_operation<B: RedisBackend>(
+    db: Rc<Database<B>>,
+    args: Args,
+    parse: fn(&[Bytes]) -> Result<Operation, Response>,
+) -> CommandFuture {
+    Box::pin(async move { db.run(&args[1], parse(&args)?).await })
+}
+
+fn run_read<B: RedisBackend>(db: Rc<Database<B>>, args: Args, read_as: ReadAs) -> CommandFuture {
+    Box::pin(async move { read_as.read(&db, &args[1]).await })
+}
+
+fn run_on_workspace<B: RedisBackend>(
     db: Rc<Database<B>>,
     args: Args,
     handler: fn(&mut Workspace, &[Bytes]) -> CommandResult,
@@ -147,21 +161,21 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[AlwaysBlock])
             .event("set"),
         command("bitpos", Bitmaps, -3, First, Read(run!(bits::bitpos)), "Finds the first set or clear bit."),
-        serial("blmove", Lists, 6, FirstTwo, Write(on_copy!(lists::blmove)), "LMOVE, waiting for an element.")
+        serial("blmove", Lists, 6, FirstTwo, Write(on_workspace!(lists::blmove)), "LMOVE, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
-        serial("blmpop", Lists, -5, Counted, Write(on_copy!(lists::blmpop)), "LMPOP, waiting for an element.")
+        serial("blmpop", Lists, -5, Counted, Write(on_workspace!(lists::blmpop)), "LMPOP, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
-        serial("blpop", Lists, -3, AllButLast, Write(on_copy!(lists::blpop)), "LPOP, waiting for an element.")
+        serial("blpop", Lists, -3, AllButLast, Write(on_workspace!(lists::blpop)), "LPOP, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
-        serial("brpop", Lists, -3, AllButLast, Write(on_copy!(lists::brpop)), "RPOP, waiting for an element.")
+        serial("brpop", Lists, -3, AllButLast, Write(on_workspace!(lists::brpop)), "RPOP, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
-        serial("brpoplpush", Lists, 4, FirstTwo, Write(on_copy!(lists::brpoplpush)), "RPOPLPUSH, waiting for an element.")
+        serial("brpoplpush", Lists, 4, FirstTwo, Write(on_workspace!(lists::brpoplpush)), "RPOPLPUSH, waiting for an element.")
             .flags(&[SerialOnly, Blocking]),
-        serial("bzmpop", SortedSets, -5, Counted, Write(on_copy!(zsets::bzmpop)), "ZMPOP, waiting for a member.")
+        serial("bzmpop", SortedSets, -5, Counted, Write(on_workspace!(zsets::bzmpop)), "ZMPOP, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
-        serial("bzpopmax", SortedSets, -3, AllButLast, Write(on_copy!(zsets::bzpopmax)), "ZPOPMAX, waiting for a member.")
+        serial("bzpopmax", SortedSets, -3, AllButLast, Write(on_workspace!(zsets::bzpopmax)), "ZPOPMAX, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
-        serial("bzpopmin", SortedSets, -3, AllButLast, Write(on_copy!(zsets::bzpopmin)), "ZPOPMIN, waiting for a member.")
+        serial("bzpopmin", SortedSets, -3, AllButLast, Write(on_workspace!(zsets::bzpopmin)), "ZPOPMIN, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
         local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
         refuse("cluster", unsupported::CLUSTER),
@@ -331,19 +345,20 @@ impl<B: RedisBackend> Command<B> {
         refuse("lastsave", unsupported::SERVER),
         refuse("latency", unsupported::SERVER),
         refuse("lcs", unsupported::LCS),
-        serial("lindex", Lists, 3, First, Read(on_copy!(lists::lindex)), "Returns the element at an index."),
-        serial("linsert", Lists, 5, First, Write(on_copy!(lists::linsert)), "Inserts an element beside another."),
-        serial("llen", Lists, 2, First, Read(on_copy!(lists::llen)), "Returns the length of a list."),
-        serial("lmove", Lists, 5, FirstTwo, Write(on_copy!(lists::lmove)), "Moves an element between the ends of lists."),
-        serial("lmpop", Lists, -4, CountedFirst, Write(on_copy!(lists::lmpop)), "Pops from the first list that exists."),
-        serial("lpop", Lists, -2, First, Write(on_copy!(lists::lpop)), "Removes and returns the first elements."),
-        serial("lpos", Lists, -3, First, Read(on_copy!(lists::lpos)), "Returns the indexes of an element."),
-        serial("lpush", Lists, -3, First, Write(on_copy!(lists::lpush)), "Prepends elements."),
-        serial("lpushx", Lists, -3, First, Write(on_copy!(lists::lpushx)), "Prepends elements if the list exists.").event("lpush"),
-        serial("lrange", Lists, 4, First, Read(on_copy!(lists::lrange)), "Returns a range of elements."),
-        serial("lrem", Lists, 4, First, Write(on_copy!(lists::lrem)), "Removes elements by value."),
-        serial("lset", Lists, 4, First, Write(on_copy!(lists::lset)), "Replaces the element at an index."),
-        serial("ltrim", Lists, 4, First, Write(on_copy!(lists::ltrim)), "Keeps only a range of elements."),
+        serial("lindex", Lists, 3, First, Read(on_workspace!(lists::lindex)), "Returns the element at an index."),
+        serial("linsert", Lists, 5, First, Write(on_workspace!(lists::linsert)), "Inserts an element beside another."),
+        serial("llen", Lists, 2, First, Read(on_workspace!(lists::llen)), "Returns the length of a list."),
+        serial("lmove", Lists, 5, FirstTwo, Write(on_workspace!(lists::lmove)), "Moves an element between the ends of lists."),
+        serial("lmpop", Lists, -4, CountedFirst, Write(on_workspace!(lists::lmpop)), "Pops from the first list that exists."),
+        serial("lpop", Lists, -2, First, Write(on_workspace!(lists::lpop)), "Removes and returns the first elements."),
+        serial("lpos", Lists, -3, First, Read(on_workspace!(lists::lpos)), "Returns the indexes of an element."),
+        serial("lpush", Lists, -3, First, Write(on_workspace!(lists::lpush)), "Prepends elements."),
+        serial("lpushx", Lists, -3, First, Write(on_workspace!(lists::lpushx)), "Prepends elements if the list exists.")
+            .event("lpush"),
+        serial("lrange", Lists, 4, First, Read(on_workspace!(lists::lrange)), "Returns a range of elements."),
+        serial("lrem", Lists, 4, First, Write(on_workspace!(lists::lrem)), "Removes elements by value."),
+        serial("lset", Lists, 4, First, Write(on_workspace!(lists::lset)), "Replaces the element at an index."),
+        serial("ltrim", Lists, 4, First, Write(on_workspace!(lists::ltrim)), "Keeps only a range of elements."),
         command("memory", Server, -2, Second, Read(run!(keys::memory)), "Estimates the size of a key (MEMORY USAGE only)."),
         command(
             "mget",
@@ -430,10 +445,11 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[LargeValue])
             .event("restore"),
         local("role", Server, 1, Local::Role, "Returns the role of every peer: master."),
-        serial("rpop", Lists, -2, First, Write(on_copy!(lists::rpop)), "Removes and returns the last elements."),
-        serial("rpoplpush", Lists, 3, FirstTwo, Write(on_copy!(lists::rpoplpush)), "LMOVE from the right to the left."),
-        serial("rpush", Lists, -3, First, Write(on_copy!(lists::rpush)), "Appends elements."),
-        serial("rpushx", Lists, -3, First, Write(on_copy!(lists::rpushx)), "Appends elements if the list exists.").event("rpush"),
+        serial("rpop", Lists, -2, First, Write(on_workspace!(lists::rpop)), "Removes and returns the last elements."),
+        serial("rpoplpush", Lists, 3, FirstTwo, Write(on_workspace!(lists::rpoplpush)), "LMOVE from the right to the left."),
+        serial("rpush", Lists, -3, First, Write(on_workspace!(lists::rpush)), "Appends elements."),
+        serial("rpushx", Lists, -3, First, Write(on_workspace!(lists::rpushx)), "Appends elements if the list exists.")
+            .event("rpush"),
         command("sadd", Sets, -3, First, Write(operation!(sets::sadd)), "Adds members to a set.")
             .plain(PlainForm::Update(sets::sadd))
             .members(Members::All)
@@ -516,23 +532,30 @@ impl<B: RedisBackend> Command<B> {
         local("waitaof", Server, 4, Local::Waitaof, "Counts the replicas that are known to have synced the earlier writes."),
         command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
             .flags(&[NotQueued]),
-        serial("xack", Streams, -4, First, Write(on_copy!(streams::xack)), "Acknowledges entries for a group."),
-        serial("xadd", Streams, -5, First, Write(on_copy!(streams::xadd)), "Appends an entry to a stream."),
-        serial("xautoclaim", Streams, -6, First, Write(on_copy!(streams::xautoclaim)), "Takes over idle pending entries."),
-        serial("xclaim", Streams, -6, First, Write(on_copy!(streams::xclaim)), "Takes over pending entries by id."),
-        serial("xdel", Streams, -3, First, Write(on_copy!(streams::xdel)), "Deletes entries by id."),
-        serial("xgroup", Streams, -2, Second, Write(on_copy!(streams::xgroup)), "Manages groups and their consumers."),
-        serial("xinfo", Streams, -2, Second, Read(on_copy!(streams::xinfo)), "Describes a stream or its groups."),
-        serial("xlen", Streams, 2, First, Read(on_copy!(streams::xlen)), "Returns the length of a stream."),
-        serial("xpending", Streams, -3, First, Read(on_copy!(streams::xpending)), "Lists unacknowledged entries."),
-        serial("xrange", Streams, -4, First, Read(on_copy!(streams::xrange)), "Returns a range of entries."),
-        serial("xread", Streams, -4, Keys::Streams, Read(on_copy!(streams::xread)), "Returns or awaits later entries.")
+        serial("xack", Streams, -4, First, Write(on_workspace!(streams::xack)), "Acknowledges entries for a group."),
+        serial("xadd", Streams, -5, First, Write(on_workspace!(streams::xadd)), "Appends an entry to a stream."),
+        serial("xautoclaim", Streams, -6, First, Write(on_workspace!(streams::xautoclaim)), "Takes over idle pending entries."),
+        serial("xclaim", Streams, -6, First, Write(on_workspace!(streams::xclaim)), "Takes over pending entries by id."),
+        serial("xdel", Streams, -3, First, Write(on_workspace!(streams::xdel)), "Deletes entries by id."),
+        serial("xgroup", Streams, -2, Second, Write(on_workspace!(streams::xgroup)), "Manages groups and their consumers."),
+        serial("xinfo", Streams, -2, Second, Read(on_workspace!(streams::xinfo)), "Describes a stream or its groups."),
+        serial("xlen", Streams, 2, First, Read(on_workspace!(streams::xlen)), "Returns the length of a stream."),
+        serial("xpending", Streams, -3, First, Read(on_workspace!(streams::xpending)), "Lists unacknowledged entries."),
+        serial("xrange", Streams, -4, First, Read(on_workspace!(streams::xrange)), "Returns a range of entries."),
+        serial("xread", Streams, -4, Keys::Streams, Read(on_workspace!(streams::xread)), "Returns or awaits later entries.")
             .flags(&[SerialOnly, Blocking]),
-        serial("xreadgroup", Streams, -7, Keys::Streams, Write(on_copy!(streams::xreadgroup)), "XREAD for a consumer of a group.")
-            .flags(&[SerialOnly, Blocking]),
-        serial("xrevrange", Streams, -4, First, Read(on_copy!(streams::xrevrange)), "XRANGE in descending order."),
-        serial("xsetid", Streams, -3, First, Write(on_copy!(streams::xsetid)), "Sets the last id of a stream."),
-        serial("xtrim", Streams, -4, First, Write(on_copy!(streams::xtrim)), "Deletes the oldest entries."),
+        serial(
+            "xreadgroup",
+            Streams,
+            -7,
+            Keys::Streams,
+            Write(on_workspace!(streams::xreadgroup)),
+            "XREAD for a consumer of a group.",
+        )
+        .flags(&[SerialOnly, Blocking]),
+        serial("xrevrange", Streams, -4, First, Read(on_workspace!(streams::xrevrange)), "XRANGE in descending order."),
+        serial("xsetid", Streams, -3, First, Write(on_workspace!(streams::xsetid)), "Sets the last id of a stream."),
+        serial("xtrim", Streams, -4, First, Write(on_workspace!(streams::xtrim)), "Deletes the oldest entries."),
         command("zadd", SortedSets, -4, First, Write(operation!(zsets::zadd)), "Adds members, or changes their scores.")
             .plain(PlainForm::Update(zsets::zadd))
             .members(Members::Scored),
