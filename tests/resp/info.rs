@@ -1,6 +1,6 @@
 //! The INFO fields that monitoring tools read.
 
-use super::{assert_replies, info_number};
+use super::{assert_replies, info_number, serial};
 use crate::harness::process::run;
 use crate::harness::{Cluster, Frontend, assert_contains, tools, until};
 use crate::resp_client::Redis;
@@ -43,5 +43,31 @@ async fn info_counts_hits_misses_and_commands() {
     for (name, calls, rejected, failed) in [("set", 1, 0, 0), ("setex", 1, 0, 0), ("get", 2, 1, 0), ("incr", 1, 0, 1)] {
         let line = all.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:calls={calls},usec="))).expect(&all);
         assert!(line.ends_with(&format!(",rejected_calls={rejected},failed_calls={failed}")), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_serial_port_counts_each_hit_and_miss_once() {
+    let cluster = serial::start("resp-info-serial", 1, &[]).await;
+    let mut redis = serial::connect(&cluster, 0).await;
+
+    // With a subscriber, a request that publishes runs twice: its first run only finds the channel.
+    let mut subscriber = serial::connect(&cluster, 0).await;
+    subscriber.call("SUBSCRIBE news").await;
+
+    for (commands, hits, misses) in [
+        ("SET a v; HSET h f v; RPUSH l x; INCR n", 0, 0),
+        ("GET a; GET x; MGET a n x", 3, 2),
+        ("HGETALL h; LLEN l; ZCARD x", 2, 1),
+        ("GETSET a w; GETDEL x", 1, 1),
+        ("MULTI; GET a; GET x; PUBLISH news m; EXEC", 1, 1),
+        ("EVAL return(redis.call('GET','a')) 0", 1, 0),
+    ] {
+        let earlier_hits = info_number(&mut redis, "keyspace_hits").await;
+        let earlier_misses = info_number(&mut redis, "keyspace_misses").await;
+        redis.pipeline(&Vec::from_iter(commands.split("; ").map(String::from))).await;
+
+        assert_eq!(info_number(&mut redis, "keyspace_hits").await - earlier_hits, hits, "{commands}");
+        assert_eq!(info_number(&mut redis, "keyspace_misses").await - earlier_misses, misses, "{commands}");
     }
 }

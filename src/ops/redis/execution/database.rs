@@ -3,7 +3,7 @@
 //! The reads of this file return the versioned values of the sharded port, and fail in a serial database. So they are private to
 //! `execution`, and commands use the typed reads of the neighbouring files, which serve both ports.
 
-use super::listener::Listener;
+use super::listener::{Listener, Lookups};
 use super::lock::Hold;
 use super::quorums::Quorums;
 use super::stage::Stage;
@@ -301,7 +301,7 @@ impl<B: RedisBackend> Database<B> {
         self.count_hidden(found.map_or(0, |found| found.hidden));
     }
 
-    /// Counts a hit or a miss. A copy does not, since its commands may run several times.
+    /// Counts a hit or a miss of the sharded port, except on the copy of a block, whose commands may run several times.
     pub(super) fn count_lookup(&self, is_hit: bool) {
         let reads = &self.listener.reads;
         if !self.is_staged() {
@@ -322,8 +322,7 @@ impl<B: RedisBackend> Database<B> {
             }
         }
 
-        self.listener.reads.hits.fetch_add(hits, Ordering::Relaxed);
-        self.listener.reads.misses.fetch_add(misses, Ordering::Relaxed);
+        self.listener.reads.record(Lookups { hits, misses });
         replies
     }
 

@@ -7,7 +7,7 @@ use super::update::Updates;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::feature::Feature;
 use bytes::Bytes;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The settings of a listener's commands.
@@ -58,6 +58,13 @@ pub(crate) struct Reads {
     pub(crate) sloppy_writes: AtomicU64,
 }
 
+/// The keyspace hits and misses of one request.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Lookups {
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+}
+
 impl Listener {
     pub(crate) fn new(policy: Policy, reads: Arc<Reads>) -> Listener {
         Listener { policy, replicas: ReplicaCount::default(), updates: Updates::default(), unproposed: Groups::default(), reads }
@@ -75,6 +82,12 @@ impl Reads {
             hidden: AtomicU64::new(0),
             sloppy_writes: AtomicU64::new(0),
         }
+    }
+
+    #[inline]
+    pub(crate) fn record(&self, lookups: Lookups) {
+        self.hits.fetch_add(lookups.hits, Ordering::Relaxed);
+        self.misses.fetch_add(lookups.misses, Ordering::Relaxed);
     }
 
     pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {

@@ -1,6 +1,7 @@
 //! The copy of a serial database on which a batch of commands runs. It records their effects, which are committed afterwards.
 
 use super::events::Event;
+use super::listener::Lookups;
 use super::wait::Wait;
 use crate::broken::mutant;
 use crate::evaluate::{evaluate_serial, typed};
@@ -41,6 +42,7 @@ pub(crate) struct Outputs {
     pub hold: Option<HoldId>,
     /// Set by a blocking command that has found nothing.
     pub wait: Option<Wait>,
+    pub lookups: Lookups,
 }
 
 /// The state of a workspace between two commands.
@@ -106,6 +108,14 @@ impl Workspace {
         typed(self.item(key), view)
     }
 
+    /// Records a keyspace hit or miss. A batch may run several times, so the statistics get it only with the request's reply.
+    pub(crate) fn count_lookup(&mut self, key: &[u8]) {
+        match self.dataset.get(key_name(key)) {
+            Some(item) if !item.has_expired(self.dataset.time_ms) => self.outputs.lookups.hits += 1,
+            _ => self.outputs.lookups.misses += 1,
+        }
+    }
+
     /// The names in a page of the keys that start with `prefix`, and the last position of that page.
     pub(crate) fn page(&mut self, page: PageRequest, prefix: &[u8]) -> (Vec<Bytes>, u64) {
         let keys = self.dataset.keys().clone();
@@ -127,6 +137,7 @@ impl Workspace {
         let time_ms = self.time_ms();
         let mut previous = None;
         if operation.returns_previous() {
+            self.count_lookup(key);
             previous = self.get(key, Value::as_string)?.cloned();
         }
         let (outcome, changes) = evaluate_serial(operation, self.item(key), time_ms)?;

@@ -10,6 +10,7 @@ use crate::ops::redis::commands::pop_arguments::popped_keys;
 use crate::ops::redis::commands::{sorted_sets, streams};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::events::Event;
+use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, Response};
 use crate::ops::redis::unsupported;
@@ -298,8 +299,14 @@ impl<B: RedisBackend> Command<B> {
         }
     }
 
-    pub(super) fn keyspace_event(&self) -> Event {
-        Event { class: self.group.event_class(), name: self.event }
+    /// Prepares a serial database for this command: sets its keyspace event, and counts a hit or miss for each key of a read.
+    pub(super) fn begin_on(&self, workspace: &mut Workspace, args: &Args) {
+        workspace.begin_command(Event { class: self.group.event_class(), name: self.event });
+        if matches!(self.handler, Handler::Read(_)) {
+            for key in self.keys(args) {
+                workspace.count_lookup(key);
+            }
+        }
     }
 
     /// The group reported by `COMMAND DOCS`.

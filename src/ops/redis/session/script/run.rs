@@ -128,7 +128,7 @@ impl Invocation {
 
     fn call_in_serial(&self, command: &Command<Detached>, run: Run<Detached>, args: Args) -> Result<CommandResult, Abort> {
         if let Some(mut workspace) = self.db.workspace() {
-            workspace.begin_command(command.keyspace_event());
+            command.begin_on(&mut workspace, &args);
         }
 
         let result = Detached::complete(run(self.db.clone(), args));

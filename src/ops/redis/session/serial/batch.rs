@@ -18,6 +18,7 @@ use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::listener::Lookups;
 use crate::ops::redis::execution::wait::Wait;
 use crate::ops::redis::execution::workspace::{Outputs, Savepoint, Workspace};
 use crate::ops::redis::response::{CommandResult, Response};
@@ -72,6 +73,7 @@ pub(super) struct Outcome {
     pub wait: Option<Wait>,
     pub hold: Option<HoldId>,
     pub has_effects: bool,
+    pub lookups: Lookups,
 }
 
 impl Outcome {
@@ -82,7 +84,7 @@ impl Outcome {
 
     /// The result of a request that has been undone.
     fn undone(response: Response) -> Outcome {
-        Outcome { reply: response.into(), wait: None, hold: None, has_effects: false }
+        Outcome { reply: response.into(), wait: None, hold: None, has_effects: false, lookups: Lookups::default() }
     }
 }
 
@@ -259,7 +261,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         }
 
         let mut workspace = self.workspace.borrow_mut();
-        let Outputs { messages, hold, wait, .. } = workspace.take_outputs();
+        let Outputs { messages, hold, wait, lookups, .. } = workspace.take_outputs();
         let has_effects = workspace.effects().len() > start.effects;
         if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
             result = Err(refusal.clone().into());
@@ -296,7 +298,7 @@ impl<B: RedisBackend> Builder<'_, B> {
             request.reply_room.give_back();
         }
         self.next_hold.number += u64::from(hold.is_some());
-        Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects })
+        Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects, lookups })
     }
 
     /// Checks the memory of a request that has run since `start`. A refusal comes with the pops whose record the request is.

@@ -77,7 +77,7 @@ impl Runner<'_> {
             return script::run_staged(self.shared, &self.db, meter, script, command, args);
         };
 
-        self.workspace.borrow_mut().begin_command(command.keyspace_event());
+        command.begin_on(&mut self.workspace.borrow_mut(), args);
         let reply = Detached::complete(run(self.db.clone(), args.clone())).unwrap_or_else(|error| error);
         meter.check_effects(&self.workspace.borrow())?;
         Ok(reply)

@@ -225,7 +225,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Attempt::Done
     }
 
-    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, .. }: Outcome) {
+    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, lookups, .. }: Outcome) {
         if let Some(wait) = wait {
             return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }
@@ -238,6 +238,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             mutant!(PopConfirmedEarly, receipt.clone().confirm());
             reply.response = Response::Held(Box::new(reply.response), receipt);
         }
+        self.shared.listener.reads.record(lookups);
         request.respond(reply);
     }
 }
