@@ -387,3 +387,24 @@ async fn an_export_rebuilds_the_serial_databases() {
     assert_replies(&mut redis, FILLED).await;
     assert_eq!(run(&cluster, "export --serial", 0).await, commands);
 }
+
+#[tokio::test]
+async fn a_refusal_at_the_sharded_port_gives_the_address_of_an_open_serial_port() {
+    let open = start("serial-advice", 1, &[]).await;
+    let closed = Cluster::new("serial-advice-closed", 1).serving(&[Frontend::Resp]).form().await;
+    let with_address = format!("(--resp-serial, at {})", open.peers[0].address_of(Frontend::Serial));
+
+    for (cluster, advice) in [(&open, with_address.as_str()), (&closed, "(--resp-serial)")] {
+        let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
+        for refused in [
+            "LPUSH jobs a",
+            "RENAME a b",
+            "MSETNX a 1 b 2",
+            "EVAL return 0",
+            "MULTI; SET a 1; SET b 2; EXEC",
+            "CONFIG SET notify-keyspace-events KEA",
+        ] {
+            assert_contains(&last_reply(&mut sharded, refused).await, &[advice]);
+        }
+    }
+}

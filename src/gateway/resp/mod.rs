@@ -23,6 +23,7 @@ mod script_host;
 mod script_pool;
 mod sentinel;
 mod serial;
+mod serial_advice;
 mod server_info;
 mod session;
 mod slow_log;
@@ -104,15 +105,16 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
     let ability = if databases.is_some() { Ability::ServeSerial } else { Ability::ServeSharded(policy.quorums) };
     let sentinel = Sentinel::new(discovery, listen, ability);
     Box::new(move |listener: TcpListener, client: LocalClient, connections_max| {
+        let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
+        let authenticator = Authenticator::new(&listener, client.clone(), options.token);
+        let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
         if let Some(databases) = &databases {
+            databases.address.get_or_init(|| public_address.as_ref().unwrap_or(&address).clone());
             // The peer answers probes before this frontend begins to serve.
             databases.usage.condition.set_loading(true);
             client.set_serial_databases(databases.clone());
         }
 
-        let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
-        let authenticator = Authenticator::new(&listener, client.clone(), options.token);
-        let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
         let global = shared.commands.clone();
         let serial_policy = policy.clone();

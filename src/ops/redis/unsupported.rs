@@ -1,10 +1,10 @@
 //! Error messages for unsupported commands, with reasons and alternatives.
 
-/// Ends a refusal that only the first port makes.
+/// Ends a refusal that only the sharded port makes. The frontend adds the port's address to each `(--resp-serial)`.
 pub(super) const SERIAL_ADVICE: &str = "The serial port (--resp-serial) has no such limit";
 /// Lists, streams and blocking pops on the first port.
 pub(super) const SERIAL_ONLY: &str =
-    "not supported on this port: lists, streams and blocking pops need the serial port, which --resp-serial opens";
+    "not supported on this port: lists, streams and blocking pops need the serial port (--resp-serial)";
 /// The commands of RedisJSON on the serial port.
 pub(super) const JSON_IN_SERIAL: &str = "serial databases have no JSON documents: use the port of --resp";
 /// FLUSHALL in a block or script on the serial port.

@@ -47,8 +47,8 @@ use inbox::Inbox;
 use notice::Notice;
 use sequencer::Sequencer;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The settings of one peer's serial databases.
@@ -79,6 +79,8 @@ pub struct SerialDatabases {
     inboxes: [Arc<Inbox>; DatabaseId::COUNT],
     pub(crate) usage: Arc<SerialUsage>,
     is_peer_stopping: AtomicBool,
+    /// The `HOST:PORT` at which clients reach the serial port, once it is open.
+    pub(crate) address: OnceLock<String>,
 }
 
 impl std::fmt::Debug for SerialDatabases {
@@ -91,7 +93,13 @@ impl SerialDatabases {
     /// Each answers requests while [`SerialDatabases::serve`] runs for it.
     pub fn new(settings: SerialSettings) -> Arc<SerialDatabases> {
         let usage = Arc::new(SerialUsage::new(settings.memory_bytes_max));
-        Arc::new(SerialDatabases { settings, inboxes: Default::default(), usage, is_peer_stopping: AtomicBool::new(false) })
+        Arc::new(SerialDatabases {
+            settings,
+            inboxes: Default::default(),
+            usage,
+            is_peer_stopping: AtomicBool::new(false),
+            address: OnceLock::new(),
+        })
     }
 
     /// Serves a database until [`SerialDatabases::stop`]. `backend` must have all rights. The time of scripts is counted in steps.
