@@ -7,7 +7,7 @@
 use super::frontend::Shared;
 use super::script_pool::Pool;
 use crate::limits;
-use crate::ops::redis::script::{Host, HostError, HostFuture, Job, Lane, Outcome};
+use crate::ops::redis::script::{Host, HostError, HostFuture, Lane, ScriptJob, ScriptOutcome};
 use crate::ops::redis::{Feature, Global, Policy, Turn};
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -140,7 +140,7 @@ impl ScriptHost {
 }
 
 impl Host for ScriptHost {
-    fn run(&self, job: Job) -> HostFuture<'_, Outcome> {
+    fn run(&self, job: ScriptJob) -> HostFuture<'_, ScriptOutcome> {
         Box::pin(match job.lane {
             Lane::Light => self.shared.scripts.light.run(job, self.light_share.clone(), self.shared.clone()),
             Lane::Heavy => self.shared.scripts.heavy.run(job, self.heavy_share.clone(), self.shared.clone()),

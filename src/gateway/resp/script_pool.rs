@@ -5,7 +5,7 @@
 
 use super::frontend;
 use crate::limits::{RESP_SCRIPT_STUCK_MS, RESP_SCRIPT_WAIT_MS_MAX};
-use crate::ops::redis::script::{Clock, HostError, Job, Lane, Outcome};
+use crate::ops::redis::script::{Clock, HostError, Lane, ScriptJob, ScriptOutcome};
 use crate::ops::redis::{Global, Policy, Shared};
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
@@ -48,9 +48,9 @@ struct State {
 }
 
 struct Task {
-    job: Job,
+    job: ScriptJob,
     frontend: Arc<frontend::Shared>,
-    reply: oneshot::Sender<Outcome>,
+    reply: oneshot::Sender<ScriptOutcome>,
     /// Gone once nobody waits for the job.
     has_started: Weak<AtomicBool>,
     _share: OwnedSemaphorePermit,
@@ -80,7 +80,12 @@ impl Pool {
     }
 
     /// Runs a job, which holds a permit of `share` until its thread is free again.
-    pub(super) async fn run(&self, job: Job, share: Arc<Semaphore>, frontend: Arc<frontend::Shared>) -> Result<Outcome, HostError> {
+    pub(super) async fn run(
+        &self,
+        job: ScriptJob,
+        share: Arc<Semaphore>,
+        frontend: Arc<frontend::Shared>,
+    ) -> Result<ScriptOutcome, HostError> {
         let running_ms_max = if job.lane == Lane::Heavy { self.heavy_ms_max } else { RESP_SCRIPT_STUCK_MS };
         let has_started = Arc::new(AtomicBool::new(false));
         let outcome = async {

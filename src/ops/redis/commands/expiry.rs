@@ -164,7 +164,7 @@ pub(crate) async fn pexpiretime(db: &Database<impl RedisBackend>, args: &[Bytes]
 
 /// Fails if the peer's clock is wrong. A block is exempt: its other commands would run, although the error means that none did.
 fn check_clock(db: &Database<impl RedisBackend>) -> Result<(), Response> {
-    if db.backend.hybrid_ms().is_some() || db.is_staged() { Ok(()) } else { Err(ErrorCode::Unavailable.reply(WRONG_CLOCK)) }
+    if db.backend.hybrid_ms().is_some() || db.is_on_copy() { Ok(()) } else { Err(ErrorCode::Unavailable.reply(WRONG_CLOCK)) }
 }
 
 /// The nearest whole number of seconds.

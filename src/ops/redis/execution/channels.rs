@@ -18,7 +18,7 @@ impl<B: RedisBackend> Database<B> {
 
         let count = || ChannelCall::CountReceivers(vec![channel.clone()]);
         let call = match mode {
-            Mode::Staged(stage) => stage.publish(message).map(|()| count())?,
+            Mode::Staged(staging) => staging.publish(message).map(|()| count())?,
             Mode::Serial(workspace) => workspace.borrow_mut().publish(message).map(|()| count())?,
             _ => ChannelCall::Publish(vec![message]),
         };

@@ -4,9 +4,9 @@
 //! `execution`, and commands use the typed reads of the neighbouring files, which serve both ports.
 
 use super::listener::{Listener, Lookups};
-use super::lock::Hold;
+use super::lock::LatestLock;
 use super::quorums::Quorums;
-use super::stage::Stage;
+use super::staging::StagingArea;
 use super::watch::Watches;
 use super::workspace::Workspace;
 use crate::broken::mutant;
@@ -45,9 +45,9 @@ pub(crate) enum Mode {
     /// Like `Direct`, but reads of the keys that EXEC could write are ordered with these watches.
     Watching(Rc<Watches>),
     /// To the backend, under the locks of their keys.
-    Locked(Hold),
+    Locked(LatestLock),
     /// To a copy of the keys, while EXEC prepares its write.
-    Staged(Rc<Stage>),
+    Staged(Rc<StagingArea>),
     /// To the copy of a serial database, while its sequencer prepares a batch.
     Serial(Rc<RefCell<Workspace>>),
 }
@@ -82,7 +82,7 @@ impl<B: RedisBackend> Backend for Database<B> {
         mutant!(TransactionUnlocked, needs_lock = false);
 
         match &self.mode {
-            Mode::Staged(stage) => stage.transact(transaction),
+            Mode::Staged(staging) => staging.transact(transaction),
             Mode::Direct | Mode::Watching(_) if needs_lock => {
                 let is_linearizable = transaction.keys().all(|key| self.is_linearizable(key));
                 self.backend.transact_locked(transaction, if is_linearizable { LockNeed::Progress } else { LockNeed::Order }).await
@@ -132,7 +132,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// True if the command runs on a copy of its keys.
-    pub(crate) fn is_staged(&self) -> bool {
+    pub(crate) fn is_on_copy(&self) -> bool {
         matches!(self.mode, Mode::Staged(_) | Mode::Serial(_))
     }
 
@@ -168,7 +168,7 @@ impl<B: RedisBackend> Database<B> {
     /// The local Unix time in milliseconds. It stands still for the commands on a copy.
     pub(crate) fn wall_ms(&self) -> u64 {
         match &self.mode {
-            Mode::Staged(stage) => stage.wall_ms(),
+            Mode::Staged(staging) => staging.wall_ms(),
             Mode::Serial(workspace) => workspace.borrow().time_ms(),
             _ => self.runtime().wall_ms(),
         }
@@ -213,7 +213,7 @@ impl<B: RedisBackend> Database<B> {
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
     pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
         match &self.mode {
-            Mode::Staged(stage) => return stage.read(key, &part),
+            Mode::Staged(staging) => return staging.read(key, &part),
             Mode::Serial(_) => return Err(RequestError::new(FailureKind::BadRequest, "this read needs the sharded port (--resp)")),
             _ => {}
         }
@@ -231,7 +231,7 @@ impl<B: RedisBackend> Database<B> {
     /// Like [`Database::peek`], but from one replica, which may be stale.
     pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
         match &self.mode {
-            Mode::Staged(stage) => stage.read(key, &part),
+            Mode::Staged(staging) => staging.read(key, &part),
             _ => Ok(Read { part, r: Quorum::Exactly(1), ..read_of(key) }.send(self).await?.into_found()),
         }
     }
@@ -304,7 +304,7 @@ impl<B: RedisBackend> Database<B> {
     /// Counts a hit or a miss of the sharded port, except on the copy of a block, whose commands may run several times.
     pub(super) fn count_lookup(&self, is_hit: bool) {
         let reads = &self.listener.reads;
-        if !self.is_staged() {
+        if !self.is_on_copy() {
             if is_hit { &reads.hits } else { &reads.misses }.fetch_add(1, Ordering::Relaxed);
         }
     }

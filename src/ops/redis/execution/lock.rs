@@ -1,4 +1,4 @@
-//! A command's hold on the locks of its keys, which order it with the Redis writes at all peers.
+//! The locks of a command's keys, which order it with the Redis writes at all peers.
 
 use super::database::{Database, Mode};
 use crate::broken::mutant;
@@ -11,12 +11,12 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 /// The latest request for a command's locks.
-pub(crate) type Hold = Rc<RefCell<LockRequest>>;
+pub(crate) type LatestLock = Rc<RefCell<LockRequest>>;
 
 /// Releases locks when dropped. It must outlive the requests that run under them.
 struct LockGuard<B: RedisBackend> {
     backend: Rc<B>,
-    hold: Hold,
+    latest: LatestLock,
     /// The commands that depend on the locks for their order.
     commands: u32,
 }
@@ -37,8 +37,8 @@ impl<B: RedisBackend> Database<B> {
     pub(crate) async fn lock_for_work(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode, work_ms_max: u32) -> Locked<B> {
         let request = LockRequest { id: self.backend.next_lock_id(), mode, keys: keys.into_iter().collect(), work_ms_max };
         let commands = u32::from(!request.keys.iter().all(|key| self.is_linearizable(key)));
-        let hold = Rc::new(RefCell::new(request.clone()));
-        let guard = LockGuard { backend: self.backend.clone(), hold: hold.clone(), commands };
+        let latest = Rc::new(RefCell::new(request.clone()));
+        let guard = LockGuard { backend: self.backend.clone(), latest: latest.clone(), commands };
 
         // The next holder's read would miss a write to a minority.
         let mut quorums = self.locked_quorums();
@@ -47,17 +47,17 @@ impl<B: RedisBackend> Database<B> {
         }
 
         self.backend.lock(request).await;
-        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(hold)) }, guard }
+        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(latest)) }, guard }
     }
 
     /// Releases the command's locks, if it has any, and waits for them again. Call it after a lost race: a holder is not notified
     /// when it loses its locks, and without them a busy writer would defeat every further attempt.
     pub(crate) async fn lock_again(&self) {
         mutant!(LostLockNotRetaken, return);
-        let Mode::Locked(hold) = &self.mode else { return };
+        let Mode::Locked(latest) = &self.mode else { return };
 
-        let request = LockRequest { id: self.backend.next_lock_id(), ..hold.borrow().clone() };
-        self.backend.unlock(hold.replace(request.clone()).id, 0);
+        let request = LockRequest { id: self.backend.next_lock_id(), ..latest.borrow().clone() };
+        self.backend.unlock(latest.replace(request.clone()).id, 0);
         self.backend.lock(request).await;
     }
 
@@ -91,6 +91,6 @@ impl<B: RedisBackend> Deref for Locked<B> {
 impl<B: RedisBackend> Drop for LockGuard<B> {
     #[inline]
     fn drop(&mut self) {
-        self.backend.unlock(self.hold.borrow().id, self.commands);
+        self.backend.unlock(self.latest.borrow().id, self.commands);
     }
 }

@@ -49,7 +49,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// Like [`Database::peek`].
     pub(super) async fn peek_members(&self, key: &Bytes, mut query: MemberQuery) -> Result<Queried, RequestError> {
-        if self.is_staged() || self.is_linearizable(key) {
+        if self.is_on_copy() || self.is_linearizable(key) {
             return Ok(Queried::Whole(self.peek(key, Part::Whole).await?));
         }
 

@@ -2,7 +2,8 @@
 //!
 //! `operation` chooses how a write is committed. Every write holds a `lock` on its key: a plain one through `update`, a transaction
 //! through `Database::transact`. Only a listener with small `quorums` writes without locks. `optimistic` runs several steps on a
-//! `stage`, which is a copy of their keys, and commits them as one write. In a serial database, every command runs on a `workspace`.
+//! `staging` area, which is a copy of their keys, and commits them as one write. In a serial database, every command runs on a
+//! `workspace`.
 //!
 //! Commands do not know which port they serve. Where the ports differ, a method of `Database` or `Collection` has both forms, in a
 //! file named after its subject, such as `strings`, `sorted_sets`, `rename` or `scan`.
@@ -34,7 +35,7 @@ mod replace;
 mod scan;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
-pub(super) mod stage;
+pub(super) mod staging;
 pub(super) mod strings;
 mod take;
 mod update;

@@ -183,8 +183,8 @@ async fn upload(
     prefix: Option<Manifest>,
     data: Bytes,
 ) -> Result<Applied, RequestError> {
-    if let Mode::Staged(stage) = &db.mode {
-        return Err(stage.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
+    if let Mode::Staged(staging) = &db.mode {
+        return Err(staging.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }
 
     let locked = db.lock_unless_held(&publication.operation.key).await;

@@ -52,8 +52,8 @@ impl Job for Unproposed {
         let key = &keys[0];
         let sample = Part::Sample(jobs.iter().flat_map(|job| job.0.paths()).collect());
         let evaluate_all = async |copy: &Database<_>| {
-            let Mode::Staged(stage) = &copy.mode else { unreachable!("it is a copy") };
-            Ok(Vec::from_iter(jobs.iter().map(|job| stage.run(key, &job.0))))
+            let Mode::Staged(staging) = &copy.mode else { unreachable!("it is a copy") };
+            Ok(Vec::from_iter(jobs.iter().map(|job| staging.run(key, &job.0))))
         };
         let results = run_on_copy(db, key, sample, evaluate_all).await?;
 

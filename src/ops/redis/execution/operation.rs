@@ -30,13 +30,13 @@ impl<B: RedisBackend> Database<B> {
     }
 
     fn writes_plainly(&self, key: &[u8]) -> bool {
-        mutant!(LinearizableWritePlain, return !self.is_staged());
-        !self.is_staged() && !self.is_linearizable(key)
+        mutant!(LinearizableWritePlain, return !self.is_on_copy());
+        !self.is_on_copy() && !self.is_linearizable(key)
     }
 
     async fn run_atomically(&self, key: &Bytes, operation: Operation) -> CommandResult {
         let result = match &self.mode {
-            Mode::Staged(stage) => stage.run(key, &operation),
+            Mode::Staged(staging) => staging.run(key, &operation),
             _ => self.propose(key, operation.clone()).await,
         };
 
@@ -46,7 +46,7 @@ impl<B: RedisBackend> Database<B> {
                 outcome_reply(&operation, outcome, previous)
             }
             (Err(error), Operation::Append(suffix)) if is_too_large(&error) => Box::pin(objects::append(self, key, suffix)).await,
-            (Err(error), _) if !self.is_staged() && needs_block(&error, &operation) => {
+            (Err(error), _) if !self.is_on_copy() && needs_block(&error, &operation) => {
                 Box::pin(older_proposer::run(self, key, operation)).await
             }
             (Err(error), _) => Err(error.into()),

@@ -10,7 +10,7 @@
 //! it start over. It returns the values that it found, and the commands run again on those values to compute their replies.
 
 use super::database::{Database, Mode};
-use super::stage::Stage;
+use super::staging::StagingArea;
 use super::watch::Watched;
 use crate::broken::mutant;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
@@ -106,7 +106,7 @@ pub(crate) async fn try_on_copy<B: RedisBackend, T>(
     let keys = std::slice::from_ref(key);
     let watched = &Watched::new();
     let plan = Plan { keys, sample, watched, may_guard_types: false, attempts_max };
-    match run(db, plan, async |copy: &Rc<Database<B>>, _: &Stage| command(copy).await).await {
+    match run(db, plan, async |copy: &Rc<Database<B>>, _: &StagingArea| command(copy).await).await {
         Err(NotRun::TooLarge(reason)) => Err(RequestError::new(FailureKind::TooLarge, reason).into()),
         Err(NotRun::Contended) => Ok(None),
         result => result?.map(Some),
@@ -117,7 +117,7 @@ pub(crate) async fn try_on_copy<B: RedisBackend, T>(
 pub(crate) async fn run<B: RedisBackend, T>(
     db: &Database<B>,
     Plan { keys, sample, watched, mut may_guard_types, attempts_max }: Plan<'_>,
-    program: impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
+    program: impl AsyncFn(&Rc<Database<B>>, &StagingArea) -> T,
 ) -> Result<T, NotRun> {
     let mut attempts = Attempts::new(attempts_max, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
     let mut unconfirmed = match keys {
@@ -156,9 +156,9 @@ pub(crate) async fn run<B: RedisBackend, T>(
                 let lost = |_| {
                     NotRun::Failed(ErrorCode::Unknown.reply("the block ran, but its keys are too large to compute its replies"))
                 };
-                let replay = async |copy: &Rc<Database<B>>, stage: &Stage| {
-                    stage.mark_committed();
-                    program(copy, stage).await
+                let replay = async |copy: &Rc<Database<B>>, staging: &StagingArea| {
+                    staging.mark_committed();
+                    program(copy, staging).await
                 };
                 return Ok(stage(db, &found, &replay).await.map_err(lost)?.output);
             }
@@ -201,16 +201,17 @@ async fn read_one_replica(db: &Database<impl RedisBackend>, key: &Bytes) -> Opti
 async fn stage<B: RedisBackend, T>(
     db: &Database<B>,
     snapshot: &Snapshot,
-    program: &impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
+    program: &impl AsyncFn(&Rc<Database<B>>, &StagingArea) -> T,
 ) -> Result<Staged<T>, NotRun> {
     let values = snapshot.iter().map(|(key, result)| (key.clone(), result.previous.clone())).collect();
-    let stage = Stage::new(values, db.wall_ms(), db.script_time_ms()).map_err(|failure| NotRun::TooLarge(failure.message))?;
-    let stage = Rc::new(stage);
+    let staging =
+        StagingArea::new(values, db.wall_ms(), db.script_time_ms()).map_err(|failure| NotRun::TooLarge(failure.message))?;
+    let staging = Rc::new(staging);
 
-    let output = program(&Rc::new(db.in_mode(Mode::Staged(stage.clone()))), &stage).await;
-    match stage.refusal() {
+    let output = program(&Rc::new(db.in_mode(Mode::Staged(staging.clone()))), &staging).await;
+    match staging.refusal() {
         Some(reason) => Err(NotRun::TooLarge(reason.clone())),
-        None => Ok(Staged { output, writes: stage.take_writes(), has_error: stage.has_error() }),
+        None => Ok(Staged { output, writes: staging.take_writes(), has_error: staging.has_error() }),
     }
 }
 

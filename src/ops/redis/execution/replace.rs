@@ -36,9 +36,9 @@ fn parts<T>(members: Vec<T>, bytes_of: fn(&T) -> usize) -> impl Iterator<Item = 
 impl<B: RedisBackend> Database<B> {
     /// Runs the steps of a command on a copy, and undoes its writes if it fails, as a step can at a limit of the first port.
     pub(crate) async fn all_or_nothing<T>(&self, steps: impl Future<Output = Result<T, Response>>) -> Result<T, Response> {
-        let Mode::Staged(stage) = &self.mode else { return steps.await };
-        let savepoint = stage.savepoint();
-        steps.await.inspect_err(|_| stage.roll_back(savepoint))
+        let Mode::Staged(staging) = &self.mode else { return steps.await };
+        let savepoint = staging.savepoint();
+        steps.await.inspect_err(|_| staging.roll_back(savepoint))
     }
 
     /// Replaces a key with a value that does not expire. An empty collection deletes it.
@@ -96,7 +96,7 @@ impl<B: RedisBackend> Database<B> {
         };
 
         let write = async |copy: &Database<B>| copy.all_or_nothing(copy.recreate(key, &operations, expiry, may_replace)).await;
-        if self.is_staged() {
+        if self.is_on_copy() {
             return write(self).await;
         }
         let locked = self.lock_unless_held(key).await;

@@ -80,7 +80,7 @@ async fn take<B: RedisBackend, R: Removal>(
     query: &R,
     removed: &mut Vec<R::Member>,
 ) -> Result<(), Response> {
-    if db.is_staged() {
+    if db.is_on_copy() {
         removed.extend(take_from_copy(db, key, query, &[]).await?);
         return Ok(());
     }

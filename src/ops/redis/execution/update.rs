@@ -29,7 +29,7 @@ pub(super) struct Updates {
     recent: Box<[Cell<Recent>]>,
 }
 
-/// A tag from the hash of an update's key and kind.
+/// A tag from the hash of an update's key and class.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Recent {
     #[default]
@@ -194,7 +194,7 @@ impl Job for Operation {
     type Error = Response;
 
     fn combines_with(&self, other: &Operation) -> bool {
-        self.kind() == other.kind()
+        self.merge_class() == other.merge_class()
     }
 
     fn bytes(&self) -> usize {
@@ -216,38 +216,57 @@ impl Job for Operation {
     }
 }
 
+/// Updates of one class can be merged, and fail for the same reasons.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MergeClass {
+    PutPermanent,
+    PutKeepingExpiry,
+    PutWithExpiry,
+    Decrement,
+    Increment,
+    AddMembers,
+    RemoveMembers,
+    SetFields,
+    RemoveFields,
+    Delete,
+    ExpireLater,
+    ExpireNow,
+    Persist,
+    SetScores,
+    RemoveScores,
+}
+
 impl Operation {
     /// Equal for the updates that can be merged.
     #[inline]
     fn hash(&self, key: &[u8]) -> u64 {
-        XxHash3_64::oneshot(key).wrapping_add(self.kind())
+        XxHash3_64::oneshot(key).wrapping_add(self.merge_class() as u64)
     }
 
-    /// Updates of one kind can be merged, and fail for the same reasons.
     #[inline]
-    fn kind(&self) -> u64 {
+    fn merge_class(&self) -> MergeClass {
         match self {
-            Operation::Put(_, Expiry::Never) => 0,
-            Operation::Put(_, Expiry::Keep) => 1,
-            Operation::Put(..) => 2,
+            Operation::Put(_, Expiry::Never) => MergeClass::PutPermanent,
+            Operation::Put(_, Expiry::Keep) => MergeClass::PutKeepingExpiry,
+            Operation::Put(..) => MergeClass::PutWithExpiry,
             // If the sum of amounts with one sign fits, so does each step.
-            Operation::Add(..0) => 3,
-            Operation::Add(_) => 4,
-            Operation::AddMembers(_) => 5,
-            Operation::RemoveMembers(_) => 6,
-            Operation::SetFields(_) => 7,
-            Operation::RemoveFields(_) => 8,
-            Operation::Delete => 9,
-            Operation::ExpireAfter(_) | Operation::ExpireAt { is_past: false, .. } => 10,
-            Operation::ExpireAt { is_past: true, .. } => 11,
-            Operation::Persist => 12,
-            Operation::SetScores(_) => 13,
-            Operation::RemoveScores(_) => 14,
+            Operation::Add(..0) => MergeClass::Decrement,
+            Operation::Add(_) => MergeClass::Increment,
+            Operation::AddMembers(_) => MergeClass::AddMembers,
+            Operation::RemoveMembers(_) => MergeClass::RemoveMembers,
+            Operation::SetFields(_) => MergeClass::SetFields,
+            Operation::RemoveFields(_) => MergeClass::RemoveFields,
+            Operation::Delete => MergeClass::Delete,
+            Operation::ExpireAfter(_) | Operation::ExpireAt { is_past: false, .. } => MergeClass::ExpireLater,
+            Operation::ExpireAt { is_past: true, .. } => MergeClass::ExpireNow,
+            Operation::Persist => MergeClass::Persist,
+            Operation::SetScores(_) => MergeClass::SetScores,
+            Operation::RemoveScores(_) => MergeClass::RemoveScores,
             _ => unreachable!("{self:?} is not plain"),
         }
     }
 
-    /// The update that has the effect of this one and then another of its kind. `None` if a sum overflows.
+    /// The update that has the effect of this one and then another of its class. `None` if a sum overflows.
     fn then(mut self, next: &Operation) -> Option<Operation> {
         match (&mut self, next) {
             (Operation::Add(sum), Operation::Add(amount)) => *sum = sum.checked_add(*amount)?,

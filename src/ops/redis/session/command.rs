@@ -23,7 +23,7 @@ use std::sync::OnceLock;
 pub type Args = SmallVec<[Bytes; 4]>;
 
 /// The handler of a command on keys.
-pub(super) type Run<B> = fn(Rc<Database<B>>, Args) -> CommandFuture;
+pub(super) type HandlerFn<B> = fn(Rc<Database<B>>, Args) -> CommandFuture;
 
 /// A Redis command, supported or not.
 pub(crate) struct Command<B> {
@@ -82,17 +82,17 @@ pub(super) enum Handler<B> {
     /// The frontend runs it.
     Local(Local),
     /// Reads its keys.
-    Read(Run<B>),
+    Read(HandlerFn<B>),
     /// Writes its keys.
-    Write(Run<B>),
+    Write(HandlerFn<B>),
     /// Runs or manages scripts, if [`Feature::Scripts`] is allowed. The commands of a script are authorized as it calls them.
     Script,
     /// Publishes, or counts subscribers.
-    Channel(Run<B>),
+    Channel(HandlerFn<B>),
     /// Scans the key space.
-    Scan(Run<B>),
+    Scan(HandlerFn<B>),
     /// Deletes all keys, if [`Feature::Flush`] is allowed.
-    Flush(Run<B>),
+    Flush(HandlerFn<B>),
     /// Controls a MULTI block. It only reads its own keys.
     Transaction(Control),
     /// Unsupported; holds the error message.
@@ -101,7 +101,7 @@ pub(super) enum Handler<B> {
 
 impl<B> Handler<B> {
     /// The function of a command that needs only a database.
-    pub(super) fn function(&self) -> Option<Run<B>> {
+    pub(super) fn function(&self) -> Option<HandlerFn<B>> {
         match *self {
             Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) | Handler::Scan(run) | Handler::Flush(run) => {
                 Some(run)

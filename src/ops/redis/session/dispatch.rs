@@ -1,6 +1,6 @@
 //! Checks a connection's commands, and starts or queues them.
 
-use super::command::{Args, Command, Handler, Local, Run};
+use super::command::{Args, Command, Handler, HandlerFn, Local};
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
 use super::property::Flag;
@@ -271,7 +271,7 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
 }
 
 /// Creates the future of a command that needs no block. A write that returns a large value waits for memory at the peer's port.
-fn run_alone<B: RedisBackend>(db: Rc<Database<B>>, command: &Command<B>, run: Run<B>, args: Args) -> CommandFuture {
+fn run_alone<B: RedisBackend>(db: Rc<Database<B>>, command: &Command<B>, run: HandlerFn<B>, args: Args) -> CommandFuture {
     if command.may_write() || command.has(Flag::Publishes) {
         return run(db, args);
     }

@@ -13,7 +13,7 @@ use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::execution::combine::Job;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::optimistic::{self, NotRun, Plan};
-use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::execution::staging::StagingArea;
 use crate::ops::redis::execution::watch::Watched;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::{Args, Command, Handler};
@@ -154,30 +154,30 @@ impl Block {
     }
 
     /// Runs the commands' usual handlers on a copy of their keys. Requires: the block has no scripts.
-    async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
-        let mut replies = Replies::new(self.has_room || stage.is_committed());
-        let savepoint = stage.savepoint();
-        for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
+    async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, staging: &StagingArea) -> Response {
+        let mut replies = Replies::new(self.has_room || staging.is_committed());
+        let savepoint = staging.savepoint();
+        for (command, args) in self.commands::<B>().take_while(|_| staging.refusal().is_none()) {
             let (Handler::Read(run) | Handler::Write(run) | Handler::Channel(run)) = command.handler else {
                 unreachable!("{} has no keys", command.name)
             };
 
             // Staged commands on keys never wait, so without a yield they would starve the thread's other tasks.
-            if stage.begin_command(command.keys(args)) {
+            if staging.begin_command(command.keys(args)) {
                 copy.runtime().yield_now().await;
             }
-            let reply = run(copy.clone(), args.clone()).await.unwrap_or_else(|error| stage.record_error(error));
-            if stage.is_committed() {
+            let reply = run(copy.clone(), args.clone()).await.unwrap_or_else(|error| staging.record_error(error));
+            if staging.is_committed() {
                 replies.push_committed(reply);
             } else if let Err(abort) = replies.push(reply) {
-                stage.roll_back(savepoint);
-                return stage.record_error(abort.into());
+                staging.roll_back(savepoint);
+                return staging.record_error(abort.into());
             }
         }
 
         let mut progress = self.progress.borrow_mut();
-        progress.messages = stage.take_messages();
-        replies.finish(stage, &mut progress)
+        progress.messages = staging.take_messages();
+        replies.finish(staging, &mut progress)
     }
 }
 
@@ -213,14 +213,14 @@ async fn commit_all<B: RedisBackend>(
     let sample = members.unwrap_or_else(Part::whole_sample);
     let may_guard_types = watched.is_empty() && blocks.iter().all(Block::depends_only_on_types::<B>);
 
-    let program = async |copy: &Rc<Database<B>>, stage: &Stage| {
+    let program = async |copy: &Rc<Database<B>>, staging: &StagingArea| {
         if blocks.iter().any(Block::has_scripts) {
-            return Box::pin(offload::stage_all(copy, stage, blocks)).await;
+            return Box::pin(offload::stage_all(copy, staging, blocks)).await;
         }
 
         let mut replies = Vec::with_capacity(blocks.len());
         for block in blocks {
-            replies.push(block.stage(copy, stage).await);
+            replies.push(block.stage(copy, staging).await);
         }
         replies
     };

@@ -8,7 +8,7 @@ use crate::message::Manifest;
 use crate::message::channel::Published;
 use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::execution::database::{Database, Mode};
-use crate::ops::redis::execution::stage::{Effects, Origin, Savepoint, Stage};
+use crate::ops::redis::execution::staging::{Origin, Savepoint, StagedWrites, StagingArea};
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::{Args, Command, Handler};
 use crate::ops::redis::session::script::{self, Abort, Clock, Detached, Fetched, Lane, Meter, Script};
@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// One attempt of the blocks that share a commit.
-pub(crate) struct Job {
+pub(crate) struct ScriptJob {
     pub(crate) lane: Lane,
     pub(super) origin: Origin,
     pub(super) programs: Vec<Program>,
@@ -55,23 +55,23 @@ pub(super) struct Progress {
     pub unfit_bytes: Option<usize>,
     /// Those of the latest attempt.
     pub messages: Vec<Published>,
-    /// See [`Outcome::hold_until_committed`].
+    /// See [`ScriptOutcome::hold_until_committed`].
     _reservation: Option<Arc<dyn Send + Sync>>,
 }
 
-/// The result of a [`Job`].
+/// The result of a [`ScriptJob`].
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub(crate) struct ScriptOutcome {
     /// One for each block.
     pub(super) replies: Vec<(Response, Progress)>,
-    pub(super) effects: Effects,
+    pub(super) effects: StagedWrites,
     /// If set, the rest is void, and the job must run again with this object.
     pub(super) missing_object: Option<Manifest>,
     /// The channels for which PUBLISH has replied 0, because their receivers had not been counted.
     pub(super) uncounted: BTreeSet<Bytes>,
 }
 
-impl Outcome {
+impl ScriptOutcome {
     /// The size of its replies and messages.
     pub(crate) fn bytes(&self) -> usize {
         self.replies
@@ -88,38 +88,38 @@ impl Outcome {
     }
 }
 
-impl Job {
+impl ScriptJob {
     /// `shared` is the state of the calling thread.
-    pub(crate) fn run(mut self, shared: &Rc<Shared>, clock: Rc<dyn Clock>) -> Outcome {
-        let stage = Rc::new(self.origin.stage());
-        let mut outcome = Outcome::default();
+    pub(crate) fn run(mut self, shared: &Rc<Shared>, clock: Rc<dyn Clock>) -> ScriptOutcome {
+        let staging = Rc::new(self.origin.staging());
+        let mut outcome = ScriptOutcome::default();
 
         for mut program in std::mem::take(&mut self.programs) {
             let backend = Detached::new(
                 program.authorizer.clone(),
                 program.seed,
-                stage.wall_ms(),
+                staging.wall_ms(),
                 self.cluster_protocol,
                 self.fetched.clone(),
             );
-            let db = Rc::new(Database::new(backend, shared.listener.clone()).in_mode(Mode::Staged(stage.clone())));
+            let db = Rc::new(Database::new(backend, shared.listener.clone()).in_mode(Mode::Staged(staging.clone())));
 
-            let savepoint = stage.savepoint();
-            let mut result = self.run_program(&mut program, shared, &db, &stage, &clock);
+            let savepoint = staging.savepoint();
+            let mut result = self.run_program(&mut program, shared, &db, &staging, &clock);
             match (db.backend.missing_object.get(), self.lane) {
                 (Some(_), Lane::Light) => result = Err(Abort::LargeValue),
                 (Some(object), Lane::Heavy) => outcome.missing_object = Some(object.clone()),
                 (None, _) => {}
             }
             if let Err(abort) = &result {
-                undo(&stage, savepoint);
+                undo(&staging, savepoint);
                 // Any other failure is the same in both lanes, and may not recur on newer values.
                 if abort.is_exhaustion() {
                     program.progress.failure = Some(abort.clone());
                 }
             }
 
-            program.progress.messages = stage.take_messages();
+            program.progress.messages = staging.take_messages();
             outcome.uncounted.extend(db.backend.uncounted.take());
 
             let reply = result.unwrap_or_else(Response::from);
@@ -127,7 +127,7 @@ impl Job {
             outcome.replies.push((reply, program.progress));
         }
 
-        outcome.effects = stage.take_effects();
+        outcome.effects = staging.take_effects();
         outcome
     }
 
@@ -136,7 +136,7 @@ impl Job {
         program: &mut Program,
         shared: &Shared,
         db: &Rc<Database<Detached>>,
-        stage: &Rc<Stage>,
+        staging: &Rc<StagingArea>,
         clock: &Rc<dyn Clock>,
     ) -> Result<Response, Abort> {
         if let Some(abort) = &program.progress.failure {
@@ -147,12 +147,12 @@ impl Job {
         let mut result_bytes = 0;
         let result_bytes_max = self.room_bytes.clamp(RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN, self.result_bytes_max);
         let meter = Meter::start(self.lane, shared.allowance(), clock.clone());
-        for args in program.commands.iter().take_while(|_| stage.refusal().is_none()) {
+        for args in program.commands.iter().take_while(|_| staging.refusal().is_none()) {
             meter.check()?;
 
             let command = Command::<Detached>::of(args);
             if let Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) = command.handler {
-                stage.begin_command(command.keys(args));
+                staging.begin_command(command.keys(args));
                 replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error))?;
                 continue;
             }
@@ -164,11 +164,11 @@ impl Job {
             }
             replies.push_result(reply)?;
         }
-        Ok(replies.finish(stage, &mut program.progress))
+        Ok(replies.finish(staging, &mut program.progress))
     }
 }
 
-fn undo(stage: &Stage, savepoint: Savepoint) {
+fn undo(staging: &StagingArea, savepoint: Savepoint) {
     mutant!(AbortedScriptWrites, return);
-    stage.roll_back(savepoint);
+    staging.roll_back(savepoint);
 }

@@ -36,7 +36,7 @@ use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 pub(super) use block::Block;
 use bytes::Bytes;
-pub(crate) use job::{Job, Outcome};
+pub(crate) use job::{ScriptJob, ScriptOutcome};
 pub(super) use replies::Replies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,21 +1,21 @@
 //! Sends blocks with scripts to a host as a job, and takes over its outcome.
 
 use super::Block;
-use super::job::{Job, Program};
+use super::job::{Program, ScriptJob};
 use crate::limits::{RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
 use crate::message::Manifest;
 use crate::message::channel::ChannelCall;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::execution::staging::StagingArea;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::{Abort, CountingClock, Fetched, Lane, Objects};
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use std::rc::Rc;
 
-/// Runs blocks of one lane on a new stage, and returns a reply for each.
-pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block]) -> Vec<Response> {
+/// Runs blocks of one lane on a new staging area, and returns a reply for each.
+pub(super) async fn stage_all(db: &Database<impl RedisBackend>, staging: &StagingArea, blocks: &[Block]) -> Vec<Response> {
     let env = &blocks[0].env;
     let mut fetched = Fetched::default();
     loop {
@@ -25,7 +25,7 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
             return errors;
         }
 
-        let job = job_of(db, stage, blocks, fetched.clone());
+        let job = job_of(db, staging, blocks, fetched.clone());
         let result = match &env.script_host {
             Some(host) => host.run(job).await.map_err(Abort::from),
             None => Ok(job.run(&env.shared, Rc::new(CountingClock::default()))),
@@ -57,7 +57,7 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
             }
         }
 
-        stage.adopt(outcome.effects);
+        staging.adopt(outcome.effects);
         let mut replies = Vec::with_capacity(blocks.len());
         for (block, (reply, progress)) in blocks.iter().zip(outcome.replies) {
             block.progress.replace(progress);
@@ -67,7 +67,7 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, b
     }
 }
 
-fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], fetched: Fetched) -> Job {
+fn job_of(db: &Database<impl RedisBackend>, staging: &StagingArea, blocks: &[Block], fetched: Fetched) -> ScriptJob {
     let lane = blocks[0].lane;
     let result_bytes_max = match lane {
         Lane::Light => RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX,
@@ -83,10 +83,10 @@ fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], fet
         has_room: block.has_room,
         progress: block.progress.borrow().clone(),
     });
-    Job {
+    ScriptJob {
         lane,
         cluster_protocol: db.backend.cluster_protocol(),
-        origin: stage.hand_over(),
+        origin: staging.hand_over(),
         programs: programs.collect(),
         fetched,
         result_bytes_max,

@@ -6,7 +6,7 @@
 use super::job::Progress;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::ops::redis::error::ErrorCode;
-use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::execution::staging::StagingArea;
 use crate::ops::redis::reply_budget::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Abort;
@@ -61,16 +61,16 @@ impl Replies {
         self.push(result)
     }
 
-    /// The reply of a block that has run on this stage. If replies have been dropped, the stage refuses to commit.
-    pub(super) fn finish(self, stage: &Stage, progress: &mut Progress) -> Response {
+    /// The reply of a block that has run on this staging area. If replies have been dropped, the staging area refuses to commit.
+    pub(super) fn finish(self, staging: &StagingArea, progress: &mut Progress) -> Response {
         if self.bytes > self.room_bytes {
             progress.unfit_bytes = Some(self.bytes.min(RESP_RESPONSE_BYTES_MAX));
-            stage.refuse("its replies need room".into());
+            staging.refuse("its replies need room".into());
         }
         self.into_array()
     }
 
-    /// Requires: they have room, or the stage has been told.
+    /// Requires: they have room, or the staging area has been told.
     pub fn into_array(self) -> Response {
         Response::Array(self.items)
     }

@@ -1,6 +1,6 @@
 //! The threads and the memory that a frontend provides for scripts.
 
-use super::{Job, Outcome};
+use super::{ScriptJob, ScriptOutcome};
 use std::cell::Cell;
 use std::pin::Pin;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) type HostFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, HostEr
 /// Runs the scripts of one connection. Without a host they run inline, and deterministically.
 pub(crate) trait Host {
     /// Runs a job on another thread.
-    fn run(&self, job: Job) -> HostFuture<'_, Outcome>;
+    fn run(&self, job: ScriptJob) -> HostFuture<'_, ScriptOutcome>;
 
     /// Waits until the calling command may use the heavy lane. It must hold no locks, and call [`Host::end_heavy`] afterwards.
     fn begin_heavy(&self) -> HostFuture<'_, ()>;

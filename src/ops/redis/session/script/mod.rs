@@ -24,7 +24,7 @@ mod run;
 mod values;
 mod vm;
 
-pub(crate) use super::multi::{Job, Outcome};
+pub(crate) use super::multi::{ScriptJob, ScriptOutcome};
 pub(super) use abort::Abort;
 pub(super) use cache::{Cache, Script};
 pub(super) use detached::{Detached, Fetched, Objects};

@@ -7,9 +7,9 @@ use crate::message::{DatabaseId, key_name};
 use crate::ops::redis::allowance::ScriptUsage;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
-use crate::ops::redis::execution::stage::Stage;
+use crate::ops::redis::execution::staging::StagingArea;
 use crate::ops::redis::response::{CommandResult, Response};
-use crate::ops::redis::session::command::{Args, Command, Handler, Local, Run};
+use crate::ops::redis::session::command::{Args, Command, Handler, HandlerFn, Local};
 use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::select::{parse_database, qualify_keys};
 use crate::ops::redis::unsupported;
@@ -94,7 +94,7 @@ impl Invocation {
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
             Handler::Local(Local::Time) => {
                 let time_ms =
-                    self.stage().map_or(Some(self.db.wall_ms()), |stage| stage.script_time_ms).ok_or(Abort::WrongClock)?;
+                    self.staging().map_or(Some(self.db.wall_ms()), |staging| staging.script_time_ms).ok_or(Abort::WrongClock)?;
                 return Ok(Ok(Response::time(time_ms)));
             }
             Handler::Local(Local::Ping | Local::Echo) => {
@@ -111,22 +111,22 @@ impl Invocation {
             _ => return lacking(NOT_ALLOWED),
         };
 
-        let Some(stage) = self.stage() else { return self.call_in_serial(command, run, args) };
+        let Some(staging) = self.staging() else { return self.call_in_serial(command, run, args) };
         if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
             let name = key_name(key);
             return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
         }
 
-        stage.begin_command(command.keys(&args));
+        staging.begin_command(command.keys(&args));
         let result = Detached::complete(run(self.db.clone(), args));
-        stage.refusal().map_or(Ok(result), |reason| Err(Abort::TooLarge(reason.clone())))
+        staging.refusal().map_or(Ok(result), |reason| Err(Abort::TooLarge(reason.clone())))
     }
 
-    fn stage(&self) -> Option<&Stage> {
-        if let Mode::Staged(stage) = &self.db.mode { Some(stage) } else { None }
+    fn staging(&self) -> Option<&StagingArea> {
+        if let Mode::Staged(staging) = &self.db.mode { Some(staging) } else { None }
     }
 
-    fn call_in_serial(&self, command: &Command<Detached>, run: Run<Detached>, args: Args) -> Result<CommandResult, Abort> {
+    fn call_in_serial(&self, command: &Command<Detached>, run: HandlerFn<Detached>, args: Args) -> Result<CommandResult, Abort> {
         if let Some(mut workspace) = self.db.workspace() {
             command.begin_on(&mut workspace, &args);
         }

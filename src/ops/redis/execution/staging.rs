@@ -27,7 +27,7 @@ const MERGED_BYTES_MAX: usize = 64 << 10;
 /// The work after which other tasks get a turn. Each turn extends the hold on the locks.
 const TURN_BYTES: usize = 64 << 10;
 
-pub(crate) struct Stage {
+pub(crate) struct StagingArea {
     /// The keys as they were read.
     values: Arc<[(Bytes, Option<Found>)]>,
     copy: RefCell<DryRun>,
@@ -50,16 +50,16 @@ pub(crate) struct Stage {
     pub(crate) script_time_ms: Option<u64>,
 }
 
-/// The start of a stage, from which another thread makes its own.
+/// The start of a staging area, from which another thread makes its own.
 pub(crate) struct Origin {
     values: Arc<[(Bytes, Option<Found>)]>,
     wall_ms: u64,
     script_time_ms: Option<u64>,
 }
 
-/// The effects of the commands on a stage that was made from an [`Origin`].
+/// The effects of the commands on a staging area that was made from an [`Origin`].
 #[derive(Default)]
-pub(crate) struct Effects {
+pub(crate) struct StagedWrites {
     writes: Vec<(Bytes, StepWrite)>,
     refusal: Option<String>,
 }
@@ -73,22 +73,22 @@ pub(crate) struct Savepoint {
 }
 
 impl Origin {
-    pub(crate) fn stage(&self) -> Stage {
-        Stage::new(self.values.clone(), self.wall_ms, self.script_time_ms).expect("the same values have been copied before")
+    pub(crate) fn staging(&self) -> StagingArea {
+        StagingArea::new(self.values.clone(), self.wall_ms, self.script_time_ms).expect("the same values have been copied before")
     }
 }
 
-impl Stage {
+impl StagingArea {
     /// Fails if a document exceeds the limits.
     pub(super) fn new(
         values: Arc<[(Bytes, Option<Found>)]>,
         wall_ms: u64,
         script_time_ms: Option<u64>,
-    ) -> Result<Stage, RequestError> {
+    ) -> Result<StagingArea, RequestError> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
         let wall_ms = copy.borrow().wall_ms();
 
-        Ok(Stage {
+        Ok(StagingArea {
             values,
             copy,
             writes: RefCell::default(),
@@ -113,18 +113,18 @@ impl Stage {
         self.is_committed.get()
     }
 
-    /// Frees the copy, since many stages may be waiting for a thread. Requires: no command runs on this stage, before or after.
+    /// Frees the copy, since many staging areas may be waiting for a thread. Requires: no command runs on this staging area, before or after.
     pub(crate) fn hand_over(&self) -> Origin {
         self.copy.replace(copy_of(&[], self.wall_ms).expect("no values exceed no limit"));
         Origin { values: self.values.clone(), wall_ms: self.wall_ms, script_time_ms: self.script_time_ms }
     }
 
-    pub(crate) fn take_effects(&self) -> Effects {
-        Effects { writes: self.writes.take(), refusal: self.refusal().cloned() }
+    pub(crate) fn take_effects(&self) -> StagedWrites {
+        StagedWrites { writes: self.writes.take(), refusal: self.refusal().cloned() }
     }
 
-    /// Takes over the effects of the stage that was made from [`Stage::hand_over`].
-    pub(crate) fn adopt(&self, effects: Effects) {
+    /// Takes over the effects of the staging area that was made from [`StagingArea::hand_over`].
+    pub(crate) fn adopt(&self, effects: StagedWrites) {
         self.writes.replace(effects.writes);
         if let Some(reason) = effects.refusal {
             self.refuse(reason);
