@@ -7,7 +7,7 @@ use crate::message::{Change, Expiry};
 pub(crate) struct Evaluation {
     /// `None` if there is nothing to write.
     pub edit: Option<Edit>,
-    /// It holds once the edit is committed.
+    /// The operation's result, which holds once the edit is committed.
     pub outcome: Outcome,
 }
 

@@ -13,7 +13,7 @@ pub(super) fn put(key: &KeyView<'_>, value: &Bytes, expiry: Expiry) -> Evaluatio
     Evaluation::write(Change::Put(Body::Bytes(value.clone())), expiry.clamped(key.wall_ms), Outcome::Stored)
 }
 
-/// It writes even if the key is missing, which removes the versions that have expired.
+/// A delete writes even if the key is missing, which removes the versions that have expired.
 pub(super) fn delete(key: &KeyView<'_>) -> Evaluation {
     Evaluation::remove(Change::DELETE_KEY, Outcome::Flag(key.may_exist()))
 }

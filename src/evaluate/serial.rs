@@ -105,7 +105,7 @@ impl<'a> Key<'a> {
         Outcome::Stored
     }
 
-    /// It writes even if the key is missing, which drops its holds.
+    /// A delete writes even if the key is missing, which drops its holds.
     fn delete(&mut self) -> Outcome {
         self.write(KeyChange::Delete, Outcome::Flag(self.item.is_some()))
     }

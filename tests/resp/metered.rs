@@ -20,7 +20,7 @@ pub struct Metered {
 pub struct OrderWatch {
     stalls: StallWatch,
     peers: Vec<usize>,
-    /// Their count when the round began.
+    /// The peers' count of unordered writes when the round began.
     unordered: u64,
 }
 

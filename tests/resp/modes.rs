@@ -5,7 +5,7 @@ use crate::resp_client::Redis;
 use henge::message::{PatchBody, Put, Update};
 use serde_json::json;
 
-/// Each creates one kind of value. In all commands, `#` stands for the key.
+/// Commands that each create one kind of value. In all commands, `#` stands for the key.
 const VALUES: &[&str] = &[
     "DEL #",
     "SET # text",

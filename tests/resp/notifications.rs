@@ -7,7 +7,7 @@ use crate::resp_client::Redis;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-/// Each kind of change, and some commands that change nothing.
+/// Commands that make every kind of change, and some that change nothing.
 const COMMANDS: &str = "SET s 1; SET s 2 EX 999; SET s 3 NX; INCR s; INCRBYFLOAT s 0.5; APPEND s 0; SETRANGE s 0 9; SETBIT s 7 0; \
     GETSET s 1; EXPIRE s 999; GETEX s PERSIST; PERSIST s; RENAME s t; COPY t u; GETDEL t; DEL t u; MSET a 1 b 2; EXPIRE a 0; \
     BITOP NOT a b; PFADD p x; PFADD p x; HSET h f 1 g 2; HSETNX h f 2; HINCRBY h f 1; HDEL h f; HDEL h g; \

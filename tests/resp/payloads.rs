@@ -42,7 +42,7 @@ async fn redis_migrates_its_keys_to_either_port_and_restores_their_dumps() {
 }
 
 #[tokio::test]
-async fn a_collection_near_the_limit_of_the_first_port_is_restored_and_stored() {
+async fn a_collection_near_the_limit_of_the_sharded_port_is_restored_and_stored() {
     let Some(servers) = Servers::start("payloads-large").await else { return };
     let mut henge = servers.connect(Frontend::Resp).await;
     for part in 0..41 {

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-/// Each of the driver's many waits has its own, shorter timeout.
+/// The limit of a whole run. Each of the driver's many waits has its own, shorter timeout.
 const WORKERS_TIMEOUT: Duration = Duration::from_secs(7_200);
 
 async fn run_workers(mode: &str) {

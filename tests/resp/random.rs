@@ -36,7 +36,7 @@ async fn every_member_and_key_has_its_chance() {
             assert!(counts.keys().eq(&members) && counts.values().all(|count| *count > 80), "{port:?}, {command}: {counts:?}");
         }
 
-        // The first port reads only a part of such a set.
+        // The sharded port reads only a part of such a set.
         let large = names(1_000);
         redis.call(&format!("SADD large {}", large.join(" "))).await;
         assert!(draw(&mut redis, "SRANDMEMBER large 10", 200).await.len() > 750, "{port:?}");

@@ -158,7 +158,7 @@ async fn many_readers_of_a_large_string_stay_within_the_memory() {
 }
 
 #[tokio::test]
-async fn a_large_collection_outlasts_a_restart_and_a_flush_of_the_first_port() {
+async fn a_large_collection_outlasts_a_restart_and_a_flush_of_the_sharded_port() {
     let mut cluster = start("serial-restart", 1, &["--resp-allow", "flush"]).await;
     let mut redis = connect(&cluster, 0).await;
     for first in (0..70_000).step_by(35_000) {

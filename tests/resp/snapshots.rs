@@ -30,7 +30,7 @@ async fn every_type_and_encoding_passes_through_the_serial_databases() {
 }
 
 #[tokio::test]
-async fn the_first_port_takes_its_types_and_names_the_other_keys() {
+async fn the_sharded_port_takes_its_types_and_names_the_other_keys() {
     let Some(mut servers) = Servers::start("snapshots-first").await else { return };
     let mut first = servers.connect(Frontend::Resp).await;
     servers.shell("redis <$F/commands.txt; redis SAVE; redis DEL list list-long list-nodes stream stream-empty", 0).await;
@@ -40,7 +40,7 @@ async fn the_first_port_takes_its_types_and_names_the_other_keys() {
         assert_replies(&mut first, &[("FLUSHALL", "+OK"), ("SADD hash other", ":1")]).await;
         let loaded = servers.shell(&format!("henge load {snapshot}"), 4).await;
         assert_contains(&loaded.stdout, &["26 keys: 21 acknowledged, 5 unsupported"]);
-        assert_contains(&loaded.stderr, &["key list-long: the first port has no lists or streams; try --serial"]);
+        assert_contains(&loaded.stderr, &["key list-long: the sharded port has no lists or streams; try --serial"]);
         assert_contains(&servers.shell(&format!("henge load {snapshot} --verify"), 4).await.stdout, &["21 matched"]);
 
         servers.shell("redis FLUSHALL; henge export --format resp | redis --pipe", 0).await;
@@ -65,7 +65,10 @@ async fn large_values_are_loaded_whole_or_named() {
     servers.shell(&format!("{board}; redis SETRANGE page 2000000 x; redis SETRANGE film 17000000 x; redis SAVE"), 0).await;
 
     let survey = servers.shell("henge load dump.rdb --dry-run", 4).await;
-    assert_contains(&survey.stdout, &["first port cannot take 2 keys", "serial port cannot take 1 key", "key film: a string has"]);
+    assert_contains(
+        &survey.stdout,
+        &["sharded port cannot take 2 keys", "serial port cannot take 1 key", "key film: a string has"],
+    );
 
     servers.shell("redis DEL film; redis SAVE; henge load dump.rdb --dry-run; henge load dump.rdb --serial", 0).await;
     assert_eq!(servers.connect(Frontend::Serial).await.call("ZRANK board player-69001").await, ":69000");

@@ -78,7 +78,7 @@ pub enum FramingError {
     Quotes,
 }
 
-/// One complete request.
+/// A complete request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
     /// A command and its encoded size in bytes.

@@ -24,9 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The purpose of a reservation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
-    /// One value, after which its command may read more.
+    /// Memory for one value, after which the command may read more.
     Value,
-    /// The same for several values that have arrived together.
+    /// Memory for several values that have arrived together, after which the command may read more.
     Values,
     /// All replies of a block.
     Block,

@@ -27,7 +27,7 @@ pub(super) struct ScriptLanes {
     result_bytes_max: usize,
 }
 
-/// One connection's use of them.
+/// A connection's use of the threads that run scripts.
 pub(super) struct ScriptHost {
     shared: Arc<Shared>,
     /// Limits the connection's light jobs to half of the threads, so that its pipeline does not delay others.
@@ -46,11 +46,11 @@ pub(super) struct ScriptHost {
 /// Whether a connection can send another reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Output {
-    /// It can, and holds no large one.
+    /// The connection can send a reply, and holds no large one.
     Drained,
-    /// It can, but may hold the end of a large one.
+    /// The connection can send a reply, but may hold the end of a large one.
     Sending,
-    /// It can once its client reads.
+    /// The connection can send a reply once its client reads.
     Blocked,
     Closed,
 }

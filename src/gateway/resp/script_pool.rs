@@ -22,7 +22,7 @@ pub(super) const STACK_BYTES: usize = 8 << 20;
 /// Timeouts are counted in steps of this length, so that a pause of the whole process counts as one.
 const TICK_MS: u64 = 50;
 
-/// Its threads end when it is dropped.
+/// Threads that run scripts, and end when the pool is dropped.
 pub(super) struct Pool {
     inbox: Arc<Inbox>,
     next_id: AtomicU64,

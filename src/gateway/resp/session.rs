@@ -184,7 +184,7 @@ impl Session {
         KeyList::named(self.commands.selected(), names, self.thread.shared.serial.is_some())
     }
 
-    /// The same with only the first of them.
+    /// Like [`Session::keys_of`], with only the first key.
     pub(super) fn first_key_of(&self, command: Option<&Command<LocalClient>>, args: &Args) -> KeyList {
         let first = command.and_then(|command| command.named_keys(args)?.next());
         KeyList::named(self.commands.selected(), first.into_iter(), self.thread.shared.serial.is_some())

@@ -15,7 +15,7 @@ pub(super) struct StreamedReply {
     current: Option<Bulk>,
     /// The elements after `current`, last first.
     elements: Vec<Response>,
-    /// Their size in memory.
+    /// The size of `elements` in memory.
     bytes: usize,
     protocol: Protocol,
 }

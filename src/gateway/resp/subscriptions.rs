@@ -23,12 +23,12 @@ use std::task::{Context, Poll};
 
 /// Messages leave the mailbox in portions of this size. There, all their subscribers share one copy.
 const PORTION_BYTES: usize = 64 << 10;
-/// The same once a quarter of the buffer budget is in use, so that subscribers that do not read leave it to other clients.
+/// The size of a portion once a quarter of the buffer budget is in use, so that stalled subscribers leave it to other clients.
 const SMALL_PORTION_BYTES: usize = 4 << 10;
 /// The most that a connection buffers for its messages: the rest of one portion, the next, and the message that ends that.
 pub(super) const MESSAGE_BUFFER_BYTES_MAX: usize = 2 * (PORTION_BYTES + SHARED_PAYLOAD_BYTES_MIN);
 
-/// What a command's arguments name.
+/// The kind of topic that a command's arguments name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Channel,
@@ -42,7 +42,7 @@ pub(super) struct Subscriptions {
     patterns: usize,
     /// The patterns that go beyond the token's rights, each with the topics that the core has in its place.
     narrowed: BTreeMap<Topic, Vec<Topic>>,
-    /// Those of the topics that match `+switch-master`.
+    /// The subscribed topics that match `+switch-master`.
     switch_topics: BTreeSet<Topic>,
     /// Created by the first command.
     inbox: Option<Rc<Inbox>>,

@@ -6,7 +6,7 @@ use crate::message::{FailureKind, RequestError};
 use std::borrow::Cow;
 use std::fmt;
 
-/// It is sent as its code, a space and its message.
+/// An error reply, which is sent as its code, a space and its message.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ErrorReply {
     pub(crate) code: ErrorCode,

@@ -14,10 +14,10 @@ pub struct JsonPath {
 /// Why a text is not a [`JsonPath`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum JsonPathError {
-    /// It is malformed, or may match several locations.
+    /// The path is malformed, or may match several locations.
     #[error("only simple paths such as $.a.b[0] and $[\"a.b\"] are supported: no wildcards, filters, slices or negative indexes")]
     Unsupported,
-    /// It exceeds a limit.
+    /// The path exceeds a limit.
     #[error(transparent)]
     Limit(#[from] PathError),
 }

@@ -16,7 +16,7 @@ pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
 /// A part of the budget, which returns when this is dropped.
 pub type ReplyCharge = Box<dyn Send>;
 
-/// One connection's access to the memory that all replies share. Sizes are in bytes.
+/// A connection's access to the memory that all replies share. Sizes are in bytes.
 pub trait ReplyBudget: Send + Sync {
     /// Takes memory if it is free now. Any thread may call this.
     fn take(&self, bytes: usize) -> Option<ReplyCharge>;

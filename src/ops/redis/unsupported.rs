@@ -2,7 +2,7 @@
 
 /// Ends a refusal that only the sharded port makes. The frontend adds the port's address to each `(--resp-serial)`.
 pub(super) const SERIAL_ADVICE: &str = "The serial port (--resp-serial) has no such limit";
-/// Lists, streams and blocking pops on the first port.
+/// Lists, streams and blocking pops on the sharded port.
 pub(super) const SERIAL_ONLY: &str =
     "not supported on this port: lists, streams and blocking pops need the serial port (--resp-serial)";
 /// The commands of RedisJSON on the serial port.

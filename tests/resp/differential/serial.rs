@@ -30,7 +30,7 @@ const STREAM_TEMPLATES: &[&str] = &[
     "XSETID $key 2|4-9 MAXDELETEDID 0|1|5 ENTRIESADDED 1|50|-1",
 ];
 
-/// These commands explain some errors in other words, so only the code is compared.
+/// The commands that explain some errors in other words, so only the code is compared.
 pub const REWORDED: [&str; 3] = ["xgroup", "xreadgroup", "xinfo"];
 
 const SERIAL_SCRIPTS: &[&str] = &[

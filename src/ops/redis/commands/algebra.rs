@@ -1,4 +1,4 @@
-//! Unions, intersections and differences of sets and sorted sets. Outside a block, the first port reads their keys one by one.
+//! Unions, intersections and differences of sets and sorted sets. Outside a block, the sharded port reads their keys one by one.
 
 use super::pop_arguments::popped_keys;
 use super::sorted_sets::{members_reply, parse_score};
@@ -31,7 +31,7 @@ enum Output {
 
 struct Query<'a> {
     operator: Operator,
-    /// Each key with its weight.
+    /// The input keys, each with its weight.
     inputs: Vec<(&'a Bytes, f64)>,
     accepts_sorted_sets: bool,
     aggregate: fn(f64, f64) -> f64,

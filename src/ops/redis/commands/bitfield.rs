@@ -180,7 +180,7 @@ impl Bits {
         }
     }
 
-    /// Each run of changed bytes, with its offset.
+    /// The runs of changed bytes, each with its offset.
     fn changed_parts(&self) -> Vec<(usize, Bytes)> {
         let indexes = Vec::from_iter(self.changed.keys().copied());
         let runs = indexes.chunk_by(|index, next| index + 1 == *next);

@@ -122,7 +122,7 @@ impl ExpireOptions {
         if self.is_plain(0) { Operation::Delete } else { self.conditional(Expiry::At(1)) }
     }
 
-    /// Each of its conditions is false for a missing key.
+    /// The operation that sets an expiry under these options. Each of its conditions is false for a missing key.
     fn conditional(&self, new: Expiry) -> Operation {
         let conditions = [
             (*self == ExpireOptions::default()).then_some(Condition::Present),

@@ -1,4 +1,4 @@
-//! RENAME, RENAMENX and COPY. On the first port, each is a block on two keys of a hash tag.
+//! RENAME, RENAMENX and COPY. On the sharded port, each is a block on two keys of a hash tag.
 
 use crate::message::DatabaseId;
 use crate::ops::redis::arguments::parse_integer;

@@ -19,7 +19,7 @@ impl ReadAs {
         }
     }
 
-    /// The same reply, for a key that a run has read.
+    /// The reply of [`ReadAs::read`], for a key that a run has read.
     pub(crate) fn reply(self, found: Option<Found>) -> CommandResult {
         match self {
             ReadAs::Text => text_reply(found),

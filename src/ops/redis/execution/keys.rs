@@ -9,7 +9,7 @@ use crate::ops::redis::text::Text;
 use crate::vclock::{Contents, ExpiresAt, PageRequest};
 use bytes::Bytes;
 
-/// The index of the first port takes about this much for a key, besides its name.
+/// The index of the sharded port takes about this much for a key, besides its name.
 pub(crate) const INDEX_BYTES_PER_KEY: usize = 48;
 
 impl<B: RedisBackend> Database<B> {

@@ -40,7 +40,7 @@ pub(crate) struct Plan<'a> {
 
 /// Why commands have no replies. Only after `Failed` may anything have been written.
 pub(crate) enum NotRun {
-    /// They exceed the limits of a transaction, for this reason.
+    /// The commands exceed the limits of a transaction, for this reason.
     TooLarge(String),
     /// A watched key has changed.
     Tripped,

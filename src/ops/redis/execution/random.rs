@@ -10,7 +10,7 @@ use crate::vclock::{POSITION_BITS, PageRequest, member_position};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A large collection of the first port is not read whole. The choice is among consecutive members, in the order of their hashes,
+/// A large collection of the sharded port is not read whole. The choice is among consecutive members, in the order of their hashes,
 /// from a random position. With this many, the gaps between the hashes change a member's chance by about 6%.
 const WINDOW_MEMBERS_MIN: usize = 256;
 const WINDOW_MEMBERS_PER_CHOICE: usize = 16;
@@ -18,9 +18,9 @@ const WINDOW_MEMBERS_PER_CHOICE: usize = 16;
 /// How many members to choose.
 #[derive(Clone, Copy)]
 pub(crate) enum Draw {
-    /// Or all, if there are fewer.
+    /// This many different members, or all if there are fewer.
     Distinct(usize),
-    /// Each is chosen from all.
+    /// This many members, each chosen from all, so that they may repeat.
     Independent(usize),
 }
 

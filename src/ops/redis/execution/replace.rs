@@ -1,4 +1,4 @@
-//! Replaces a key with a whole value, which on the first port takes several writes.
+//! Replaces a key with a whole value, which on the sharded port takes several writes.
 
 use super::database::{Database, Mode};
 use super::optimistic::run_on_copy;
@@ -34,7 +34,7 @@ fn parts<T>(members: Vec<T>, bytes_of: fn(&T) -> usize) -> impl Iterator<Item = 
 }
 
 impl<B: RedisBackend> Database<B> {
-    /// Runs the steps of a command on a copy, and undoes its writes if it fails, as a step can at a limit of the first port.
+    /// Runs the steps of a command on a copy, and undoes its writes if it fails, as a step can at a limit of the sharded port.
     pub(crate) async fn all_or_nothing<T>(&self, steps: impl Future<Output = Result<T, Response>>) -> Result<T, Response> {
         let Mode::Staged(staging) = &self.mode else { return steps.await };
         let savepoint = staging.savepoint();

@@ -1,4 +1,4 @@
-//! Removes the members that a query finds, as the pops and range removals of the first port do.
+//! Removes the members that a query finds, as the pops and range removals of the sharded port do.
 //!
 //! Under the key's lock, a query finds the members. A conditional write then removes them if they are unchanged. So even without
 //! the lock no member is popped twice, and the cost does not depend on the other members.
@@ -26,7 +26,7 @@ const SINGLE_WRITE_ATTEMPTS_MAX: u32 = 2;
 
 /// Finds members of one type of collection.
 pub(super) trait Removal {
-    /// With its score, if it has one.
+    /// A member, with its score if it has one.
     type Member: Clone;
 
     fn name(member: &Self::Member) -> &Bytes;
@@ -37,12 +37,12 @@ pub(super) trait Removal {
     /// True if any member can take the place of one that has changed.
     fn is_pop(&self) -> bool;
 
-    /// Under the key's lock. `None` if only a transaction can find them.
+    /// Finds the members under the key's lock. `None` if only a transaction can find them.
     async fn find(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Vec<Self::Member>>, Response>;
 
     async fn find_on_copy(&self, copy: &Database<impl RedisBackend>, key: &Bytes) -> Result<Vec<Self::Member>, Response>;
 
-    /// Those of the members that a value still has.
+    /// The members from this list that a value still has.
     fn unchanged(members: &[Self::Member], found: Option<Found>) -> Result<Vec<Self::Member>, Response>;
 
     fn operation(names: BTreeSet<Bytes>) -> Operation;
@@ -118,7 +118,7 @@ async fn take<B: RedisBackend, R: Removal>(
     Ok(())
 }
 
-/// Those of the query's members that complete `removed`. One that was added again stays, so that no reply lists it twice.
+/// The members of `found` that complete `removed`. A member that was added again stays, so that no reply lists it twice.
 fn outstanding<R: Removal>(mut found: Vec<R::Member>, query: &R, removed: &[R::Member]) -> Vec<R::Member> {
     let names = BTreeSet::from_iter(removed.iter().map(R::name));
     found.retain(|member| !names.contains(R::name(member)));

@@ -34,7 +34,7 @@ pub(super) struct Updates {
 enum Recent {
     #[default]
     Free,
-    /// One update is running.
+    /// A single update with this tag is running.
     Running(u16),
     /// Updates have overlapped.
     Hot(u16),

@@ -13,7 +13,7 @@ use crate::vclock::KeyType;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 
-/// On the first port, the longest string fits this much memory beside its compressed form. No collection of this size does.
+/// On the sharded port, the longest string fits this much memory beside its compressed form. No collection of this size does.
 pub(crate) const FIRST_PORT_VALUE_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX + (1 << 20);
 
 impl<B: RedisBackend> Database<B> {
@@ -37,7 +37,7 @@ impl<B: RedisBackend> Database<B> {
     }
 }
 
-/// A value of the first port as Redis would hold it, with the type that TYPE reports. Requires: it is not an object.
+/// A value of the sharded port as Redis would hold it, with the type that TYPE reports. Requires: it is not an object.
 pub(crate) fn to_item(value: &message::Value, expiry_ms: Option<u64>) -> Item {
     let change = match value {
         message::Value::Json(_)

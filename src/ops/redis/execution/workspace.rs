@@ -17,7 +17,7 @@ use bytes::Bytes;
 /// The expired keys that one batch deletes without being asked for them.
 const SWEPT_KEYS_MAX: usize = 1_000;
 
-/// Its methods take keys as commands have them, with or without the prefix of their database.
+/// A serial database while a batch runs on it. The methods take keys with or without the prefix of their database.
 pub(crate) struct Workspace {
     dataset: Dataset,
     effects: Vec<Effect>,
@@ -29,7 +29,7 @@ pub(crate) struct Workspace {
     outputs: Outputs,
     /// The usual event of the running command.
     event: Event,
-    /// Its last notification. A command that makes several changes of one kind has only one.
+    /// The running command's last notification. A command that makes several changes of one kind has only one.
     notified: Option<(Event, Bytes)>,
 }
 
@@ -75,7 +75,7 @@ impl Workspace {
         self.dataset.time_ms
     }
 
-    /// It may have expired keys.
+    /// The current contents, which may include expired keys.
     pub(crate) fn dataset(&self) -> &Dataset {
         &self.dataset
     }

@@ -44,7 +44,7 @@ pub(crate) struct Command<B> {
     /// `None` if the command may depend on its whole key.
     pub(super) members: Option<Members>,
     pub(super) type_guard: TypeGuard,
-    /// The name of its usual keyspace event.
+    /// The name of the command's usual keyspace event.
     pub(super) event: &'static str,
 }
 
@@ -57,9 +57,9 @@ pub(super) enum Keys {
     First,
     /// All arguments after the name.
     All,
-    /// The same without the last, which is a timeout.
+    /// All arguments after the name except the last, which is a timeout.
     AllButLast,
-    /// The same without the first, which is an operator.
+    /// All arguments after the name except the first, which is an operator.
     AllButFirst,
     /// A source and a destination.
     FirstTwo,
@@ -71,7 +71,7 @@ pub(super) enum Keys {
     Pairs,
     /// The second argument is the number of keys that follow it.
     Counted,
-    /// The same, with the number as the first argument.
+    /// The first argument is the number of keys that follow it.
     CountedFirst,
     /// A destination, and then the same as `Counted`.
     FirstAndCounted,
@@ -206,7 +206,7 @@ impl<B: RedisBackend> Command<B> {
         !self.has(Flag::NoAuth)
     }
 
-    /// Why a port does not support it.
+    /// The reason why a port does not support the command, if it does not.
     #[inline]
     pub(crate) fn refusal(&self, is_serial: bool) -> Option<&'static str> {
         match self.handler {
@@ -217,7 +217,7 @@ impl<B: RedisBackend> Command<B> {
         }
     }
 
-    /// True if the first port has it only for keys that share a hash tag, or only as an option.
+    /// True if the sharded port has it only for keys that share a hash tag, or only as an option.
     pub(crate) fn is_restricted_on_first_port(&self) -> bool {
         let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction);
         let is_optional = self.runs_script() || matches!(self.handler, Handler::Flush(_));

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The frontend's side of a client connection.
 pub trait Connection {
-    /// Its access to the cluster.
+    /// The connection's access to the cluster.
     type Backend: RedisBackend;
 
     /// The state that its commands keep.
@@ -54,7 +54,7 @@ pub struct Session<B: RedisBackend> {
     pub(super) db: Rc<Database<B>>,
     pub(super) env: Environment,
     pub(crate) multi: Multi<B>,
-    /// That of the connection's queue.
+    /// The turn of the connection's queue.
     pub(crate) turn: Arc<Turn>,
     pub(super) awaited_writes: AwaitedWrites,
     /// Pipelines tend to repeat a command, so this saves searches of the table.
@@ -69,7 +69,7 @@ pub enum Step {
     Async(CommandFuture, KeyAccess),
     /// A command for [`Queue::push_plain`](super::queue::Queue::push_plain).
     Plain(Plain, Rc<dyn Runner>),
-    /// The same as `Async` for a MULTI block, with the memory that its commands take (bytes).
+    /// The asynchronous work of a MULTI block, with the memory that its commands take (bytes).
     Block(CommandFuture, KeyAccess, usize),
     /// A final response, after which the connection closes.
     Close(Response),
@@ -129,7 +129,7 @@ impl<B: RedisBackend> Session<B> {
         }
     }
 
-    /// `CONFIG GET notify-keyspace-events`, or with a value `CONFIG SET`. `None` on the first port.
+    /// `CONFIG GET notify-keyspace-events`, or with a value `CONFIG SET`. `None` on the sharded port.
     pub fn configure_notifications(&self, value: Option<Bytes>) -> Option<CommandFuture> {
         Some(Box::pin(self.env.serial.clone()?.configure_notifications(self.db.clone(), value)))
     }

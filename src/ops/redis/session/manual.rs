@@ -11,9 +11,9 @@ const INTRODUCTION: &str = "\
 This list is generated from henge's table of commands. [Using henge as Redis](../use/redis.md#commands) has the exceptions among
 their options and subcommands, and [Job queues and large collections](../use/serial.md) compares the two ports.
 
-On the first port, a command with † needs keys that share a `{hash tag}`, or [`--resp-allow`](../use/redis.md#optional-commands).
+On the sharded port, a command with † needs keys that share a `{hash tag}`, or [`--resp-allow`](../use/redis.md#optional-commands).
 
-| Group | Both ports | Only the first port | Only the serial port |
+| Group | Both ports | Only the sharded port | Only the serial port |
 |---|---|---|---|
 ";
 const GROUPS: [(Group, &str); 15] = [
@@ -34,7 +34,7 @@ const GROUPS: [(Group, &str); 15] = [
     (Group::Server, "Server"),
 ];
 
-/// The commands that work on exactly these ports: the first, and the serial one.
+/// The commands that work on exactly these ports: the sharded one, and the serial one.
 fn on_ports(ports: [bool; 2]) -> impl Iterator<Item = &'static Command<MockBackend>> {
     Command::ALL.iter().filter(move |command| [false, true].map(|is_serial| command.refusal(is_serial).is_none()) == ports)
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 pub(crate) struct Turn {
     ahead: AtomicUsize,
     writes: AtomicBool,
-    /// That of the connection, if this queue belongs to one of its commands.
+    /// The turn of the connection, if this queue belongs to one of its commands.
     outer: Option<Arc<Turn>>,
 }
 

@@ -87,7 +87,7 @@ fn entry_replies<'a>(entries: impl Iterator<Item = &'a (StreamId, Fields)>) -> V
     entries.map(|(id, fields)| entry_reply(*id, Some(fields))).collect()
 }
 
-/// Each pending entry has a copy of its consumer's name, and each change one of its group's.
+/// Limits the length of a name, since every pending entry copies its consumer's name, and every change its group's.
 fn check_name(name: &Bytes) -> Result<&Bytes, Response> {
     if name.len() > KEY_BYTES_MAX {
         return Err(Response::error(format!("the name of a group or consumer has at most {KEY_BYTES_MAX} bytes")));

@@ -27,13 +27,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
-/// Each command counts as this much of a group, which leaves it two operations of the commit.
+/// A command's share of a group's size, which leaves the command two operations of the commit.
 const COMMAND_BYTES: usize = 2 * RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATIONS_MAX;
 
 /// The commands of a block that access keys or channels.
 #[derive(Clone)]
 pub(in crate::ops::redis::session) struct Block {
-    /// That of its connection. A group runs in that of its leader, which is its first block.
+    /// The environment of the block's connection. A group runs in the environment of its leader, which is its first block.
     pub(super) env: Environment,
     pub(super) commands: Arc<[Args]>,
     /// The script of a block that is one command.

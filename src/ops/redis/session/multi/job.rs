@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// One attempt of the blocks that share a commit.
+/// An attempt to run the blocks that share a commit.
 pub(crate) struct ScriptJob {
     pub(crate) lane: Lane,
     pub(super) origin: Origin,
@@ -44,7 +44,7 @@ pub(super) struct Program {
     pub progress: Progress,
 }
 
-/// What a block keeps between attempts. It does not run into the same limits again if its commit starts over.
+/// The state that a block keeps between attempts, so that it does not run into the same limits again if its commit starts over.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     /// Why the whole block has no effect in this lane.
@@ -53,7 +53,7 @@ pub(super) struct Progress {
     pub is_aborted: bool,
     /// The size of its replies, if they have been dropped for lack of room.
     pub unfit_bytes: Option<usize>,
-    /// Those of the latest attempt.
+    /// The messages that the latest attempt has published.
     pub messages: Vec<Published>,
     /// See [`ScriptOutcome::hold_until_committed`].
     _reservation: Option<Arc<dyn Send + Sync>>,
@@ -62,7 +62,7 @@ pub(super) struct Progress {
 /// The result of a [`ScriptJob`].
 #[derive(Default)]
 pub(crate) struct ScriptOutcome {
-    /// One for each block.
+    /// The reply and the progress of each block.
     pub(super) replies: Vec<(Response, Progress)>,
     pub(super) effects: StagedWrites,
     /// If set, the rest is void, and the job must run again with this object.

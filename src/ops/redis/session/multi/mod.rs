@@ -44,7 +44,7 @@ use std::sync::Arc;
 
 /// Approximate memory of a queued command or a watch, besides its data.
 const OVERHEAD_BYTES: usize = 128;
-/// The same for each argument of a queued command. EXEC makes a second handle of it.
+/// Approximate memory of an argument of a queued command, besides its data. EXEC makes a second handle of it.
 const ARGUMENT_BYTES: usize = 2 * size_of::<Bytes>();
 /// Approximate size of the reply to INFO.
 const INFO_BYTES: usize = 1 << 10;

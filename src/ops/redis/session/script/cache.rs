@@ -27,7 +27,7 @@ pub(in crate::ops::redis::session) struct Script {
 /// Evicts the least recently used script.
 #[derive(Default)]
 pub(in crate::ops::redis::session) struct Cache {
-    /// Each with the time of its last use.
+    /// The scripts by digest, each with the time of its last use.
     scripts: BTreeMap<String, (Arc<Script>, u64)>,
     by_use: BTreeMap<u64, Arc<Script>>,
     uses: u64,

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// The data of the objects that a block compares, as with `SET IFEQ`. The copy of its keys has only their manifests.
 pub(in crate::ops::redis::session) type Objects = BTreeMap<ObjectId, Bytes>;
 
-/// What an earlier run of the same blocks has needed from the peer.
+/// The data that an earlier run of the same blocks has needed from the peer.
 #[derive(Clone, Default)]
 pub(in crate::ops::redis::session) struct Fetched {
     pub objects: Objects,

@@ -3,10 +3,10 @@
 
 use std::borrow::Cow;
 
-/// One token.
+/// A token of JSON text.
 #[derive(PartialEq, Debug)]
 pub enum Token<'a> {
-    /// One of `{}[]:,`.
+    /// A character among `{}[]:,`.
     Punctuation(u8),
     /// A string, without its quotes and escapes.
     Text(Cow<'a, [u8]>),

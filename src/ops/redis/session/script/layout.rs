@@ -12,7 +12,7 @@ pub struct Layout<'a> {
     alignment_max: usize,
 }
 
-/// One field of a [`Layout`].
+/// A field of a [`Layout`].
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
     pub(super) kind: Kind,
@@ -48,7 +48,7 @@ pub enum LayoutError {
 }
 
 impl Layout<'_> {
-    /// It starts little-endian and unaligned.
+    /// A layout starts little-endian and unaligned.
     pub fn new(format: &[u8]) -> Layout<'_> {
         Layout { rest: format, is_big_endian: false, alignment_max: 1 }
     }

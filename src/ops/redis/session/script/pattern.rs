@@ -4,13 +4,13 @@
 use std::ops::Range;
 
 const CAPTURES_MAX: usize = 32;
-/// Each repetition and parenthesis of a pattern is one level of recursion.
+/// The deepest recursion of a match. Each repetition and parenthesis of a pattern is one level.
 const DEPTH_MAX: usize = 200;
 
 /// The first match.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Match {
-    /// All of it.
+    /// The bytes of the whole match in the subject.
     pub range: Range<usize>,
     /// In the order of their opening parentheses.
     pub captures: Vec<Capture>,
@@ -19,18 +19,18 @@ pub struct Match {
 /// The part of a match in a pair of parentheses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Capture {
-    /// Its bytes in the subject.
+    /// The captured bytes in the subject.
     Text(Range<usize>),
     /// The offset of `()`.
     Position(usize),
-    /// Its parenthesis is never closed, which is an error only if it is used.
+    /// The capture's parenthesis is never closed, which is an error only if the capture is used.
     Unfinished,
 }
 
 /// Why a search has no result.
 #[derive(PartialEq, Eq, Debug)]
 pub enum PatternError {
-    /// It needs more steps.
+    /// The match needs more steps than it may take.
     TooSlow,
     /// The pattern is invalid, for this reason.
     Malformed(&'static str),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
 
-/// One call of a script.
+/// A single call of a script.
 pub(super) struct Invocation {
     /// On a copy of its keys, or of a serial database.
     pub db: Rc<Database<Detached>>,

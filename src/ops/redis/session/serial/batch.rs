@@ -38,7 +38,7 @@ const TIME_MAX: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy)]
 pub(super) enum Scope<'a> {
     Requests,
-    /// It also deletes expired keys and ends holds.
+    /// Besides running requests, the batch deletes expired keys and ends holds.
     WithUpkeep,
     /// A request that would write gets this error, and blocked commands keep waiting.
     ReadsOnly(&'a RequestError),

@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Its requests to one database run in the order of their first polls.
+/// A connection's access to the serial databases. Its requests to one database run in the order of their first polls.
 #[derive(Clone)]
 pub(in crate::ops::redis::session) struct SerialClient {
     databases: Arc<SerialDatabases>,
@@ -67,7 +67,7 @@ impl SerialClient {
         self.run(db, Program::Script(args, script), may_write)
     }
 
-    /// Its result is an array of replies, or a null one if a watch has tripped.
+    /// Runs a block. The result is an array of replies, or a null one if a watch has tripped.
     pub fn run_block<B: RedisBackend>(&self, db: Rc<Database<B>>, commands: Vec<Args>, watches: Vec<Arc<Watch>>) -> CommandFuture {
         let may_write = commands.iter().any(|args| Command::<B>::of(args).may_write());
         self.run(db, Program::Block(commands, watches), may_write)

@@ -15,7 +15,7 @@ use std::task::Poll;
 /// A sequencer that is further behind reads the journal instead.
 const NOTICES_MAX: usize = 64;
 
-/// It has one reader.
+/// A mailbox with a single reader.
 #[derive(Default)]
 pub(super) struct Inbox<T = Mail> {
     mail: Mutex<Option<T>>,
@@ -35,7 +35,7 @@ pub(super) struct Mail {
     /// The pops whose replies never will be.
     pub undelivered: Vec<HoldId>,
     pub wants_refresh: bool,
-    /// Each is answered once the copy has caught up or is found unreadable, and dropped if the journal does not respond.
+    /// A refresh is answered once the copy has caught up or is found unreadable, and dropped if the journal does not respond.
     pub refreshes: Vec<oneshot::Sender<()>>,
     pub wants_stop: bool,
 }

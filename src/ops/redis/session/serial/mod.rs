@@ -58,7 +58,7 @@ pub struct SerialSettings {
     pub memory_bytes_max: usize,
     /// Popped elements return to their key once they have been seen unconfirmed for this long.
     pub hold_timeout: Duration,
-    /// Those of their journals.
+    /// The settings of the databases' journals.
     pub journal: JournalSettings,
 }
 
@@ -90,7 +90,7 @@ impl std::fmt::Debug for SerialDatabases {
 }
 
 impl SerialDatabases {
-    /// Each answers requests while [`SerialDatabases::serve`] runs for it.
+    /// Creates the databases. Each answers requests while [`SerialDatabases::serve`] runs for it.
     pub fn new(settings: SerialSettings) -> Arc<SerialDatabases> {
         let usage = Arc::new(SerialUsage::new(settings.memory_bytes_max));
         Arc::new(SerialDatabases {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize)]
 pub(super) struct Notice {
     pub database: usize,
-    /// That of the sender's copy.
+    /// The head of the sender's copy.
     pub head: Head,
     /// The entry at that position, if the sender has just committed it as a whole record.
     pub entry: Option<Bytes>,

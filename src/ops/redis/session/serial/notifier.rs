@@ -20,7 +20,7 @@ const EVENTS_PER_CALL: usize = 1_024;
 pub(super) struct Notifier {
     /// The last entry whose events have been handled. A reload goes over earlier ones again.
     handled_position: u64,
-    /// That of the copy when it was last observed.
+    /// The position of the copy when it was last observed.
     copy_position: u64,
     /// The start of the process in Unix milliseconds, until the copy has first caught up. Earlier events have no subscribers here.
     started_ms: Option<u64>,

@@ -46,7 +46,7 @@ impl Sender {
     }
 }
 
-/// Its commands have been admitted.
+/// The work of a request, whose commands have been admitted.
 pub(super) enum Program {
     Command(Args),
     /// The script has been looked up, since the cache may evict it.

@@ -48,7 +48,7 @@ pub(super) struct Sequencer<'a, B> {
     pub shared: Rc<Shared>,
     /// The processor time of this thread.
     pub clock: Rc<dyn Clock>,
-    /// It has only committed entries.
+    /// This peer's copy of the database, which has only committed entries.
     pub copy: Replay,
     /// True if the copy is known or likely to lack entries.
     pub is_behind: bool,
@@ -58,7 +58,7 @@ pub(super) struct Sequencer<'a, B> {
     pub stalled_head: Option<Head>,
     /// The requests that have not run, oldest first.
     pub queue: Vec<Request>,
-    /// Those whose connections are behind with earlier replies.
+    /// The requests whose connections are behind with earlier replies.
     paused: Vec<Request>,
     pub waiters: Waiters,
     pub watches: Watches,
