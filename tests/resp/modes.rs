@@ -1,4 +1,4 @@
-//! A command means the same alone, in a block, in a script and on a linearizable key.
+//! A command means the same alone, in a block, in a script, on a linearizable key and at the serial port.
 
 use crate::harness::{Cluster, Frontend, bytes, json, put};
 use crate::resp_client::Redis;
@@ -54,7 +54,7 @@ const COMMANDS: &[&str] = &[
 ];
 
 /// Reads all that a command may have changed.
-const STATE: &str = "TYPE #; GET #; SMEMBERS #; ZRANGE # 0 -1 WITHSCORES; TTL #";
+const STATE: &str = "TYPE #; GET #; SMEMBERS #; HGETALL #; ZRANGE # 0 -1 WITHSCORES; TTL #";
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Mode {
@@ -111,11 +111,58 @@ fn is_same(a: &str, b: &str) -> bool {
     a == b || number(a).zip(number(b)).is_some_and(|(a, b)| a.wrapping_sub(b).unsigned_abs() <= a.unsigned_abs() / 5_000)
 }
 
+/// Compares the serial port with the sharded port's results for commands that run alone. The serial port has no JSON commands.
+async fn differences_at_serial_port(serial: &mut Redis, value: usize, sharded: &[Vec<String>]) -> Vec<String> {
+    let setup = VALUES[value];
+    let mut differences = Vec::new();
+    for mode in [Mode::Alone, Mode::Block, Mode::Script] {
+        for ((command, expected), actual) in commands().zip(sharded).zip(run(serial, mode, value).await) {
+            if !command.starts_with("JSON") && !ports_agree(command, expected, &actual) {
+                differences.push(format!("{setup}; {command}: {expected:?} sharded, {actual:?} serial as {mode:?}"));
+            }
+        }
+    }
+    differences
+}
+
+/// Compares the results of [`run`] for one command, and allows only the intended differences between the ports.
+fn ports_agree(command: &str, sharded: &[String], serial: &[String]) -> bool {
+    // Only the sharded port reads a hash or sorted set as JSON text.
+    let is_document = |type_reply: &str| matches!(type_reply, "+hash" | "+zset");
+    let has_document = sharded.iter().any(|reply| is_document(reply));
+
+    let replies_agree = match command {
+        "GET #" | "GETEX #" | "STRLEN #" | "GETRANGE # 1 2" | "SUBSTR # 0 -2" if has_document => {
+            serial[0].starts_with("-WRONGTYPE")
+        }
+        "MGET # #2" if has_document => serial[0] == "[nil nil]",
+        "SPOP # 9" | "SRANDMEMBER # 9" | "HRANDFIELD # 9" | "ZRANDMEMBER # 9" => sorted(&sharded[0]) == sorted(&serial[0]),
+        "MEMORY USAGE #" if sharded[0].starts_with(':') => serial[0].starts_with(':'),
+        _ if sharded[0].starts_with("-ERR a TTL must be at most") => serial[0].starts_with("-ERR invalid expire time"),
+        _ => is_same(&sharded[0], &serial[0]),
+    };
+
+    // In `STATE`, GET follows TYPE.
+    let states_agree = (1..sharded.len()).all(|at| {
+        let is_get_of_document = at > 1 && is_document(&sharded[at - 1]);
+        if is_get_of_document { serial[at].starts_with("-WRONGTYPE") } else { is_same(&sharded[at], &serial[at]) }
+    });
+    replies_agree && states_agree
+}
+
+/// The elements of an array whose order is random.
+fn sorted(reply: &str) -> Vec<&str> {
+    let mut elements = Vec::from_iter(reply.trim_matches(['[', ']']).split(' '));
+    elements.sort_unstable();
+    elements
+}
+
 #[tokio::test]
 async fn every_command_has_one_reply_and_one_effect_in_all_modes() {
     let flags = ["--sync", "never", "--resp-allow", "scripts", "--resp-linearizable", "Linearizable:"];
-    let cluster = Cluster::new("resp-modes", 1).serving(&[Frontend::Resp]).flags(&flags).form().await;
+    let cluster = Cluster::new("resp-modes", 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&flags).form().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let mut serial = Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
     assert_all_commands_are_listed(&mut redis).await;
 
     let mut differences = Vec::new();
@@ -127,6 +174,9 @@ async fn every_command_has_one_reply_and_one_effect_in_all_modes() {
                     differences.push(format!("{setup}; {command}: {expected} alone, {actual} as {mode:?}"));
                 }
             }
+        }
+        if !setup.starts_with("JSON") {
+            differences.extend(differences_at_serial_port(&mut serial, value, &alone).await);
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
