@@ -112,7 +112,8 @@ impl ExpireOptions {
         Ok(options)
     }
 
-    /// A transaction refuses too long a TTL only if the key exists. A plain write could also be combined with a later one, and succeed.
+    /// A transaction refuses too long a TTL only if the key exists. A plain write could also be combined with a later one, and
+    /// succeed.
     fn is_plain(&self, ttl_ms: u64) -> bool {
         *self == ExpireOptions::default() && ttl_ms <= TTL_MS_MAX
     }

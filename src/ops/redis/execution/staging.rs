@@ -113,7 +113,8 @@ impl StagingArea {
         self.is_committed.get()
     }
 
-    /// Frees the copy, since many staging areas may be waiting for a thread. Requires: no command runs on this staging area, before or after.
+    /// Frees the copy, since many staging areas may be waiting for a thread. Requires: no command runs on this staging area, before
+    /// or after.
     pub(crate) fn hand_over(&self) -> Origin {
         self.copy.replace(copy_of(&[], self.wall_ms).expect("no values exceed no limit"));
         Origin { values: self.values.clone(), wall_ms: self.wall_ms, script_time_ms: self.script_time_ms }

@@ -1,4 +1,5 @@
-//! Reads of whole keys, and updates, in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the backend.
+//! Reads of whole keys, and updates, in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the
+//! backend.
 
 use super::command::{Args, Command};
 use super::property::PlainForm;

@@ -47,7 +47,8 @@ impl Shared {
         Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), global }
     }
 
-    /// The limits of a script or block that begins now. Those of the serial port run one at a time, so each may have all free memory.
+    /// The limits of a script or block that begins now. Those of the serial port run one at a time, so each may have all free
+    /// memory.
     pub(super) fn allowance(&self) -> Allowance {
         let mut allowance = self.listener.policy.allowance;
         if self.listener.policy.is_serial {

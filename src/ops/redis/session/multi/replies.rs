@@ -1,7 +1,8 @@
 //! Collects the replies of a block on either port, and stops the block at a failure that only henge has.
 //!
-//! Their size is not known in advance, and a block cannot wait for memory while it holds locks. So on the sharded port it runs as if
-//! they were small. If they are not, they are only measured, and nothing is committed. The block then waits for room, and runs again.
+//! Their size is not known in advance, and a block cannot wait for memory while it holds locks. So on the sharded port it runs as
+//! if they were small. If they are not, they are only measured, and nothing is committed. The block then waits for room, and runs
+//! again.
 
 use super::job::Progress;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
