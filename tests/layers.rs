@@ -49,6 +49,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["abandonment", "vclock", "ring", "activity", "message", "serial", "rdb", "evaluate", "coordinator", "object", "auth"],
     ),
     ("wire", &["vclock", "ring", "activity", "membership", "message", "consensus", "object", "auth"]),
+    ("link", &["ring", "message", "consensus", "peer", "wire"]),
     ("transport", &["auth"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "ops", "wire", "transport"]),
     (
@@ -67,6 +68,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "auth",
             "ops",
             "wire",
+            "link",
             "transport",
         ],
     ),
@@ -99,6 +101,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "auth",
             "ops",
             "wire",
+            "link",
             "transport",
             "client",
             "server",
@@ -125,6 +128,7 @@ const CORE: &[&str] = &[
     "anti_entropy",
     "peer",
     "auth",
+    "link",
 ];
 
 #[test]
@@ -192,6 +196,7 @@ fn core_modules_forbid_io_and_async() {
 #[test]
 fn operations_are_deterministic() {
     for (file, code) in production_sources(Path::new("src/ops")) {
+        let code = code.replace("Operand::", "");
         for word in ["tokio::", "rand::", "crate::system", "Instant", "SystemTime", "HashMap", "HashSet"] {
             assert!(!code.contains(word), "{} has `{word}`; use the backend's `Runtime`, or an ordered map", file.display());
         }
