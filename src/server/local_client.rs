@@ -496,7 +496,7 @@ impl LocalClient {
         self.common.serial_databases.get_or_init(|| databases);
     }
 
-    pub(super) fn serial_databases(&self) -> Option<&Arc<SerialDatabases>> {
+    pub(crate) fn serial_databases(&self) -> Option<&Arc<SerialDatabases>> {
         self.common.serial_databases.get()
     }
 

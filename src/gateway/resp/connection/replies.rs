@@ -4,6 +4,7 @@ use super::Connection;
 use crate::gateway::resp::encoding::Protocol;
 use crate::gateway::resp::frontend::add;
 use crate::gateway::resp::script_host::Output;
+use crate::gateway::resp::serial_advice;
 use crate::gateway::resp::streamed::StreamedReply;
 use crate::ops::redis::Response;
 use crate::server::limit_unsent;
@@ -56,7 +57,7 @@ impl Connection {
                 return self.abandon_reply(&error.message);
             }
 
-            let (response, receipt) = match response {
+            let (mut response, receipt) = match response {
                 Response::Held(..) if *is_closed.get_or_insert_with(|| self.watch.is_closed()) => {
                     // A worker stops waiting by closing its side, and would report an error.
                     if self.queue.is_empty() && self.session.commands.is_last_command_blocking() {
@@ -72,8 +73,11 @@ impl Connection {
             self.scripts.on_reply();
             self.session.large_reads.on_reply();
             self.unanswered.on_reply(&response, &self.session, &self.shared);
-            if matches!(response, Response::Error(_)) {
+            if let Response::Error(error) = &mut response {
                 add(&self.shared.stats.errors, 1);
+                if let Some(databases) = self.session.local_client().serial_databases() {
+                    serial_advice::add_address(error, databases);
+                }
             }
             if self.is_reset {
                 continue;
