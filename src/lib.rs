@@ -148,3 +148,7 @@ pub use message::{ETag, Quorum};
 #[cfg(doctest)]
 #[doc = include_str!("../docs/use/client.md")]
 mod client_guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+mod readme {}

@@ -49,6 +49,11 @@ pub fn checked_time(peer: &crate::peer::Peer, now: crate::peer::Now) -> Option<C
     peer.checked_time(now)
 }
 
+/// The number of installed records that the peer's store has compared with its own merge.
+pub fn compared_installs(peer: &crate::peer::Peer) -> u64 {
+    peer.store().compared_installs()
+}
+
 /// The rules of a link between two members.
 pub mod link {
     pub use crate::link::*;

@@ -1,6 +1,7 @@
 //! Publish and subscribe, with clients at different peers.
 
 use super::{assert_replies, info_number, last_reply};
+#[cfg(target_os = "linux")]
 use crate::harness::budget::Budget;
 use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::{Redis, encoded};
@@ -166,6 +167,7 @@ async fn a_pattern_is_not_matched_against_channels_that_its_token_may_not_hear()
     assert_eq!(tenant.next().await.unwrap(), "[pmessage a:* a:x 3]");
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn messages_that_many_patterns_match_stay_within_the_memory_budget() {
     let budget = Budget::form("resp-channels-patterns", 2, &[]).await;
@@ -194,6 +196,7 @@ async fn messages_that_many_patterns_match_stay_within_the_memory_budget() {
     budget.run(load).await.assert_interleaved();
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn subscribers_that_do_not_read_share_one_copy_of_a_large_message() {
     let budget = Budget::form("resp-channels-copies", 1, &[]).await;

@@ -2,7 +2,7 @@
 
 use super::directed::{exchange_partition, start, wait};
 use super::ordering::{PLAIN, owners, plan, race};
-use super::ring_changes::finish;
+use super::ring_changes::{expect, finish};
 use super::transactions::MOMENT;
 use crate::oracle::Violation;
 use crate::world::{Action, World};
@@ -41,6 +41,8 @@ pub(super) fn results_at_a_differing_owner(seed: u64, print_trace: bool) -> Vec<
         let held = world.take_held_messages();
         world.deliver_held(held);
         wait(&mut world, MOMENT);
+        let compared: u64 = world.nodes.iter().filter_map(|node| node.peer.as_ref()).map(henge::unstable::compared_installs).sum();
+        expect(&mut world, "install", compared > 0, "no installed record was compared with a merge");
         violations.extend(finish(world));
     }
     violations
