@@ -5,7 +5,7 @@
 pub enum Suite {
     /// `cargo sim gate`: a directed run, a small model or one of the first seeds detects it.
     Gate,
-    /// `cargo sim night`: only a search of random seeds detects it, which takes seconds or minutes.
+    /// `.ci/run long`: only a search of random seeds detects it, which takes seconds or minutes.
     Night,
 }
 

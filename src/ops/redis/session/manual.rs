@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "\
 # Redis commands
 
 This list is generated from henge's table of commands. [Using henge as Redis](../use/redis.md#commands) has the exceptions among
-their options and subcommands, and [Job queues and large collections](../use/serial.md) compares the two ports.
+their options and subcommands, and [The serial port](../use/serial.md) compares the two ports.
 
 On the sharded port, a command with † needs keys that share a `{hash tag}`, or [`--resp-allow`](../use/redis.md#optional-commands).
 
