@@ -316,7 +316,10 @@ impl<B: RedisBackend> Builder<'_, B> {
         let mut recorded = recorded_holds(workspace.dataset(), &workspace.effects()[start.effects..], request.is_compound());
         // No client knows the pops of this batch yet.
         recorded.retain(|id| id.position < self.next_hold.position);
-        if !recorded.is_empty() && check(Purpose::TakesJob).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
+
+        // A push may also come from a producer that sends one job to several queues.
+        let as_record = if purpose == Purpose::AddsJob { Purpose::FollowsJob } else { Purpose::TakesJob };
+        if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
     }
 
     /// The purpose of a request that has run since `start`.

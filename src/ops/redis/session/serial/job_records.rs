@@ -23,19 +23,20 @@ pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect], accepts_id: 
     let written_keys = BTreeSet::from_iter(effects.iter().flat_map(Effect::keys));
     let holds_with = |matches: &dyn Fn(&Bytes) -> bool| {
         let holds = dataset.holds().iter().filter(|(_, hold)| !written_keys.contains(&hold.key));
-        Vec::from_iter(holds.filter(|(_, hold)| has_job(&hold.popped, matches)).map(|(id, _)| *id))
+        Vec::from_iter(holds.filter(|(_, hold)| has_job(&hold.popped, matches)))
     };
 
     let mut recorded = holds_with(&is_stored_whole);
     if accepts_id {
         for name in &names {
-            // A word that several jobs have, such as the name of their task, is no id.
-            if let [id] = holds_with(&|job| has_id(job, name) || has_id(name, job))[..] {
-                recorded.push(id);
+            // A word that different jobs have, such as the name of their task, is no id.
+            let holds = holds_with(&|job| has_id(job, name) || has_id(name, job));
+            if holds.iter().all(|(_, hold)| hold.popped == holds[0].1.popped) {
+                recorded.extend(holds);
             }
         }
     }
-    recorded
+    recorded.into_iter().map(|(id, _)| *id).collect()
 }
 
 fn has_job(popped: &Popped, matches: &dyn Fn(&Bytes) -> bool) -> bool {
