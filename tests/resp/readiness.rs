@@ -95,24 +95,20 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
 }
 
 #[tokio::test]
-async fn a_job_returns_if_its_worker_gives_up_reading_it_in_a_short_outage() {
-    let mut cluster = start("ready-given-up", 3, &[]).await;
+async fn a_job_returns_if_its_worker_gives_up_its_record_at_a_frozen_peer() {
+    let mut cluster = start("ready-given-up", 1, &[]).await;
     let mut worker = connect(&cluster, 0).await;
-    let mut others = [connect(&cluster, 0).await, connect(&cluster, 0).await];
+    let mut recorder = connect(&cluster, 0).await;
     assert_replies(&mut worker, &[("RPUSH jobs a", ":1"), ("LPOP jobs", "a")]).await;
-    for peer in &mut cluster.peers[1..] {
-        peer.signal(Signal::STOP);
-    }
 
-    // The second read is still queued behind the first when its client's timeout ends.
-    for redis in &mut others {
-        redis.send(b"HGETALL job:a\r\n").await;
-        tokio::time::sleep(Duration::from_millis(1_500)).await;
-    }
-    drop(others);
-    for peer in &mut cluster.peers[1..] {
-        peer.signal(Signal::CONT);
-    }
+    // The first sleep lets the signal arrive, and the second is the client's timeout.
+    cluster.peers[0].signal(Signal::STOP);
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    recorder.send(b"HSET unacked 1 a\r\n").await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    drop(recorder);
+
+    cluster.peers[0].signal(Signal::CONT);
     wait_for_jobs(&cluster, ":1").await;
 }
 

@@ -80,12 +80,8 @@ impl Inbox {
         self.is_stalled.store(is_stalled, Ordering::Relaxed);
     }
 
-    pub fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Ordering::Relaxed)
-    }
-
-    pub fn has_unread_request(&self, matches: fn(&Request) -> bool) -> bool {
-        self.lock().iter().flat_map(|mail| &mail.requests).any(matches)
+    pub fn has_unread_requests(&self) -> bool {
+        self.lock().as_ref().is_some_and(|mail| !mail.requests.is_empty())
     }
 
     /// The receipt by which a connection reports the fate of a pop.
@@ -114,7 +110,7 @@ impl Inbox {
 
     /// The delivered pops of which the sequencer has yet to learn. None count during a stall, since their records may still fail.
     pub fn unread_deliveries(&self) -> Vec<HoldId> {
-        if self.is_stalled() {
+        if self.is_stalled.load(Ordering::Relaxed) {
             return Vec::new();
         }
         self.lock().as_ref().map(|mail| mail.delivered.clone()).unwrap_or_default()

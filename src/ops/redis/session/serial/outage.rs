@@ -33,28 +33,24 @@ pub(super) fn journal_unavailable() -> RequestError {
     RequestError::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written")
 }
 
-/// Awaits a call to the journal, and marks the inbox as stalled if the call is slow. [`Sequencer::end_journal_call`] must follow.
-pub(super) async fn watch_for_stall<T>(inbox: &Inbox, runtime: &impl Runtime, call: impl Future<Output = T>) -> T {
-    match select(pin!(call), pin!(runtime.sleep(STALL_TIME))).await {
+/// Awaits a call to the journal. If the call is slow or fails, the inbox is marked as stalled until another succeeds.
+pub(super) async fn watch_for_stall<T, E>(
+    inbox: &Inbox,
+    runtime: &impl Runtime,
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let result = match select(pin!(call), pin!(runtime.sleep(STALL_TIME))).await {
         Either::Left((result, _)) => result,
         Either::Right(((), call)) => {
             inbox.set_stalled(true);
             call.await
         }
-    }
+    };
+    inbox.set_stalled(result.is_err());
+    result
 }
 
 impl<B: RedisBackend> Sequencer<'_, B> {
-    /// Records the result of a call to the journal. A stall lasts until one succeeds.
-    pub(super) fn end_journal_call(&self, has_succeeded: bool) {
-        // A request that was given up in a stall has failed as well. The failure of one peer is too short to count.
-        let inbox = self.inbox();
-        if inbox.is_stalled() && (self.queue.iter().any(Request::is_given_up) || inbox.has_unread_request(Request::is_given_up)) {
-            inbox.void_receipts();
-        }
-        inbox.set_stalled(!has_succeeded);
-    }
-
     /// Finds out whether an append after `base` has committed. Tries for as long as a client waits for one of its writes.
     pub(super) async fn await_resolution(&mut self, base: Head, fragments: &[Bytes], results: &Results) -> Resolution {
         let journal = self.journal;
@@ -63,9 +59,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         mutant!(UnknownCommitReported, return Resolution::Unknown);
 
         while self.has_waiting_writer(results, started) && !self.databases.is_peer_stopping() {
-            let result = self.await_peer(journal.resolve(base, fragments, time_ms)).await;
-            self.end_journal_call(result.is_ok());
-            match result {
+            match self.await_peer(journal.resolve(base, fragments, time_ms)).await {
                 Ok(resolution) => return resolution,
                 // The owners respond, so the database can still serve reads.
                 Err(failure) if matches!(failure.kind, FailureKind::Storage | FailureKind::OutOfMemory) => break,

@@ -70,8 +70,13 @@ impl Request {
         self.reply.is_canceled() || self.is_given_up()
     }
 
+    /// True for a write that Redis would have run, and that this peer drops.
+    pub fn is_given_up_write(&self) -> bool {
+        self.may_write && self.is_given_up()
+    }
+
     /// True if the client has left while a pause or a cut held the request up.
-    pub fn is_given_up(&self) -> bool {
+    fn is_given_up(&self) -> bool {
         self.requester.as_ref().is_some_and(|requester| requester.has_given_up())
     }
 

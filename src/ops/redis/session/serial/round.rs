@@ -114,6 +114,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     fn dismiss_abandoned(&mut self) {
+        if self.queue.iter().any(Request::is_given_up_write) {
+            self.inbox().void_receipts();
+        }
         for request in self.queue.extract_if(.., |request| request.is_abandoned()) {
             request.respond(ErrorCode::Unavailable.reply("the command was held up, and its client has left; nothing was written"));
         }
@@ -143,10 +146,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let fragments = batch.record.fragments(journal.settings.fragment_bytes);
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
         let append = journal.backend.on_behalf_of(writers.clone(), journal.append(base, &fragments));
-        let result = self.await_peer(watch_for_stall(self.inbox(), self.runtime(), append)).await;
-        self.end_journal_call(result.is_ok());
 
-        match result {
+        match self.await_peer(watch_for_stall(self.inbox(), self.runtime(), append)).await {
             Ok(Some(head)) => Ok(self.finish_commit(head, batch, &fragments)),
             Ok(None) => Ok(Attempt::Discarded),
             Err(failure) if failure.kind == FailureKind::Unknown => {

@@ -194,7 +194,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.needs_upkeep = false;
 
         // A request that has not been read yet is about to fail too, by which time the confirmations behind it have been read.
-        if !self.queue.is_empty() || self.inbox().has_unread_request(|_| true) {
+        if !self.queue.is_empty() || self.inbox().has_unread_requests() {
             self.inbox().void_receipts();
         }
 
@@ -260,8 +260,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         self.needs_upkeep |= !undelivered.is_empty();
         self.holds.record(&undelivered, Fate::Undelivered);
-        self.holds.record(&delivered, Fate::Delivered);
-        if !delivered.is_empty() {
+
+        // A write that its client has given up is about to be dismissed, which voids these receipts too.
+        if !delivered.is_empty() && !self.queue.iter().any(Request::is_given_up_write) {
+            self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
             self.announce(None, delivered);
         }
@@ -312,7 +314,6 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
         let result = watch_for_stall(self.inbox(), self.runtime(), self.read_journal()).await;
-        self.end_journal_call(result.is_ok());
 
         let has_responded = !matches!(&result, Err(CatchUpError::Failed(failure)) if failure.kind != FailureKind::Storage);
         let refreshes = std::mem::take(&mut self.refreshes);
