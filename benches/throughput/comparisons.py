@@ -34,6 +34,8 @@ def commands(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000, pipeline
     for row in COMMANDS + MIXES:
         load = replace(row.load(keys), seconds=seconds, pipeline=pipeline, after={waiting: "WAITAOF 1 1 0"})
         workloads.append(Workload(row.name, load, row.needs(keys)))
+    for operation in ("put", "get"):
+        workloads.append(Workload(f"Native {operation}", HengeBench(operation, keys, seconds, 50, pipeline, fills="first round")))
     return Comparison(systems, workloads, rounds, ratios=[(HENGE, other) for other in systems[1:]], waits_for_idle=True)
 
 
