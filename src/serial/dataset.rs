@@ -96,6 +96,11 @@ impl Dataset {
         if self.keys.len() == 0 { 0 } else { self.keys.heap_bytes() }
     }
 
+    /// The memory of the holds. [`Dataset::memory_bytes`] omits it, so that a full database can be drained.
+    pub(crate) fn held_bytes(&self) -> usize {
+        if self.holds.is_empty() { 0 } else { self.holds.heap_bytes() }
+    }
+
     /// After an error, the dataset must be discarded.
     pub(crate) fn apply(&mut self, effect: &Effect) -> Result<(), Mismatch> {
         match effect {

@@ -41,8 +41,11 @@ pub(crate) enum End {
 
 impl HeapSize for HoldId {}
 
-/// Holds do not count as used memory, so that a full database can be drained.
-impl HeapSize for Hold {}
+impl HeapSize for Hold {
+    fn heap_bytes(&self) -> usize {
+        self.bytes()
+    }
+}
 
 impl End {
     /// The index at which to insert into a list of this length.

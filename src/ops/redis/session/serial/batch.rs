@@ -33,6 +33,8 @@ use std::time::Duration;
 
 /// A batch takes no further request after this much processor time, since the other peers wait for its lock.
 const TIME_MAX: Duration = Duration::from_millis(20);
+/// A batch returns no further pop after this many bytes. Until its commit, the elements are in memory four times.
+const UPKEEP_BYTES_MAX: usize = 512 << 10;
 
 /// The work that a batch may do.
 #[derive(Clone, Copy)]
@@ -64,6 +66,7 @@ pub(super) struct Results {
     /// The clients of the requests that have effects.
     pub writers: Vec<SharedRequester>,
     pub returned_pops: u64,
+    pub has_upkeep_left: bool,
 }
 
 /// The result of one request.
@@ -111,7 +114,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
         if let Scope::WithUpkeep = scope {
             workspace.sweep();
-            results.returned_pops = self.holds.settle(&mut workspace);
+            results.returned_pops = self.holds.settle(&mut workspace, UPKEEP_BYTES_MAX);
+            results.has_upkeep_left = workspace.effect_bytes() >= UPKEEP_BYTES_MAX;
         }
 
         let mut builder = Builder {
@@ -309,7 +313,8 @@ impl<B: RedisBackend> Builder<'_, B> {
         workspace: &Workspace,
         start: Savepoint,
     ) -> Result<(), (Shortage, Vec<HoldId>)> {
-        let check = |purpose| self.room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
+        let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
+        let check = |purpose| room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
         let Err(shortage) = check(purpose) else { return Ok(()) };
 
         // A single command with a job's id usually stores its result.

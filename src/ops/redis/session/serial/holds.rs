@@ -50,12 +50,17 @@ impl Holds {
     }
 
     /// Ends the holds whose fate is known, and returns how many were undone.
-    pub fn settle(&self, workspace: &mut Workspace) -> u64 {
+    ///
+    /// Undoes no more once the batch has `bytes_max` of effects.
+    pub fn settle(&self, workspace: &mut Workspace, bytes_max: usize) -> u64 {
         let mut returned = 0;
         // The latest first, which restores the order of a list.
         for (id, fate) in self.fates.iter().rev() {
             let Some(hold) = workspace.dataset().holds().get(id) else { continue };
             if *fate == Fate::Undelivered {
+                if workspace.effect_bytes() >= bytes_max {
+                    continue;
+                }
                 returned += 1;
                 workspace.return_popped(&hold.clone());
                 mutant!(ReturnKeepsHold, continue);
@@ -76,5 +81,5 @@ impl Holds {
 /// Undoes these pops at once, and returns their number.
 pub(super) fn undo(workspace: &mut Workspace, ids: &[HoldId]) -> u64 {
     let fates = ids.iter().map(|id| (*id, Fate::Undelivered)).collect();
-    Holds { fates, ..Holds::default() }.settle(workspace)
+    Holds { fates, ..Holds::default() }.settle(workspace, usize::MAX)
 }

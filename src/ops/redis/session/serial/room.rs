@@ -12,6 +12,8 @@ pub(super) struct Room {
     pub available: usize,
     /// The size of the other databases.
     pub elsewhere: usize,
+    /// The size of the database's unconfirmed pops, which may still return.
+    pub held: usize,
 }
 
 /// The purpose of a write, which decides how full the databases may be after it.
@@ -66,7 +68,14 @@ impl Room {
             Purpose::TakesJob => self.available.saturating_add(self.bytes_max / 4),
         };
 
-        if after <= before || self.elsewhere + after <= total_max {
+        // A worker must be able to record the job that it holds.
+        let held = match purpose {
+            Purpose::AddsJob | Purpose::StoresData => self.held,
+            Purpose::FollowsJob => self.held.saturating_sub(after.saturating_sub(before)),
+            Purpose::TakesJob => 0,
+        };
+
+        if after <= before || self.elsewhere + held + after <= total_max {
             Ok(())
         } else if self.available < self.bytes_max {
             Err(Shortage::PeerMemory)

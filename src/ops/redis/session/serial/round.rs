@@ -221,7 +221,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         // A command that has just blocked may have been followed by a push.
         self.waiters.changed = results.unserved_keys;
         self.waiters.observe(&self.copy, &record.effects);
-        self.needs_upkeep = self.copy.dataset.has_expired_keys(record.time_ms);
+        self.needs_upkeep = results.has_upkeep_left || self.copy.dataset.has_expired_keys(record.time_ms);
         Attempt::Done
     }
 

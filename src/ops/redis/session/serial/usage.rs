@@ -111,6 +111,7 @@ impl SerialUsage {
             bytes_max: self.memory_bytes_max,
             available: self.available_bytes.load(Ordering::Relaxed),
             elsewhere: sizes.iter().sum::<usize>() - sizes[database.index()],
+            held: 0,
         }
     }
 
