@@ -15,6 +15,7 @@ use henge::message::{Body, Expiry, KeyOperation, Mutation};
 use std::cell::Cell;
 use std::rc::Rc;
 
+const MILLISECOND: u64 = SECOND / 1_000;
 /// The time that a slow disk job takes (microseconds).
 const DISK_DELAY: u64 = 3 * MOMENT;
 
@@ -80,8 +81,10 @@ fn start_proposer(seed: u64, print_trace: bool) -> (World, Bytes) {
 /// Reads X and the other key in one batch of the proposer.
 fn expect_only_x_to_wait(world: &mut World, proposer: usize, other: Bytes) {
     let shared_frames = world.shared_read_frames;
-    // Both requests arrive during this pause.
-    world.nodes[proposer].paused_until = world.time + SECOND / 1_000;
+
+    // Both requests arrive during this pause. Timers fire at whole milliseconds, and one would split the batch.
+    world.run_to(world.time.next_multiple_of(MILLISECOND) + 1);
+    world.nodes[proposer].paused_until = world.time + MILLISECOND * 6 / 10;
     let has_read_x = begin_read(world, proposer, X.into());
     let has_read_other = begin_read(world, proposer, other);
     wait(world, MOMENT);
