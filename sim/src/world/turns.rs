@@ -16,12 +16,13 @@ use std::ops::Range;
 
 /// A script that runs for this many microseconds, and increments a key.
 pub(crate) fn long_increment(key: &str, request: u64, length: u64) -> String {
-    format!("EVAL redis.call('PUBLISH','work:{request}:{length}','');return(redis.call('INCR',KEYS[1])) 1 {key}")
+    // With a digit at its end, the channel would match a pattern of the other clients.
+    format!("EVAL redis.call('PUBLISH','work:{request}:{length}us','');return(redis.call('INCR',KEYS[1])) 1 {key}")
 }
 
 /// The number and the length of the long request that a channel names.
 fn parse_work(channel: &[u8]) -> Option<(u64, u64)> {
-    let (request, length) = str::from_utf8(channel).ok()?.strip_prefix("work:")?.split_once(':')?;
+    let (request, length) = str::from_utf8(channel).ok()?.strip_prefix("work:")?.strip_suffix("us")?.split_once(':')?;
     Some((request.parse().ok()?, length.parse().ok()?))
 }
 
