@@ -40,18 +40,19 @@ struct Call {
 }
 
 impl Call {
-    /// The pipeline of one reader. A call that consumes its key runs on a new copy each time.
-    fn pipeline(&self, reader: usize) -> Vec<u8> {
-        let mut words = Vec::from_iter(self.text.split(' '));
+    /// One reader's pipeline, and the commands that must run first. A call that consumes its key runs on `copies` of it.
+    fn for_reader(&self, reader: usize, copies: usize) -> (Vec<u8>, Vec<String>) {
+        let words = Vec::from_iter(self.text.split(' '));
         if !self.consumes {
-            return encoded(&words).repeat(PIPELINE);
+            return (encoded(&words).repeat(PIPELINE), Vec::new());
         }
 
-        let is_key = |word: &&mut &str| ["string", "json", "hash", "set", "zset", "list", "stream"].contains(word);
-        let key = words[1..].iter_mut().find(is_key).unwrap();
-        let copy = format!("{{{key}}}{reader}");
-        let original = std::mem::replace(key, &copy);
-        [encoded(&["COPY", original, &copy, "REPLACE"]), encoded(&words)].concat().repeat(PIPELINE)
+        let is_key = |word: &&str| ["string", "json", "hash", "set", "zset", "list", "stream"].contains(word);
+        let index = words.iter().rposition(is_key).unwrap();
+        let key = words[index];
+        let names = Vec::from_iter((0..copies).map(|copy| format!("{{{key}}}{reader}:{copy}")));
+        let pipeline = names.iter().flat_map(|name| encoded(&[&words[..index], &[name.as_str()], &words[index + 1..]].concat()));
+        (pipeline.collect(), names.iter().map(|name| format!("COPY {key} {name}")).collect())
     }
 }
 
@@ -190,13 +191,23 @@ async fn load(peer: &Peer, port: Frontend, calls: impl IntoIterator<Item = &Call
     let mut redis = Redis::connect(peer.address_of(port)).await;
     let _subscriber = populate(peer, port, MANY).await;
     for call in calls {
-        let _readers = stall(peer, port, |reader| call.pipeline(reader)).await;
+        // One copy for each reader fills the serial databases.
+        let copies = if matches!(port, Frontend::Serial) { 1 } else { PIPELINE / 2 };
+        for copy in (0..READERS).flat_map(|reader| call.for_reader(reader, copies).1) {
+            let reply = redis.call(&copy).await;
+            assert!(reply == ":1" || reply.starts_with("-OOM the serial databases are full"), "{copy}: {reply}");
+        }
+
+        let _readers = stall(peer, port, |reader| call.for_reader(reader, copies).0).await;
         assert_eq!(redis.call("GET missing").await, "nil");
         println!("{}: {:?}", call.text, peer.process_status().lines().find(|line| line.starts_with("VmHWM")));
 
         assert!(redis.call("CLIENT KILL TYPE normal").await.starts_with(':'));
         until("the budget is free", async || (info_number(&mut redis, "used_memory_buffers").await < 1_000).then_some(())).await;
     }
+
+    // The pops that nobody has read return to their keys.
+    peer.until_idle().await;
     peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
 }
 
