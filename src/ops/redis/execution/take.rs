@@ -6,15 +6,17 @@
 use super::database::Database;
 use super::optimistic::{run_on_copy, try_on_copy};
 use crate::broken::mutant;
-use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
+use crate::limits::{RESP_SWAP_ATTEMPTS_MAX, VALUE_BYTES_MAX};
 use crate::message::Found;
 use crate::message::lock::LockMode;
 use crate::message::operation::Operation;
 use crate::ops::Part;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::reply_budget::{cover, with_growth};
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use std::collections::BTreeSet;
 
 /// A transaction can remove this many members, whatever their names.
@@ -23,6 +25,13 @@ const WRITE_MEMBERS_MAX: usize = 16_000;
 const PART_MEMBERS_MAX: usize = 1_000;
 /// Attempts of a write that removes all of its members or none, before the query runs again.
 const SINGLE_WRITE_ATTEMPTS_MAX: u32 = 2;
+/// A member is in the query's result, the copy of its key, the transaction and the reply, most of them also encoded.
+const MEMBER_COPIES: usize = 6;
+/// The size of a member until it has been read. With this size, a pop of up to 21 members reserves nothing in advance.
+const ASSUMED_MEMBER_BYTES: usize = 1 << 10;
+
+/// A removal needs this many bytes, which are not free.
+struct LacksMemory(usize);
 
 /// Finds members of one type of collection.
 pub(super) trait Removal {
@@ -50,6 +59,12 @@ pub(super) trait Removal {
 
 /// Removes and returns members, in no particular order.
 pub(super) async fn pop<R: Removal>(db: &Database<impl RedisBackend>, key: &Bytes, query: &R) -> Result<Vec<R::Member>, Response> {
+    // The query runs under the key's lock, where it cannot wait for the memory of its result.
+    if !db.is_on_copy() {
+        let expected_bytes = query.limit().saturating_mul(ASSUMED_MEMBER_BYTES).min(VALUE_BYTES_MAX);
+        cover(&*db.backend, MEMBER_COPIES * expected_bytes).await;
+    }
+
     let mut removed = Vec::new();
     match take(db, key, query, &mut removed).await {
         Err(error) if removed.is_empty() => Err(error),
@@ -81,17 +96,36 @@ async fn take<B: RedisBackend, R: Removal>(
     removed: &mut Vec<R::Member>,
 ) -> Result<(), Response> {
     if db.is_on_copy() {
-        removed.extend(take_from_copy(db, key, query, &[]).await?);
+        let members = outstanding(query.find_on_copy(db, key).await?, query, &[]);
+        remove::<B, R>(db, key, &members).await?;
+        removed.extend(members);
         return Ok(());
     }
 
+    // No command may wait for memory while it holds a lock.
+    while let Some(LacksMemory(bytes)) = take_under_lock(db, key, query, removed).await? {
+        cover(&*db.backend, with_growth(bytes)).await;
+    }
+    Ok(())
+}
+
+/// Like [`take`], but removes nothing if the members that it finds have no memory.
+async fn take_under_lock<B: RedisBackend, R: Removal>(
+    db: &Database<B>,
+    key: &Bytes,
+    query: &R,
+    removed: &mut Vec<R::Member>,
+) -> Result<Option<LacksMemory>, Response> {
     let db = db.lock([key.clone()], LockMode::Exclusive).await;
     for round in 0..RESP_SWAP_ATTEMPTS_MAX {
         let found = if db.is_linearizable(key) { None } else { query.find(&db, key).await? };
         let Some(found) = found else { break };
         let members = outstanding(found, query, removed);
         if members.is_empty() {
-            return Ok(());
+            return Ok(None);
+        }
+        if let Err(lack) = reserve::<R>(&*db.backend, &members, removed) {
+            return Ok(Some(lack));
         }
 
         // A large write gets one round. It may have to guard the whole set, so a writer that does not wait for the lock would
@@ -107,14 +141,32 @@ async fn take<B: RedisBackend, R: Removal>(
 
         // Only a pop replaces the members that its parts passed over, since a short reply would suggest that the set is empty.
         if removed.len() == expected || (!is_single && !query.is_pop()) {
-            return Ok(());
+            return Ok(None);
         }
         db.lock_again().await;
     }
 
-    let on_copy = async |copy: &Database<B>| take_from_copy(copy, key, query, removed).await;
-    let rest = run_on_copy(&db, key, Part::whole_sample(), on_copy).await?;
-    removed.extend(rest);
+    let on_copy = async |copy: &Database<B>| {
+        let members = outstanding(query.find_on_copy(copy, key).await?, query, removed);
+        if let Err(lack) = reserve::<R>(&*db.backend, &members, removed) {
+            return Ok(Err(lack));
+        }
+        remove::<B, R>(copy, key, &members).await?;
+        Ok(Ok(members))
+    };
+    match run_on_copy(&db, key, Part::whole_sample(), on_copy).await? {
+        Ok(rest) => removed.extend(rest),
+        Err(lack) => return Ok(Some(lack)),
+    }
+    Ok(None)
+}
+
+/// Takes the memory for removing and returning `members`. A command that has removed others has taken it already.
+fn reserve<R: Removal>(backend: &impl RedisBackend, members: &[R::Member], removed: &[R::Member]) -> Result<(), LacksMemory> {
+    let bytes = MEMBER_COPIES * members.iter().map(|member| size_of::<R::Member>() + R::name(member).len()).sum::<usize>();
+    if removed.is_empty() && cover(backend, bytes).now_or_never().is_none() {
+        return Err(LacksMemory(bytes));
+    }
     Ok(())
 }
 
@@ -124,17 +176,6 @@ fn outstanding<R: Removal>(mut found: Vec<R::Member>, query: &R, removed: &[R::M
     found.retain(|member| !names.contains(R::name(member)));
     found.truncate(query.limit() - removed.len());
     found
-}
-
-async fn take_from_copy<B: RedisBackend, R: Removal>(
-    copy: &Database<B>,
-    key: &Bytes,
-    query: &R,
-    removed: &[R::Member],
-) -> Result<Vec<R::Member>, Response> {
-    let members = outstanding(query.find_on_copy(copy, key).await?, query, removed);
-    remove::<B, R>(copy, key, &members).await?;
-    Ok(members)
 }
 
 /// Passes over members that have changed. Each part guards only its own members, so writes to others cannot restart it.
