@@ -27,7 +27,7 @@ const FORMS: &str = "; *; 0 COUNT 1000; CHANNELS; USAGE string; return(redis.cal
     set; set 1000; set 0 COUNT 1000; 1 set; \
     zset; zset m; zset 1000; zset 0 -1; zset -inf +inf; zset +inf -inf; zset - +; zset + -; zset 0 COUNT 1000; \
     1 zset MIN COUNT 1000; 1 1 zset MIN COUNT 1000; 1 list LEFT; 1 1 list LEFT; \
-    list; list 0; list 0 -1; list list; list list 1; list list LEFT LEFT; list list LEFT LEFT 1; \
+    list; list list; list 0; list 0 -1; list list 1; list list LEFT LEFT; list list LEFT LEFT 1; \
     stream; stream g; stream - +; stream + -; STREAMS stream 0; STREAM stream; GROUP g c STREAMS stream 0; stream g c 0 1-1";
 
 /// A command whose reply has a whole key.
