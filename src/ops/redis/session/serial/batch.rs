@@ -313,20 +313,21 @@ impl<B: RedisBackend> Builder<'_, B> {
         workspace: &Workspace,
         start: Savepoint,
     ) -> Result<(), (Shortage, Vec<HoldId>)> {
-        let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
+        let effects = &workspace.effects()[start.effects..];
+        let is_push = effects.iter().any(Effect::enqueues);
+
+        // The jobs that other workers hold must not keep out a record that cannot be recognized.
+        let held = if purpose == Purpose::FollowsJob && !is_push { 0 } else { workspace.dataset().held_bytes() };
+        let room = Room { held, ..self.room };
         let check = |purpose| room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
         let Err(shortage) = check(purpose) else { return Ok(()) };
 
-        let effects = &workspace.effects()[start.effects..];
         // A single command with a job's id usually stores its result.
         let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());
         // No client knows the pops of this batch yet.
         recorded.retain(|id| id.position < self.next_hold.position);
-        // Equal jobs cannot be told apart, and a write records only one of them.
-        recorded.dedup_by_key(|id| workspace.dataset().holds().get(id).map(|hold| &hold.popped));
 
         // A push may also come from a producer that sends one job to several queues.
-        let is_push = effects.iter().any(Effect::enqueues);
         let as_record = if is_push { Purpose::FollowsJob } else { Purpose::TakesJob };
         if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
     }

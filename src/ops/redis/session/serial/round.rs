@@ -114,10 +114,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     fn dismiss_abandoned(&mut self) {
-        if self.queue.iter().any(Request::is_given_up_write) {
-            self.inbox().void_receipts();
-        }
+        let inbox = self.inbox();
         for request in self.queue.extract_if(.., |request| request.is_abandoned()) {
+            if request.is_given_up_write() {
+                inbox.void_receipts();
+            }
             request.respond(ErrorCode::Unavailable.reply("the command was held up, and its client has left; nothing was written"));
         }
     }

@@ -262,7 +262,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.holds.record(&undelivered, Fate::Undelivered);
 
         // A write that its client has given up is about to be dismissed, which voids these receipts too.
-        if !delivered.is_empty() && !self.queue.iter().any(Request::is_given_up_write) {
+        if !delivered.is_empty() && !self.queue.iter().chain(&self.paused).any(Request::is_given_up_write) {
             self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
             self.announce(None, delivered);
