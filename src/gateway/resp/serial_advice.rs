@@ -6,9 +6,7 @@ use crate::ops::redis::{ErrorReply, SerialDatabases};
 /// from another peer or through a script.
 #[cold]
 pub(super) fn add_address(error: &mut ErrorReply, databases: &SerialDatabases) {
-    if let Some(address) = databases.address.get()
-        && error.message.contains("(--resp-serial)")
-    {
+    if let Some(address) = databases.address.get() {
         error.message = error.message.replacen("(--resp-serial)", &format!("(--resp-serial, at {address})"), 1).into();
     }
 }
