@@ -1,7 +1,9 @@
 //! MessagePack beside serde: a faster encoder, and checks of the lengths in an input before serde allocates by them.
 
+mod identifiers;
 mod writer;
 
+pub(crate) use identifiers::SharedIdentifiers;
 pub(crate) use writer::BodyWriter;
 
 use rmp::Marker;
@@ -11,7 +13,12 @@ use serde::de::{DeserializeOwned, Error as _};
 /// Like `rmp_serde::from_slice`, with memory in proportion to the input. A `SmallVec` reserves whatever length is declared.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     skip_values(bytes, 1).ok_or_else(|| Error::custom("invalid or truncated MessagePack"))?;
-    rmp_serde::from_slice(bytes)
+    decode_prechecked(bytes)
+}
+
+/// Like [`decode`], for input that [`skip_values`] has accepted.
+pub(crate) fn decode_prechecked<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    T::deserialize(SharedIdentifiers(&mut rmp_serde::Deserializer::from_read_ref(bytes)))
 }
 
 /// Returns the input after the first `values` values, or `None` if they are malformed or truncated. A count of pending values
