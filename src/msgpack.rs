@@ -8,6 +8,7 @@ pub(crate) use writer::BodyWriter;
 
 use rmp::Marker;
 use rmp_serde::decode::Error;
+use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 
 /// Like `rmp_serde::from_slice`, with memory in proportion to the input. A `SmallVec` reserves whatever length is declared.
@@ -19,6 +20,19 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 /// Like [`decode`], for input that [`skip_values`] has accepted.
 pub(crate) fn decode_prechecked<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     T::deserialize(SharedIdentifiers(&mut rmp_serde::Deserializer::from_read_ref(bytes)))
+}
+
+/// Like `rmp_serde::to_vec`, for plain data, whose encoding cannot fail.
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    encode_after(Vec::new(), value)
+}
+
+/// Returns `prefix`, followed by the encoding of `value`.
+pub(crate) fn encode_after(prefix: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+    // rmp-serde compiles the encoder of every list's elements for an owned vector, so any other writer costs a second copy.
+    let mut serializer = rmp_serde::Serializer::new(prefix);
+    value.serialize(&mut serializer).expect("serializing to memory cannot fail");
+    serializer.into_inner()
 }
 
 /// Returns the input after the first `values` values, or `None` if they are malformed or truncated. A count of pending values

@@ -268,6 +268,6 @@ impl TokenTable {
     }
 
     fn body(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).expect("a table is plain data")
+        msgpack::encode(self)
     }
 }

@@ -120,7 +120,7 @@ impl Receipts {
         mutant!(IdleRetryUnrecorded, needs_receipt = has_written);
 
         if needs_receipt {
-            let encoded = encode_whole(&reply).or_else(|| encode_abridged(reply.as_ref().ok().filter(|_| has_written)?));
+            let encoded = encode_whole(&reply).or_else(|| reply.as_ref().ok().filter(|_| has_written).map(encode_abridged));
             let kept = encoded.filter(|encoded| self.reply_bytes + encoded.len() <= RECEIPTS_BYTES_MAX);
             let receipt = Receipt { has_written, reply: kept.unwrap_or_default() };
             self.count += 1;
@@ -205,7 +205,7 @@ impl io::Write for ReplyBuffer {
 }
 
 /// The tags, numbers and outcomes alone. They take at most 50 bytes for each operation, apart from the digits of a float.
-fn encode_abridged(outcome: &TransactionOutcome) -> Option<Bytes> {
+fn encode_abridged(outcome: &TransactionOutcome) -> Bytes {
     let abridge = |result: &KeyResult| {
         // Only a sender of operations can decode the digest.
         let previous_digest = result.previous.as_ref().filter(|_| result.outcome.is_some()).and_then(Found::string_digest);
@@ -214,7 +214,7 @@ fn encode_abridged(outcome: &TransactionOutcome) -> Option<Bytes> {
 
     let results = outcome.results.iter().map(abridge).collect();
     let reply: TransactionResult = Ok(TransactionOutcome { results, is_abridged: true, ..*outcome });
-    rmp_serde::to_vec(&reply).ok().map(Bytes::from)
+    msgpack::encode(&reply).into()
 }
 
 #[cfg(test)]

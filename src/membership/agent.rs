@@ -46,7 +46,7 @@ impl RingState {
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).expect("the state is plain data")
+        msgpack::encode(self)
     }
 
     /// The inverse of [`RingState::encode`].

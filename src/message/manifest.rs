@@ -282,7 +282,7 @@ impl Manifest {
 
     /// The stored form.
     pub fn to_typed(&self) -> Typed {
-        let encoded = rmp_serde::to_vec(self).expect("a manifest is plain data");
+        let encoded = msgpack::encode(self);
         Typed::new(MANIFEST_TYPE, &encoded).expect("the type is valid").with_attributes(&self.attributes)
     }
 

@@ -88,7 +88,7 @@ pub fn decode_member(logged: &LoggedMember<'_>) -> Result<MemberRecord, String> 
 
 /// Encodes a membership change as stored in its log record.
 pub fn encode_change(change: &Change) -> Vec<u8> {
-    rmp_serde::to_vec(change).expect("a membership change always serializes")
+    msgpack::encode(change)
 }
 
 /// Decodes a membership change.

@@ -53,7 +53,7 @@ fn encode_members(FoundMembers { mut sample, report }: FoundMembers) -> Found {
             encoded.put_u64(page_end);
             conflict(COUNT_PATH, encoded)
         }
-        MemberReport::Ranks(ranked) => conflict(RANKS_PATH, rmp_serde::to_vec(&ranked).expect("a result serializes")),
+        MemberReport::Ranks(ranked) => conflict(RANKS_PATH, msgpack::encode(&ranked)),
     });
     sample
 }

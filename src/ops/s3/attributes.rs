@@ -77,7 +77,7 @@ impl Attributes {
     }
 
     pub fn encode(&self) -> Bytes {
-        rmp_serde::to_vec(self).expect("attributes are plain data").into()
+        msgpack::encode(self).into()
     }
 
     /// The value of an object that is stored inline.

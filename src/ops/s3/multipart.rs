@@ -112,7 +112,7 @@ impl<B: S3Backend> Bucket<B> {
         let expiry = Expiry::After(objects.settings().upload_lifetime_ms);
         self.admit_tags(&tags)?;
 
-        let initiation = rmp_serde::to_vec(&Initiation { headers, checksum, tags }).expect("headers are plain data");
+        let initiation = msgpack::encode(&Initiation { headers, checksum, tags });
         let object = Assembly::begin(objects, key, &initiation).await?.id();
 
         let id = UploadId { initiated_ms: self.backend.runtime().wall_ms(), object };

@@ -11,6 +11,7 @@ use super::file::{
 };
 use crate::membership::RingState;
 use crate::message::Lsn;
+use crate::msgpack;
 use crate::ring::Change;
 use crate::storage::index::registers::Registers;
 use crate::storage::io::varint::{Reader, put_slice};
@@ -94,7 +95,7 @@ pub(super) fn encode_spare(header: &Header, global: &GlobalState<'_>) -> Bytes {
 fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
     let mut writer = Writer::with_version(header, global.version());
     writer.rows(block::RECORDS, global.membership.iter().enumerate(), |out, (index, change)| {
-        let change = rmp_serde::to_vec(change).expect("a membership change always serializes");
+        let change = msgpack::encode(change);
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
     writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| {
