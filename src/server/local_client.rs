@@ -505,7 +505,7 @@ impl LocalClient {
     }
 
     fn redis_port(&self) -> RedisPort {
-        if self.name == SERIAL_FRONTEND { RedisPort::Serial } else { RedisPort::First }
+        if self.name == SERIAL_FRONTEND { RedisPort::Serial } else { RedisPort::Sharded }
     }
 
     /// Counts a new connection until the returned guard is dropped.

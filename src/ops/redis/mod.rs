@@ -35,7 +35,7 @@ pub use error::ErrorReply;
 pub(crate) use execution::keys::INDEX_BYTES_PER_KEY;
 pub use execution::listener::Policy;
 pub use execution::quorums::Quorums;
-pub(crate) use execution::values::{FIRST_PORT_VALUE_BYTES_MAX, to_item};
+pub(crate) use execution::values::{SHARDED_VALUE_BYTES_MAX, to_item};
 pub use feature::{Feature, ParseFeatureError};
 pub use receipt::Receipt;
 pub(crate) use reply_budget::{ReplyBudget, ReplyCharge};

@@ -31,7 +31,7 @@ impl Driver {
 
         let addresses = FrontendAddresses {
             http: self.http_address.clone().unwrap_or_default(),
-            redis: self.redis.own.get(&RedisPort::First).cloned(),
+            redis: self.redis.own.get(&RedisPort::Sharded).cloned(),
             serial: self.redis.own.get(&RedisPort::Serial).cloned(),
             has_referred: self.redis.unreported_referrals.remove(&to),
         };
@@ -52,7 +52,7 @@ impl Driver {
         let members = self.peer.members();
         self.redis.others.retain(|(other, _), _| *other != member && members.iter().any(|info| info.member == *other));
         if let Some(address) = addresses.redis.filter(|address| is_valid(address, "--resp-advertise")) {
-            self.redis.others.insert((member, RedisPort::First), address);
+            self.redis.others.insert((member, RedisPort::Sharded), address);
         }
         if let Some(address) = addresses.serial.filter(|address| is_valid(address, "--resp-serial-advertise")) {
             self.redis.others.insert((member, RedisPort::Serial), address);

@@ -61,6 +61,6 @@ pub(in crate::server) enum Query {
 /// One of a peer's two Redis frontends. A Sentinel client must stay with its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::server) enum RedisPort {
-    First,
+    Sharded,
     Serial,
 }

@@ -95,7 +95,7 @@ impl MissingCommands {
             }
         }
 
-        if command.is_some_and(Command::is_restricted_on_first_port) {
+        if command.is_some_and(Command::is_restricted_on_sharded_port) {
             self.restricted.insert(name.into(), calls);
         }
     }

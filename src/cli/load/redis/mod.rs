@@ -26,7 +26,7 @@ pub(super) use endpoint::is_url;
 pub(super) use snapshot::check as check_snapshot;
 
 use super::{Args, Exit, GlobalArgs, progress_bar};
-use crate::ops::redis::FIRST_PORT_VALUE_BYTES_MAX;
+use crate::ops::redis::SHARDED_VALUE_BYTES_MAX;
 use crate::rdb::{Contents, Entry};
 use bytes::Bytes;
 use destination::Destination;
@@ -105,7 +105,7 @@ impl Options {
 
     /// The memory beyond which a value is passed over.
     fn value_bytes_max(&self) -> u64 {
-        if self.serial || self.dry_run { SERIAL_VALUE_BYTES_MAX } else { FIRST_PORT_VALUE_BYTES_MAX as u64 }
+        if self.serial || self.dry_run { SERIAL_VALUE_BYTES_MAX } else { SHARDED_VALUE_BYTES_MAX as u64 }
     }
 }
 

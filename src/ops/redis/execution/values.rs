@@ -14,7 +14,7 @@ use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 
 /// On the sharded port, the longest string fits this much memory beside its compressed form. No collection of this size does.
-pub(crate) const FIRST_PORT_VALUE_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX + (1 << 20);
+pub(crate) const SHARDED_VALUE_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX + (1 << 20);
 
 impl<B: RedisBackend> Database<B> {
     /// The value of a key; `None` if the key is missing.
@@ -33,7 +33,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// The most memory that a value for this database may take while it is decoded.
     pub(crate) fn value_bytes_max(&self) -> usize {
-        if self.is_serial() { 2 * SERIAL_EFFECT_BYTES_MAX } else { FIRST_PORT_VALUE_BYTES_MAX }
+        if self.is_serial() { 2 * SERIAL_EFFECT_BYTES_MAX } else { SHARDED_VALUE_BYTES_MAX }
     }
 }
 

@@ -218,7 +218,7 @@ impl<B: RedisBackend> Command<B> {
     }
 
     /// True if the sharded port has it only for keys that share a hash tag, or only as an option.
-    pub(crate) fn is_restricted_on_first_port(&self) -> bool {
+    pub(crate) fn is_restricted_on_sharded_port(&self) -> bool {
         let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction);
         let is_optional = self.runs_script() || matches!(self.handler, Handler::Flush(_));
         is_optional || self.runs_block() || (writes_atomically && !matches!(self.keys, Keys::First))

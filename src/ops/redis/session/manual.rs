@@ -40,7 +40,8 @@ fn on_ports(ports: [bool; 2]) -> impl Iterator<Item = &'static Command<MockBacke
 }
 
 fn list(commands: impl Iterator<Item = &'static Command<MockBackend>>) -> String {
-    let label = |command: &Command<_>| command.name.to_uppercase() + if command.is_restricted_on_first_port() { "†" } else { "" };
+    let label =
+        |command: &Command<_>| command.name.to_uppercase() + if command.is_restricted_on_sharded_port() { "†" } else { "" };
     Vec::from_iter(commands.map(label)).join(" ")
 }
 
