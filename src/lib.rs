@@ -33,6 +33,7 @@ pub mod broken;
 #[cfg(test)]
 mod manual;
 
+mod cold_sort;
 #[cfg(feature = "server")]
 mod concurrent;
 #[cfg(feature = "server")]

@@ -4,6 +4,7 @@ use super::key_path::{Database, parse_key};
 use super::layout::plural;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
+use crate::cold_sort;
 use crate::gateway::json::{founder_json, member_lines, shares};
 use crate::message::RingTable;
 use crate::ring::{Founder, partition_of};
@@ -68,8 +69,7 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
     }
 
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
-    // Natural order: peer-2 before peer-10.
-    shares.sort_by(|(a, _), (b, _)| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+    cold_sort::by_peer_name(&mut shares, |(member, _)| &member.name);
 
     output::print_line(format!(
         "cluster {}: {}, {}, replication factor {}",

@@ -13,6 +13,7 @@ use super::cluster::survey::inspect;
 use super::{Exit, GlobalArgs, output, round_trips, shared_options};
 use crate::auth::SecurityReport;
 use crate::client::Client;
+use crate::cold_sort;
 use crate::gateway::health::{Health, Response};
 use crate::gateway::json::{RingChange, security_json, status_json};
 use crate::gateway::zones::Zones;
@@ -86,8 +87,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let (mut reports, ring) = collect(client, json).await?;
-    // Natural order: peer-2 before peer-10.
-    reports.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+    cold_sort::by_peer_name(&mut reports, |report| &report.name);
 
     if json {
         return reports.iter().try_for_each(|report| output::print_line(report_json(report, &ring)));

@@ -7,6 +7,7 @@ use super::request_flags::parse_ttl;
 use super::{Exit, GlobalArgs, output};
 use crate::auth::{AccessReply, AccessRequest, Grant, PROTOCOL_TOKEN_EXPIRY, Rights, S3Secret, Token, TokenHash, TokenRecord};
 use crate::client::{Admin, ClientError};
+use crate::cold_sort;
 use crate::gateway::json::KeyJson;
 use crate::message::{DatabaseId, PROTOCOL_ATTRIBUTES, database_suffix, key_name};
 use bytes::Bytes;
@@ -190,7 +191,7 @@ async fn list(admin: &Admin, global: &GlobalArgs) -> Result<(), Exit> {
         AccessReply::Tokens(records) => records,
         other => return Err(unexpected(other)),
     };
-    records.sort_by(|a, b| a.name.cmp(&b.name));
+    cold_sort::by(&mut records, |a, b| a.name.cmp(&b.name));
     let s3 = s3_access_keys(admin).await?;
     let expiries = expiries(admin).await?;
 

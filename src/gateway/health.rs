@@ -3,6 +3,7 @@
 use super::json::state_text;
 use super::text::{bytes_text, duration_text, plural};
 use crate::auth::{SecurityReport, Validity};
+use crate::cold_sort;
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::membership::{SharedOptions, Topology};
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
@@ -94,7 +95,7 @@ impl Health {
 
         // Callers have the peers in the order of their random ids.
         for peers in by_option.values_mut().flat_map(BTreeMap::values_mut) {
-            peers.sort_unstable_by_key(|name| (name.len(), *name));
+            cold_sort::by_peer_name(peers, |name| name);
         }
 
         let texts = by_option.iter().filter(|(_, values)| values.len() > 1).map(|(option, values)| {

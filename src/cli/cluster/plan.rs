@@ -7,6 +7,7 @@ use crate::cli::Exit;
 use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
+use crate::cold_sort;
 use crate::membership::{Command, Consent, Proposal, Resources, RingConfig, RingReport, Topology};
 use crate::ring::{Founder, MemberId, PartitionId, Placement};
 use crate::server::names::DisplayNames;
@@ -268,7 +269,7 @@ fn member_plans(survey: &Survey, next: &RingConfig, after: &Placement) -> Vec<Me
     };
 
     let mut plans: Vec<_> = members.into_iter().map(plan).collect();
-    plans.sort_by_key(|plan| (plan.member.name.len(), plan.member.name.clone()));
+    cold_sort::by_peer_name(&mut plans, |plan| &plan.member.name);
     plans
 }
 

@@ -4,6 +4,7 @@ use super::plan::{MemberPlan, Plan, partitions_of};
 use super::survey::{ID_DIGITS, Survey};
 use crate::cli::layout::{self, plural};
 use crate::cli::output::bytes_text;
+use crate::cold_sort;
 use crate::gateway::json::{RingChange, role_text};
 use crate::gateway::text::change_text;
 use crate::membership::{Command, MemberReport, PROTOCOL};
@@ -97,7 +98,7 @@ pub(super) fn status_text(survey: &Survey) -> String {
     let config = survey.config();
     let topology = &survey.topology;
     let mut members: Vec<_> = survey.view().members.iter().collect();
-    members.sort_by_key(|seen| (seen.member.name.len(), &seen.member.name));
+    cold_sort::by_peer_name(&mut members, |seen| &seen.member.name);
 
     let mut table = layout::table();
     table.set_header(["peer", "address", "member", "state", "zone", "weight", "partitions", "protocol"]);

@@ -7,6 +7,7 @@ use super::cluster::survey::unexpected_reply;
 use super::{Exit, GlobalArgs, output};
 use crate::activity::{ROWS_MAX, SPAN_MS_MAX, Summary};
 use crate::client::{Admin, Connector};
+use crate::cold_sort;
 use crate::gateway::json::activity_json;
 use crate::membership::{AdminReply, AdminRequest};
 use crate::ring::Founder;
@@ -86,7 +87,7 @@ impl Cluster {
                 self.watchers.push(Watcher::new(names.name_of(member.member), member));
             }
         }
-        self.watchers.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+        cold_sort::by_peer_name(&mut self.watchers, |watcher| &watcher.name);
     }
 
     /// Polls all members at once, and follows the newest membership that one of them knows.

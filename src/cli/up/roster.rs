@@ -5,6 +5,7 @@ use crate::cli::cluster::survey::inspect;
 use crate::cli::form::form;
 use crate::cli::{Exit, output};
 use crate::client::Connector;
+use crate::cold_sort;
 use crate::membership::{RingConfig, RingReport};
 use crate::ring::Founder;
 
@@ -80,7 +81,7 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
 /// Refuses flags that leave out or move this directory's members. Members that were joined from elsewhere only get a note.
 fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Result<(), Exit> {
     let mut members: Vec<&Founder> = config.all_members().filter(|member| config.is_participant(member.member)).collect();
-    members.sort_by_key(|member| (member.name.len(), &member.name));
+    cold_sort::by_peer_name(&mut members, |member| &member.name);
     let is_absent = |member: &&&Founder| started.iter().all(|peer| peer.me.address != member.address);
     let absent: Vec<_> = members.iter().filter(is_absent).collect();
     let omitted: Vec<_> =

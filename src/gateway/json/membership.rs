@@ -1,5 +1,6 @@
 //! The membership and its running change as JSON.
 
+use crate::cold_sort;
 use crate::membership::{MemberReport, RingConfig, RingReport, Snapshot};
 use crate::ring::{Founder, MemberId};
 use crate::server::names::DisplayNames;
@@ -34,7 +35,7 @@ impl RingChange {
         let transition = config.transition.as_ref()?;
 
         let mut members: Vec<Founder> = config.all_members().cloned().collect();
-        members.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+        cold_sort::by_peer_name(&mut members, |member| &member.name);
         let names = DisplayNames::new(&members);
 
         let select = |is_selected: &dyn Fn(MemberId) -> bool| -> Vec<String> {

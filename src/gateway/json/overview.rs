@@ -2,6 +2,7 @@
 
 use super::{RingChange, role_text};
 use crate::activity::{Counters, Report, Summary};
+use crate::cold_sort;
 use crate::gateway::health::{Health, Response};
 use crate::gateway::text::{NO_ACTIVITY_IN_RELEASE, change_text};
 use crate::gateway::zones::{Zone, Zones};
@@ -113,7 +114,7 @@ fn members(Survey { report, topology, .. }: &Survey) -> Vec<Founder> {
     let all = [&report.me].into_iter().chain(configured).chain(report.members.iter().map(|seen| &seen.member));
     let unique: BTreeMap<MemberId, &Founder> = all.map(|member| (member.member, member)).collect();
     let mut members: Vec<Founder> = unique.into_values().cloned().collect();
-    members.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+    cold_sort::by_peer_name(&mut members, |member| &member.name);
     members
 }
 

@@ -1,5 +1,6 @@
 //! Members and partition ownership as JSON.
 
+use crate::cold_sort;
 use crate::message::RingTable;
 use crate::ring::Founder;
 use serde_json::json;
@@ -29,7 +30,7 @@ pub fn shares(table: &RingTable) -> Vec<(usize, usize)> {
 /// Renders the members and their partition counts in natural order: peer-2 before peer-10.
 pub fn member_lines(table: &RingTable) -> Vec<serde_json::Value> {
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
-    shares.sort_by(|(a, _), (b, _)| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+    cold_sort::by_peer_name(&mut shares, |(member, _)| &member.name);
     let line = |(founder, (owned, first)): (&Founder, (usize, usize))| {
         let mut line = founder_json(founder);
         line["partitions"] = owned.into();

@@ -6,6 +6,7 @@ mod loss;
 mod tests;
 
 use super::text::plural;
+use crate::cold_sort;
 use crate::membership::{RoundTrips, Topology};
 use crate::ring::MemberId;
 use loss::Loss;
@@ -65,7 +66,7 @@ impl Zones {
             let measured = medians.range((position, 0)..(position + 1, 0));
             let mut round_trips: Vec<_> =
                 measured.map(|((_, other), ms)| ZoneRoundTrip { zone: names[*other].to_string(), ms: *ms }).collect();
-            round_trips.sort_by_key(|round_trip| round_trip.ms);
+            cold_sort::by_key(&mut round_trips, |round_trip| round_trip.ms);
 
             let name = names[position].to_string();
             let survives_loss = loss == Loss::default();

@@ -18,6 +18,7 @@ use super::cluster::health::Health;
 use super::env::Cx;
 use super::replica::Replica;
 use super::{Call, Now, Origin, Response};
+use crate::cold_sort;
 use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::lock::{LockNeed, LockedCall};
 use crate::message::{KeyStep, StepWrite, TransactionRequest, heartbeat};
@@ -306,7 +307,7 @@ fn queue_of(victims: Vec<Victim>, cluster: &Cluster) -> Queue {
     }
 
     let mut queue = Vec::from_iter(by_partition);
-    queue.sort_by_key(|(partition, _)| cluster.owners_of(*partition).iter().position(|owner| *owner == cluster.me()));
+    cold_sort::by_key(&mut queue, |(partition, _)| cluster.owners_of(*partition).iter().position(|owner| *owner == cluster.me()));
     queue.into()
 }
 

@@ -6,6 +6,7 @@ use super::endpoint::{Endpoint, Url};
 use super::reply::Reply;
 use super::server::Server;
 use super::{Exit, KeyName};
+use crate::cold_sort;
 use crate::transport::Writer;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -254,7 +255,7 @@ impl Changes {
         }
 
         let mut keys = Vec::from_iter(backlog.keys);
-        keys.sort_by_key(|key| key.database);
+        cold_sort::by_key(&mut keys, |key| key.database);
         Ok(keys)
     }
 }
