@@ -50,6 +50,7 @@ mod snapshots;
 mod stream_input;
 mod streams;
 mod survey;
+mod task;
 mod workers;
 
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
@@ -74,4 +75,5 @@ pub(crate) use readiness::{Ability, Obstacle, Readiness};
 pub(crate) use requester::{on_behalf_of, spawn_for_requester};
 pub use run::{serve, serve_with};
 pub(crate) use survey::Survey;
+pub(crate) use task::spawn_boxed;
 pub(crate) use workers::{Assignment, Worker, available_cores, default_frontend_threads};

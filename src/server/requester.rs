@@ -4,11 +4,11 @@
 //! the port attaches it to each write.
 
 use super::LocalClient;
+use super::task::spawn_boxed;
 use crate::abandonment::{ConnectionWatch, Interruptions, SharedRequester};
 use crate::transport::Writer;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tokio::task::spawn_local;
 
 tokio::task_local! {
     static REQUESTER: SharedRequester;
@@ -49,8 +49,8 @@ pub(crate) fn on_behalf_of<F: Future>(requester: SharedRequester, future: F) -> 
 /// Spawns the rest of a request, whose writes still belong to its connection.
 pub(crate) fn spawn_for_requester(future: impl Future<Output = ()> + 'static) {
     match current_requester() {
-        Some(requester) => spawn_local(on_behalf_of(requester, future)),
-        None => spawn_local(future),
+        Some(requester) => spawn_boxed(on_behalf_of(requester, future)),
+        None => spawn_boxed(future),
     };
 }
 

@@ -21,6 +21,7 @@ use super::objects::{Objects, collect_garbage};
 use super::port::Port;
 use super::seeds::spawn_seed_dialers;
 use super::survey::serve_surveys;
+use super::task::spawn_boxed;
 use super::workers::Threads;
 use super::{check_with, data_dir, refusal};
 use crate::limits;
@@ -135,24 +136,24 @@ async fn serve_local(
     }
 
     let credentials = Credentials::new(access);
-    spawn_local(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
-    spawn_local(expire_tokens(driver.clone()));
+    spawn_boxed(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
+    spawn_boxed(expire_tokens(driver.clone()));
     spawn_local(forward_disk_results(driver.clone(), results));
     spawn_local(run_flusher(driver.clone()));
     if let Some(tuning) = options.tuning.clone() {
-        spawn_local(follow_tuning(driver.clone(), tuning));
+        spawn_boxed(follow_tuning(driver.clone(), tuning));
     }
     if config.found {
         bootstrap_single_member(&driver, &config);
     }
 
-    spawn_local(serve_surveys(driver.clone(), credentials.clone()));
-    spawn_local(serve_watches(driver.clone()));
+    spawn_boxed(serve_surveys(driver.clone(), credentials.clone()));
+    spawn_boxed(serve_watches(driver.clone()));
     spawn_seed_dialers(&driver, &credentials, &options.seeds);
-    spawn_local(maintain_links(driver.clone(), credentials.clone()));
-    let accepting = spawn_local(accept_loop(driver.clone(), listener, credentials, connections.native));
+    spawn_boxed(maintain_links(driver.clone(), credentials.clone()));
+    let accepting = spawn_boxed(accept_loop(driver.clone(), listener, credentials, connections.native));
     serve_ports(&driver);
-    spawn_local(collect_garbage(driver.clone()));
+    spawn_boxed(collect_garbage(driver.clone()));
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
 
     tracing::info!(
@@ -246,7 +247,7 @@ fn start_frontends(
         let serving = (gateway.serve)(reserved.listen()?, client.clone(), connections_max);
 
         let driver = driver.clone();
-        frontend_tasks.push(spawn_local(async move {
+        frontend_tasks.push(spawn_boxed(async move {
             wait_for_first_links(&driver, &client).await;
             serving.await;
         }));

@@ -5,6 +5,7 @@ use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError};
 use super::links::serve_link;
 use super::snapshots;
+use super::task::spawn_boxed;
 use crate::limits::REDIAL_MS_MAX;
 use crate::ring::MemberId;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 /// Starts one task per seed (`HOST:PORT`), so that an unresponsive seed does not delay the others.
 pub(super) fn spawn_seed_dialers(driver: &SharedDriver, credentials: &Credentials, seeds: &[String]) {
     for seed in seeds {
-        spawn_local(watch_seed(driver.clone(), credentials.clone(), seed.clone()));
+        spawn_boxed(watch_seed(driver.clone(), credentials.clone(), seed.clone()));
     }
 }
 

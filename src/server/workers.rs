@@ -1,6 +1,7 @@
 //! The threads that serve the frontends' connections. Each has a single-threaded runtime and a port, and a connection never moves.
 
 use super::port::Port;
+use super::task::spawn_boxed;
 use crate::limits::MEMORY_BYTES_PER_FRONTEND_THREAD;
 use std::io;
 use std::sync::Arc;
@@ -105,7 +106,7 @@ impl Worker {
     {
         let (mut sender, output) = oneshot::channel();
         let job = move || {
-            spawn_local(async move {
+            spawn_boxed(async move {
                 let output = tokio::select! {
                     biased;
                     () = sender.closed() => return,

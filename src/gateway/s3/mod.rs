@@ -49,7 +49,7 @@ pub(crate) use host::Domain;
 use super::accept::serve_listener;
 use super::http::REFUSALS;
 use super::http::connection::{CommandName, serve_client};
-use crate::server::{Gateway, LocalClient};
+use crate::server::{Gateway, LocalClient, spawn_boxed};
 use crate::transport::{Socket, host_of};
 use budget::Budget;
 use expiry::{DueBuckets, expire_objects};
@@ -73,7 +73,7 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
         domains.extend(client.access().own_hosts.iter().filter_map(|host| host.parse::<Domain>().ok()));
 
         let due_buckets = DueBuckets::default();
-        tokio::task::spawn_local(expire_objects(client.clone(), due_buckets.clone()));
+        spawn_boxed(expire_objects(client.clone(), due_buckets.clone()));
 
         let budget = Arc::new(Budget::new(client.bytes_max()));
         let start_thread = move |client| {

@@ -11,6 +11,7 @@ pub(crate) use census::KeyCounts;
 use super::driver::SharedDriver;
 use super::handshake::Credentials;
 use super::readiness::Readiness;
+use super::task::spawn_boxed;
 use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::auth::SecurityReport;
 use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS, SURVEY_WAIT_MS};
@@ -97,7 +98,7 @@ impl SurveyRequests {
 
 /// Answers the driver's survey requests.
 pub(super) async fn serve_surveys(driver: SharedDriver, credentials: Credentials) {
-    tokio::task::spawn_local(census::serve_counts(driver.clone(), credentials.clone()));
+    spawn_boxed(census::serve_counts(driver.clone(), credentials.clone()));
 
     let requests: Rc<SurveyRequests> = driver.borrow().surveys.clone();
     loop {
