@@ -73,6 +73,7 @@ pub use exit::Exit;
 use global::GlobalArgs;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use futures_util::future::LocalBoxFuture;
 
 /// A leaderless peer-to-peer key-value and document store.
 #[derive(Parser)]
@@ -177,7 +178,7 @@ pub fn main() -> u8 {
         }
     };
 
-    match runtime.block_on(run(cli, &matches)) {
+    match runtime.block_on(dispatch(cli.command, &cli.global, &matches)) {
         Ok(()) => 0,
         Err(exit) => {
             if let Some(message) = exit.message {
@@ -188,43 +189,43 @@ pub fn main() -> u8 {
     }
 }
 
-async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
-    let global = &cli.global;
+/// The futures are boxed, so that the compiler does not inline all commands into one function, which is slow to optimize.
+fn dispatch<'a>(command: AnyCommand, global: &'a GlobalArgs, matches: &'a ArgMatches) -> LocalBoxFuture<'a, Result<(), Exit>> {
     let matches = matches.subcommand().map_or(matches, |(_, matches)| matches);
-    let command = match cli.command {
+    let command = match command {
         AnyCommand::Original(command) => command,
-        AnyCommand::Update(args) => return update::run(args, global).await,
-        AnyCommand::Cluster(args) => return cluster::run(args, global).await,
-        AnyCommand::Backup(args) => return backup::run(args, global).await,
-        AnyCommand::Restore(args) => return restore::run(args, global).await,
-        AnyCommand::Export(args) => return export::run(args, global).await,
-        AnyCommand::Top(args) => return output::streaming(top::run(args, global)).await,
-        AnyCommand::Token(args) => return token::run(args, global).await,
-        AnyCommand::Tls(args) => return tls::run(args, global),
-        AnyCommand::Health(args) => return health::run(args, matches, global).await,
+        AnyCommand::Update(args) => return Box::pin(update::run(args, global)),
+        AnyCommand::Cluster(args) => return Box::pin(cluster::run(args, global)),
+        AnyCommand::Backup(args) => return Box::pin(backup::run(args, global)),
+        AnyCommand::Restore(args) => return Box::pin(restore::run(args, global)),
+        AnyCommand::Export(args) => return Box::pin(export::run(args, global)),
+        AnyCommand::Top(args) => return Box::pin(output::streaming(top::run(args, global))),
+        AnyCommand::Token(args) => return Box::pin(token::run(args, global)),
+        AnyCommand::Tls(args) => return Box::pin(async move { tls::run(args, global) }),
+        AnyCommand::Health(args) => return Box::pin(health::run(args, matches, global)),
     };
 
     match command {
-        Command::Up(args) => up::run(args, matches, global).await,
-        Command::Serve(args) => serve::run(args, matches, global).await,
-        Command::Config(args) => config::run(args, matches, global).await,
-        Command::Check(args) => check::run(args, global).await,
-        Command::Form(args) => form::run(args, global).await,
-        Command::Put(args) => put::run(args, global).await,
-        Command::Get(args) => get::run(args, global).await,
-        Command::Query(args) => query::run(args, global).await,
-        Command::Why(args) => why::run(args, global).await,
-        Command::Patch(args) => patch::run(args, global).await,
-        Command::Del(args) => del::run(args, global).await,
-        Command::Incr(args) => incr::run(args, global).await,
-        Command::Expire(args) => expire::run(args, global).await,
-        Command::Scan(args) => output::streaming(scan::run(args, global)).await,
-        Command::Status(args) => status::run(args, global).await,
-        Command::Ring(args) => ring::run(args, global).await,
-        Command::Load(args) => load::run(args, global).await,
-        Command::Shell(args) => output::streaming(shell::run(args, global)).await,
-        Command::Bench(args) => bench::run(args, global).await,
-        Command::Gen(args) => r#gen::run(&args).map_err(Exit::from),
-        Command::Completions(args) => completions::run(&args),
+        Command::Up(args) => Box::pin(up::run(args, matches, global)),
+        Command::Serve(args) => Box::pin(serve::run(args, matches, global)),
+        Command::Config(args) => Box::pin(config::run(args, matches, global)),
+        Command::Check(args) => Box::pin(check::run(args, global)),
+        Command::Form(args) => Box::pin(form::run(args, global)),
+        Command::Put(args) => Box::pin(put::run(args, global)),
+        Command::Get(args) => Box::pin(get::run(args, global)),
+        Command::Query(args) => Box::pin(query::run(args, global)),
+        Command::Why(args) => Box::pin(why::run(args, global)),
+        Command::Patch(args) => Box::pin(patch::run(args, global)),
+        Command::Del(args) => Box::pin(del::run(args, global)),
+        Command::Incr(args) => Box::pin(incr::run(args, global)),
+        Command::Expire(args) => Box::pin(expire::run(args, global)),
+        Command::Scan(args) => Box::pin(output::streaming(scan::run(args, global))),
+        Command::Status(args) => Box::pin(status::run(args, global)),
+        Command::Ring(args) => Box::pin(ring::run(args, global)),
+        Command::Load(args) => Box::pin(load::run(args, global)),
+        Command::Shell(args) => Box::pin(output::streaming(shell::run(args, global))),
+        Command::Bench(args) => Box::pin(bench::run(args, global)),
+        Command::Gen(args) => Box::pin(async move { r#gen::run(&args).map_err(Exit::from) }),
+        Command::Completions(args) => Box::pin(async move { completions::run(&args) }),
     }
 }
