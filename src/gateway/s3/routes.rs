@@ -22,6 +22,7 @@ use axum::http::header::{EXPECT, ORIGIN};
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use std::rc::Rc;
@@ -29,6 +30,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+
+/// The future of one operation. It is boxed, so that the future of a small request is not as large as that of the largest, and the
+/// compiler does not inline all operations into one function.
+type Handler<'a> = LocalBoxFuture<'a, Answer>;
 
 /// The state of one thread.
 pub(super) struct App {
@@ -189,13 +194,11 @@ impl Call<'_> {
     async fn route(&mut self) -> Answer {
         let (subresource, value) = self.request.take_subresource();
         let method = self.request.method.clone();
-        let is_copy = self.request.headers.contains_key("x-amz-copy-source");
         if ![Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE].contains(&method) {
             return Err(Code::MethodNotAllowed.because("S3 has no such method"));
         }
 
         let unknown = || unsupported(format_args!("{method}{}{subresource}", if subresource.is_empty() { "" } else { " with ?" }));
-        // The handlers are boxed, so that the future of a small request is not as large as that of the largest.
         if self.request.bucket.is_empty() {
             if !subresource.is_empty() || self.request.needs_virtual_bucket() {
                 let advice = "use path-style addresses, or start the peers with --s3-domain if the bucket is in the host name";
@@ -208,56 +211,66 @@ impl Call<'_> {
             return Err(Code::InvalidRequest.because(format!("this request names no object; {advice}")));
         }
 
-        if self.request.name.is_empty() {
-            return Box::pin(self.route_bucket(method.as_str(), &subresource)).await.unwrap_or_else(|| Err(unknown()));
-        }
-        match (method.as_str(), subresource.as_str()) {
-            ("GET" | "HEAD", "") => Box::pin(object::get(self)).await,
-            ("PUT", "") if is_copy => Box::pin(copy::object(self)).await,
-            ("PUT", "") => Box::pin(object::put(self)).await,
-            ("DELETE", "") => Box::pin(delete::one(self)).await,
-            ("GET", "acl") => Box::pin(access::get_acl(self)).await,
-            ("PUT", "acl") => Box::pin(access::put_object_acl(self)).await,
-            ("GET", "tagging") => Box::pin(tags::get(self)).await,
-            ("PUT", "tagging") => Box::pin(tags::put(self)).await,
-            ("DELETE", "tagging") => Box::pin(tags::delete(self)).await,
-            ("POST", "uploads") => Box::pin(multipart::create(self)).await,
-            ("PUT", "uploadId") if is_copy => Box::pin(copy::part(self, &value)).await,
-            ("PUT", "uploadId") => Box::pin(multipart::upload_part(self, &value)).await,
-            ("GET", "uploadId") => Box::pin(multipart::list_parts(self, &value)).await,
-            ("POST", "uploadId") => Box::pin(multipart::complete(self, &value)).await,
-            ("DELETE", "uploadId") => Box::pin(multipart::abort(self, &value)).await,
-            _ => Err(unknown()),
-        }
+        let handler = if self.request.name.is_empty() {
+            self.bucket_handler(method.as_str(), &subresource)
+        } else {
+            self.object_handler(method.as_str(), &subresource, &value)
+        };
+        handler.ok_or_else(unknown)?.await
     }
 
-    async fn route_bucket(&mut self, method: &str, subresource: &str) -> Option<Answer> {
-        Some(match (method, subresource) {
-            ("GET", "") => list::objects(self).await,
-            ("GET", "versions") => list::versions(self).await,
-            ("GET", "uploads") => list::uploads(self).await,
-            ("HEAD", "") => bucket::head(self).await,
-            ("PUT", "") => bucket::create(self).await,
-            ("DELETE", "") => bucket::delete(self).await,
-            ("POST", "delete") => delete::many(self).await,
-            ("GET", "location") => bucket::get_location(self).await,
-            ("GET", name @ ("versioning" | "object-lock" | "encryption")) => bucket::get_fixed(self, name).await,
-            ("GET", "acl") => access::get_acl(self).await,
-            ("PUT", "acl") => access::put_acl(self).await,
-            ("GET", "policy") => access::get_policy(self).await,
-            ("PUT", "policy") => access::put_policy(self).await,
-            ("DELETE", "policy") => bucket::configure(self, |configuration| configuration.policy = None).await,
-            ("GET", "tagging") => tags::get_of_bucket(self).await,
-            ("PUT", "tagging") => tags::put_of_bucket(self).await,
-            ("DELETE", "tagging") => bucket::configure(self, |configuration| configuration.tags = Default::default()).await,
-            ("GET", "cors") => cors::get(self).await,
-            ("PUT", "cors") => cors::put(self).await,
-            ("DELETE", "cors") => bucket::configure(self, |configuration| configuration.cors.clear()).await,
-            ("GET", "lifecycle") => lifecycle::get(self).await,
-            ("PUT", "lifecycle") => lifecycle::put(self).await,
-            ("DELETE", "lifecycle") => bucket::configure(self, |configuration| configuration.lifecycle = None).await,
+    /// `value` is that of the subresource's parameter.
+    fn object_handler<'a>(&'a mut self, method: &str, subresource: &str, value: &'a str) -> Option<Handler<'a>> {
+        let is_copy = self.request.headers.contains_key("x-amz-copy-source");
+        let handler: Handler<'a> = match (method, subresource) {
+            ("GET" | "HEAD", "") => Box::pin(object::get(self)),
+            ("PUT", "") if is_copy => Box::pin(copy::object(self)),
+            ("PUT", "") => Box::pin(object::put(self)),
+            ("DELETE", "") => Box::pin(delete::one(self)),
+            ("GET", "acl") => Box::pin(access::get_acl(self)),
+            ("PUT", "acl") => Box::pin(access::put_object_acl(self)),
+            ("GET", "tagging") => Box::pin(tags::get(self)),
+            ("PUT", "tagging") => Box::pin(tags::put(self)),
+            ("DELETE", "tagging") => Box::pin(tags::delete(self)),
+            ("POST", "uploads") => Box::pin(multipart::create(self)),
+            ("PUT", "uploadId") if is_copy => Box::pin(copy::part(self, value)),
+            ("PUT", "uploadId") => Box::pin(multipart::upload_part(self, value)),
+            ("GET", "uploadId") => Box::pin(multipart::list_parts(self, value)),
+            ("POST", "uploadId") => Box::pin(multipart::complete(self, value)),
+            ("DELETE", "uploadId") => Box::pin(multipart::abort(self, value)),
             _ => return None,
-        })
+        };
+        Some(handler)
+    }
+
+    fn bucket_handler<'a>(&'a mut self, method: &str, subresource: &'a str) -> Option<Handler<'a>> {
+        let handler: Handler<'a> = match (method, subresource) {
+            ("GET", "") => Box::pin(list::objects(self)),
+            ("GET", "versions") => Box::pin(list::versions(self)),
+            ("GET", "uploads") => Box::pin(list::uploads(self)),
+            ("HEAD", "") => Box::pin(bucket::head(self)),
+            ("PUT", "") => Box::pin(bucket::create(self)),
+            ("DELETE", "") => Box::pin(bucket::delete(self)),
+            ("POST", "delete") => Box::pin(delete::many(self)),
+            ("GET", "location") => Box::pin(bucket::get_location(self)),
+            ("GET", name @ ("versioning" | "object-lock" | "encryption")) => Box::pin(bucket::get_fixed(self, name)),
+            ("GET", "acl") => Box::pin(access::get_acl(self)),
+            ("PUT", "acl") => Box::pin(access::put_acl(self)),
+            ("GET", "policy") => Box::pin(access::get_policy(self)),
+            ("PUT", "policy") => Box::pin(access::put_policy(self)),
+            ("DELETE", "policy") => Box::pin(bucket::configure(self, |configuration| configuration.policy = None)),
+            ("GET", "tagging") => Box::pin(tags::get_of_bucket(self)),
+            ("PUT", "tagging") => Box::pin(tags::put_of_bucket(self)),
+            ("DELETE", "tagging") => Box::pin(bucket::configure(self, |configuration| configuration.tags = Default::default())),
+            ("GET", "cors") => Box::pin(cors::get(self)),
+            ("PUT", "cors") => Box::pin(cors::put(self)),
+            ("DELETE", "cors") => Box::pin(bucket::configure(self, |configuration| configuration.cors.clear())),
+            ("GET", "lifecycle") => Box::pin(lifecycle::get(self)),
+            ("PUT", "lifecycle") => Box::pin(lifecycle::put(self)),
+            ("DELETE", "lifecycle") => Box::pin(bucket::configure(self, |configuration| configuration.lifecycle = None)),
+            _ => return None,
+        };
+        Some(handler)
     }
 
     /// The request's bucket, with the caller's rights. They have not been checked.
