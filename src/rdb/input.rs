@@ -13,8 +13,8 @@ const NO_CHECKSUM: u64 = 0;
 /// The memory of an element besides its data, in a vector with spare capacity.
 pub(super) const ELEMENT_BYTES: u64 = 2 * size_of::<Bytes>() as u64;
 
-pub(super) struct Input<R> {
-    source: BufReader<R>,
+pub(super) struct Input<'a> {
+    source: BufReader<Box<dyn Read + Send + 'a>>,
     offset: u64,
     checksum: Digest,
     value_bytes_max: u64,
@@ -29,8 +29,9 @@ enum Prefix {
     Encoded(u8),
 }
 
-impl<R: Read> Input<R> {
-    pub fn new(source: R, value_bytes_max: u64) -> Input<R> {
+impl<'a> Input<'a> {
+    pub fn new(source: impl Read + Send + 'a, value_bytes_max: u64) -> Input<'a> {
+        let source: Box<dyn Read + Send + 'a> = Box::new(source);
         let source = BufReader::with_capacity(BUFFER_BYTES, source);
         Input { source, offset: 0, checksum: Digest::new(CrcAlgorithm::Crc64Redis), value_bytes_max, value_bytes: 0 }
     }

@@ -100,8 +100,8 @@ pub(crate) enum Note {
     ClusterNode,
 }
 
-pub(crate) struct Reader<R> {
-    input: Input<R>,
+pub(crate) struct Reader<'a> {
+    input: Input<'a>,
     dialect: Dialect,
     database: u64,
     is_finished: bool,
@@ -118,7 +118,7 @@ pub(crate) fn is_snapshot(head: &[u8]) -> bool {
 }
 
 /// Reads a snapshot to its end. The last bytes alone prove nothing, since zeros there also mean that it has no checksum.
-pub(crate) fn check(source: impl Read) -> Result<(), Error> {
+pub(crate) fn check(source: impl Read + Send) -> Result<(), Error> {
     /// Enough for a property, and for the name of a key in an error. Larger values are passed over without being decoded.
     const VALUE_BYTES_MAX: u64 = 512;
 
@@ -135,9 +135,9 @@ fn dialect_of(head: &[u8]) -> Option<Dialect> {
     version.iter().all(u8::is_ascii_digit).then_some(dialect)
 }
 
-impl<R: Read> Reader<R> {
+impl<'a> Reader<'a> {
     /// A value that would take more than `value_bytes_max` of memory is passed over, and reported as too large.
-    pub fn open(source: R, value_bytes_max: u64) -> Result<Reader<R>, Error> {
+    pub fn open(source: impl Read + Send + 'a, value_bytes_max: u64) -> Result<Reader<'a>, Error> {
         let mut input = Input::new(source, value_bytes_max);
         let header = match input.array::<HEADER_BYTES>() {
             Err(Error::Truncated(_)) => return Err(Error::NotASnapshot),

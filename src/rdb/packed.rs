@@ -3,7 +3,6 @@
 use super::Error;
 use super::input::{ELEMENT_BYTES, Input};
 use bytes::{Buf, Bytes};
-use std::io::Read;
 
 /// The byte after the last element of a listpack or ziplist.
 pub(super) const END: u8 = 0xff;
@@ -20,7 +19,7 @@ pub(super) enum Packing {
 /// The rest of a packed string.
 struct Cursor(Bytes);
 
-impl<R: Read> Input<R> {
+impl Input<'_> {
     /// Reads a packed string, and returns its elements. Integers are spelled in decimal, as Redis returns them.
     pub fn packed(&mut self, packing: Packing) -> Result<Vec<Bytes>, Error> {
         let mut cursor = Cursor(self.string()?);

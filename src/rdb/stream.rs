@@ -13,7 +13,6 @@ use super::{Contents, Error};
 use crate::serial::stream::{Cursor, Delivery, History, StreamChange, StreamId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::io::Read;
 
 /// Flags of an entry.
 const IS_DELETED: i64 = 1;
@@ -21,7 +20,7 @@ const HAS_NODE_NAMES: i64 = 2;
 /// The count of a group that does not know how many entries it has read.
 pub(super) const UNKNOWN_COUNT: u64 = u64::MAX;
 
-pub(super) fn read(input: &mut Input<impl Read>, revision: u8) -> Result<Contents, Error> {
+pub(super) fn read(input: &mut Input<'_>, revision: u8) -> Result<Contents, Error> {
     let mut changes = Vec::from_iter(input.sequence(node)?.into_iter().flatten());
 
     let length = input.number()?;
@@ -44,7 +43,7 @@ pub(super) fn read(input: &mut Input<impl Read>, revision: u8) -> Result<Content
     Ok(Contents::Stream(changes))
 }
 
-fn id(input: &mut Input<impl Read>) -> Result<StreamId, Error> {
+fn id(input: &mut Input<'_>) -> Result<StreamId, Error> {
     Ok(StreamId { ms: input.number()?, sequence: input.number()? })
 }
 
@@ -54,7 +53,7 @@ fn fixed_id(bytes: [u8; 16]) -> StreamId {
     StreamId { ms: (number >> 64) as u64, sequence: number as u64 }
 }
 
-fn node(input: &mut Input<impl Read>) -> Result<Vec<StreamChange>, Error> {
+fn node(input: &mut Input<'_>) -> Result<Vec<StreamChange>, Error> {
     let key = input.string()?;
     let elements = input.packed(Packing::Listpack)?;
     if input.is_over_budget() {
@@ -106,12 +105,12 @@ fn integer(elements: &mut &[Bytes]) -> Option<i64> {
 }
 
 /// The group lists its pending entries with their deliveries, and then each consumer lists the ids of its own.
-fn group(input: &mut Input<impl Read>, revision: u8) -> Result<Vec<StreamChange>, Error> {
+fn group(input: &mut Input<'_>, revision: u8) -> Result<Vec<StreamChange>, Error> {
     let group = input.string()?;
     let last_id = id(input)?;
     let entries_read = if revision >= 2 { Some(input.number()?).filter(|count| *count != UNKNOWN_COUNT) } else { None };
 
-    let unowned = |input: &mut Input<_>| {
+    let unowned = |input: &mut Input<'_>| {
         Ok((fixed_id(input.array()?), Delivery { consumer: Bytes::new(), time_ms: input.time_ms()?, count: input.number()? }))
     };
     let mut pending = BTreeMap::from_iter(input.sequence(unowned)?);
@@ -150,7 +149,7 @@ struct Consumer {
     pending: Vec<StreamId>,
 }
 
-fn consumer(input: &mut Input<impl Read>, revision: u8) -> Result<Consumer, Error> {
+fn consumer(input: &mut Input<'_>, revision: u8) -> Result<Consumer, Error> {
     let name = input.string()?;
     let seen_ms = input.time_ms()?;
     if revision >= 3 {
@@ -159,12 +158,12 @@ fn consumer(input: &mut Input<impl Read>, revision: u8) -> Result<Consumer, Erro
     Ok(Consumer { name, seen_ms, pending: pending_ids(input)? })
 }
 
-fn pending_ids(input: &mut Input<impl Read>) -> Result<Vec<StreamId>, Error> {
+fn pending_ids(input: &mut Input<'_>) -> Result<Vec<StreamId>, Error> {
     input.sequence(|input| input.array().map(fixed_id))
 }
 
 /// Two settings, the ids that each producer has used lately, and two counters. Only XADD's option IDMP needs them.
-fn skip_producers(input: &mut Input<impl Read>) -> Result<(), Error> {
+fn skip_producers(input: &mut Input<'_>) -> Result<(), Error> {
     input.skip_numbers(2)?;
     input.sequence(|input| {
         input.string()?;

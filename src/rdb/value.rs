@@ -7,7 +7,6 @@ use crate::serial::stream::StreamChange;
 use crate::serial::{Item, KeyChange};
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
-use std::io::Read;
 
 /// The type codes that henge, or Redis 5 and later, write.
 pub(super) mod code {
@@ -115,11 +114,7 @@ impl Contents {
 }
 
 /// `None` if the type is unknown.
-pub(super) fn read(
-    input: &mut Input<impl Read>,
-    code: u8,
-    dialect: Dialect,
-) -> Result<Option<Result<Contents, Unsupported>>, Error> {
+pub(super) fn read(input: &mut Input<'_>, code: u8, dialect: Dialect) -> Result<Option<Result<Contents, Unsupported>>, Error> {
     let contents = match (code, dialect) {
         (code::STRING, _) => Contents::String(input.string()?),
         (code::LIST, _) => Contents::List(input.sequence(Input::string)?),
@@ -150,29 +145,29 @@ pub(super) fn read(
     Ok(Some(Ok(contents)))
 }
 
-fn field(input: &mut Input<impl Read>) -> Result<(Bytes, Bytes), Error> {
+fn field(input: &mut Input<'_>) -> Result<(Bytes, Bytes), Error> {
     Ok((input.string()?, input.string()?))
 }
 
 /// A packed string whose elements come in groups of `N`.
-fn groups<const N: usize>(input: &mut Input<impl Read>, packing: Packing) -> Result<Vec<[Bytes; N]>, Error> {
+fn groups<const N: usize>(input: &mut Input<'_>, packing: Packing) -> Result<Vec<[Bytes; N]>, Error> {
     match input.packed(packing)?.as_chunks() {
         (groups, []) => Ok(groups.to_vec()),
         _ => Err(input.damaged("a member lacks its value")),
     }
 }
 
-fn pairs(input: &mut Input<impl Read>, packing: Packing) -> Result<Vec<(Bytes, Bytes)>, Error> {
+fn pairs(input: &mut Input<'_>, packing: Packing) -> Result<Vec<(Bytes, Bytes)>, Error> {
     Ok(groups::<2>(input, packing)?.into_iter().map(Into::into).collect())
 }
 
-fn scored_member(input: &mut Input<impl Read>) -> Result<Scored, Error> {
+fn scored_member(input: &mut Input<'_>) -> Result<Scored, Error> {
     let name = input.string()?;
     let score = Score::new(f64::from_le_bytes(input.array()?)).ok_or_else(|| input.damaged("a score is not a number"))?;
     Ok(Scored { score, name })
 }
 
-fn packed_scores(input: &mut Input<impl Read>, packing: Packing) -> Result<Vec<Scored>, Error> {
+fn packed_scores(input: &mut Input<'_>, packing: Packing) -> Result<Vec<Scored>, Error> {
     let parse = |text: &[u8]| Score::new(str::from_utf8(text).ok()?.parse().ok()?);
     let members = pairs(input, packing)?.into_iter().map(|(name, text)| Some(Scored { score: parse(&text)?, name }));
     members.collect::<Option<_>>().ok_or_else(|| input.damaged("a score is not a number"))
@@ -182,7 +177,7 @@ fn list(nodes: Vec<Vec<Bytes>>) -> Contents {
     Contents::List(nodes.into_iter().flatten().collect())
 }
 
-fn list_node(input: &mut Input<impl Read>) -> Result<Vec<Bytes>, Error> {
+fn list_node(input: &mut Input<'_>) -> Result<Vec<Bytes>, Error> {
     const ONE_ELEMENT: u64 = 1;
     const PACKED: u64 = 2;
     match input.number()? {
@@ -198,12 +193,12 @@ fn permanent_hash(fields: Vec<ExpiringField>) -> Result<Contents, Unsupported> {
     fields.collect::<Result<_, _>>().map(Contents::Hash)
 }
 
-fn valkey_field(input: &mut Input<impl Read>) -> Result<ExpiringField, Error> {
+fn valkey_field(input: &mut Input<'_>) -> Result<ExpiringField, Error> {
     Ok((field(input)?, i64::from_le_bytes(input.array()?) != -1))
 }
 
 /// Reads a hash whose fields may expire. Its encoding starts with the earliest expiry.
-fn expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringField>, Error> {
+fn expiring_fields(input: &mut Input<'_>) -> Result<Vec<ExpiringField>, Error> {
     input.time_ms()?;
     input.sequence(|input| {
         let expires = input.number()? != 0;
@@ -211,13 +206,13 @@ fn expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringField>, E
     })
 }
 
-fn packed_expiring_fields(input: &mut Input<impl Read>) -> Result<Vec<ExpiringField>, Error> {
+fn packed_expiring_fields(input: &mut Input<'_>) -> Result<Vec<ExpiringField>, Error> {
     input.time_ms()?;
     Ok(groups(input, Listpack)?.into_iter().map(|[name, value, expiry]| ((name, value), expiry != "0")).collect())
 }
 
 /// The id of a module's type has its name in nine characters of six bits, followed by a version of ten.
-fn module(input: &mut Input<impl Read>) -> Result<Result<Contents, Unsupported>, Error> {
+fn module(input: &mut Input<'_>) -> Result<Result<Contents, Unsupported>, Error> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.number()?;
     let name: String = (0..9).rev().map(|place| char::from(ALPHABET[(id >> (10 + 6 * place)) as usize % 64])).collect();
@@ -230,7 +225,7 @@ fn module(input: &mut Input<impl Read>) -> Result<Result<Contents, Unsupported>,
 }
 
 /// Reads the fields of a module's value. Each has a tag, so that it can be read without the module. Returns the first string.
-pub(super) fn module_fields(input: &mut Input<impl Read>) -> Result<Option<Bytes>, Error> {
+pub(super) fn module_fields(input: &mut Input<'_>) -> Result<Option<Bytes>, Error> {
     const END: u64 = 0;
     const SIGNED: u64 = 1;
     const UNSIGNED: u64 = 2;

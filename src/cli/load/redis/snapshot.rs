@@ -24,11 +24,11 @@ pub(in crate::cli::load) fn check(mut file: &File) -> Result<(), Exit> {
     result.map_err(|error| unreadable(&error, "nothing was loaded. To load as much as can be read, pipe it to `henge load -`"))
 }
 
-pub(super) fn open<R: Read>(input: R, value_bytes_max: u64) -> Result<rdb::Reader<R>, Exit> {
+pub(super) fn open<'a>(input: impl Read + Send + 'a, value_bytes_max: u64) -> Result<rdb::Reader<'a>, Exit> {
     rdb::Reader::open(input, value_bytes_max).map_err(|error| unreadable(&error, "--serial and --dry-run need one, uncompressed"))
 }
 
-pub(super) async fn read(mut reader: rdb::Reader<impl Read + Send + 'static>, sender: mpsc::Sender<Batch>) -> Result<End, Exit> {
+pub(super) async fn read(mut reader: rdb::Reader<'static>, sender: mpsc::Sender<Batch>) -> Result<End, Exit> {
     let (finish, finished) = oneshot::channel();
     std::thread::spawn(move || {
         let mut batch = Batch::default();
@@ -41,11 +41,7 @@ pub(super) async fn read(mut reader: rdb::Reader<impl Read + Send + 'static>, se
     finished.await.map_err(|_| Exit::new(Exit::USAGE, "the reading of the snapshot has failed"))
 }
 
-fn send_full_batches(
-    reader: &mut rdb::Reader<impl Read>,
-    batch: &mut Batch,
-    sender: &mpsc::Sender<Batch>,
-) -> Result<(), rdb::Error> {
+fn send_full_batches(reader: &mut rdb::Reader<'_>, batch: &mut Batch, sender: &mpsc::Sender<Batch>) -> Result<(), rdb::Error> {
     while let Some(entry) = reader.read()? {
         batch.source_ms = reader.saved_ms;
         batch.push(entry);
