@@ -68,5 +68,7 @@ impl<V: Clone + HeapSize> Collection<V> {
 }
 
 fn collect<'a, V: Clone + 'a>(members: impl Iterator<Item = (&'a Bytes, &'a V)>) -> Entries<V> {
-    members.map(|(name, value)| (name.clone(), value.clone())).collect()
+    // A map is built by sorting a vector, with code that is compiled for each type of iterator. So all callers pass the same type.
+    let entries: Vec<(Bytes, V)> = members.map(|(name, value)| (name.clone(), value.clone())).collect();
+    Entries::from_iter(entries)
 }
