@@ -105,7 +105,7 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Answer {
 }
 
 /// Changes a bucket's configuration, for a request without a body.
-pub(super) async fn configure(call: &mut Call<'_>, change: impl Fn(&mut Configuration)) -> Answer {
+pub(super) async fn configure(call: &mut Call<'_>, change: fn(&mut Configuration)) -> Answer {
     call.request.finish()?;
     call.bucket().await?.configure(change).await.map(|()| no_content())
 }

@@ -161,7 +161,7 @@ impl<B: S3Backend> Bucket<B> {
     /// Changes the configuration. No request that starts afterwards sees the old one.
     pub async fn configure(&self, change: impl Fn(&mut Configuration)) -> Result<(), Error> {
         self.backend.authorize(Action::Write(&self.key(b"")))?;
-        self.update(change).await?;
+        self.update(&change).await?;
         self.backend.runtime().sleep(CACHE_WAIT).await;
         Ok(())
     }
@@ -178,7 +178,7 @@ impl<B: S3Backend> Bucket<B> {
         self.backend.authorize(Action::Write(&self.key(b"")))?;
         self.check_empty().await?;
 
-        let marked = self.update(|configuration| configuration.is_deleting = true).await?;
+        let marked = self.update(&|configuration| configuration.is_deleting = true).await?;
         let mut wait = CACHE_WAIT;
         mutant!(BucketDeletedEarly, wait = Duration::ZERO);
         self.backend.runtime().sleep(wait).await;
@@ -240,7 +240,7 @@ impl<B: S3Backend> Bucket<B> {
         // A quorum can miss a bucket whose creation is still being applied. The update decides that with a linearizable read.
         if is_deleting != Some(false) {
             self.buckets.cache.borrow_mut().remove(&self.name);
-            self.update(|configuration| configuration.is_deleting = false).await?;
+            self.update(&|configuration| configuration.is_deleting = false).await?;
         }
         Ok(())
     }
@@ -263,7 +263,7 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     /// Applies a change that is safe to repeat. Returns the version that it wrote, if any.
-    async fn update(&self, change: impl Fn(&mut Configuration)) -> Result<Option<ETag>, Error> {
+    async fn update(&self, change: &dyn Fn(&mut Configuration)) -> Result<Option<ETag>, Error> {
         let mut attempts = Attempts::new(UPDATE_ATTEMPTS, Backoff::ProportionalUpTo(CACHE_TIME));
         // An unknown outcome takes precedence over later failures, which would imply that nothing was written.
         let mut unknown = None;
