@@ -6,7 +6,6 @@ use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::link_input::LinkInput;
 use super::snapshots;
-use super::task::spawn_boxed;
 use crate::limits;
 use crate::link::{DecodeError, Decoded, Decoder};
 use crate::peer::{Event, NodeIdentity, PeerMessage};
@@ -149,7 +148,7 @@ pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credential
                 let driver = driver.clone();
                 let credentials = credentials.clone();
                 let maintained = maintained.clone();
-                spawn_boxed(async move {
+                tokio::task::spawn_local(async move {
                     maintain_link(driver, member, credentials).await;
                     maintained.borrow_mut().remove(&member);
                 });
