@@ -4,6 +4,7 @@ use super::{assert_replies, info_number, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
 use crate::negotiation;
 use crate::resp_client::{Redis, encoded};
+use henge::limits::DOCUMENT_BYTES_MAX;
 use henge::message::{Get, INTERNAL_PREFIX, KeyOperation, Mutation, Request};
 use henge::wire::encode_request;
 use std::collections::BTreeSet;
@@ -392,9 +393,8 @@ async fn an_export_rebuilds_the_serial_databases() {
 async fn a_refusal_at_the_sharded_port_gives_the_address_of_an_open_serial_port() {
     let open = start("serial-advice", 1, &[]).await;
     let closed = Cluster::new("serial-advice-closed", 1).serving(&[Frontend::Resp]).form().await;
-    let with_address = format!("(--resp-serial, at {})", open.peers[0].address_of(Frontend::Serial));
 
-    for (cluster, advice) in [(&open, with_address.as_str()), (&closed, "(--resp-serial)")] {
+    for (cluster, address) in [(&open, Some(open.peers[0].address_of(Frontend::Serial))), (&closed, None)] {
         let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
         for refused in [
             "LPUSH jobs a",
@@ -403,8 +403,48 @@ async fn a_refusal_at_the_sharded_port_gives_the_address_of_an_open_serial_port(
             "EVAL return 0",
             "MULTI; SET a 1; SET b 2; EXEC",
             "CONFIG SET notify-keyspace-events KEA",
+            "WATCH a b",
         ] {
-            assert_contains(&last_reply(&mut sharded, refused).await, &[advice]);
+            assert_advice(&last_reply(&mut sharded, refused).await, address);
         }
+    }
+}
+
+#[tokio::test]
+async fn refusals_in_blocks_and_scripts_give_the_serial_address_but_the_text_of_a_user_is_unchanged() {
+    let cluster = start("serial-advice-nested", 1, &["--resp-allow", "scripts,batch-multi"]).await;
+    let address = Some(cluster.peers[0].address_of(Frontend::Serial));
+    let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
+
+    for refused in [
+        "MULTI; SET a 1; RENAME a b; EXEC",
+        "MULTI; EVAL redis.call('lpush',KEYS[1],1) 1 jobs; EXEC",
+        "EVAL redis.call('lpush',KEYS[1],1) 1 jobs",
+        "EVAL return(redis.pcall('lpush',KEYS[1],1)) 1 jobs",
+        "EVAL return(redis.pcall('lpush',KEYS[1],1).err) 1 jobs",
+        "EVAL redis.call('get','undeclared') 1 jobs",
+        "EVAL redis.call('keys','*') 1 jobs",
+    ] {
+        assert_advice(&last_reply(&mut sharded, refused).await, address);
+    }
+
+    // Only the key's coordinator can tell that the second field does not fit.
+    let value = "x".repeat(DOCUMENT_BYTES_MAX * 2 / 3);
+    assert_eq!(sharded.call_args(&["HSET", "hash", "first", &value]).await, ":1");
+    assert_advice(&sharded.call_args(&["HSET", "hash", "second", &value]).await, address);
+
+    assert_eq!(sharded.call_args(&["EVAL", "return {err = 'MINE (--resp-serial)'}", "0"]).await, "-MINE (--resp-serial)");
+    assert_contains(&sharded.call("EVAL redis.call('get','(--resp-serial)') 1 jobs").await, &["key '(--resp-serial)'"]);
+}
+
+/// Asserts that a refusal names the serial port's flag, and gives the port's address once if it has one.
+#[track_caller]
+fn assert_advice(reply: &str, address: Option<&str>) {
+    const INTRODUCTION: &str = "The serial port is at";
+
+    assert_contains(reply, &["(--resp-serial)"]);
+    assert_eq!(reply.matches(INTRODUCTION).count(), usize::from(address.is_some()), "{reply}");
+    if let Some(address) = address {
+        assert_contains(reply, &[&format!("{INTRODUCTION} {address}")]);
     }
 }

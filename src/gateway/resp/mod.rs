@@ -23,7 +23,6 @@ mod script_host;
 mod script_pool;
 mod sentinel;
 mod serial;
-mod serial_advice;
 mod server_info;
 mod session;
 mod slow_log;
@@ -121,6 +120,13 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
 
         let start_thread = move |client: LocalClient| {
+            // The serial port may be set up after the sharded port, but both are before either serves.
+            if !policy.is_serial
+                && let Some(address) = client.serial_databases().and_then(|serial| serial.address.get())
+            {
+                shared.commands.serial_address.get_or_init(|| address.as_str().into());
+            }
+
             let requests_max = (RESP_REQUESTS_MAX / client.workers().len()).max(RESP_THREAD_REQUESTS_MIN);
             let thread =
                 Rc::new(PerThread::new(&shared, authenticator.with_client(client.limited_to(requests_max)), policy.clone()));

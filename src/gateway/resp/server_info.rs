@@ -72,7 +72,7 @@ pub(super) fn config(session: &redis::Session<LocalClient>, shared: &Arc<Shared>
             Ok(Step::Async(Box::pin(options), KeyAccess::Nothing))
         }
         (b"SET", [name, value]) if name.eq_ignore_ascii_case(NOTIFICATIONS_OPTION.as_bytes()) => {
-            let refusal = || Response::error("keyspace notifications need the serial port (--resp-serial)");
+            let refusal = || Response::error("keyspace notifications need the serial port (--resp-serial)").recommending_serial();
             let set = session.configure_notifications(Some(value.clone())).ok_or_else(refusal)?;
             Ok(Step::Async(set, KeyAccess::All { writes: true }))
         }

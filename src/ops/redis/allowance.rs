@@ -118,11 +118,11 @@ mod tests {
     #[test]
     fn the_warning_ends_ten_minutes_after_the_latest_abort() {
         let usage = ScriptUsage::default();
-        usage.record_abort(&ErrorReply { code: ErrorCode::NoPerm, message: "denied".into() });
+        usage.record_abort(&ErrorReply { code: ErrorCode::NoPerm, message: "denied".into(), needs_serial_address: false });
         assert_eq!(usage.review(0), None);
 
         for now_ms in [1_000, 5_000] {
-            usage.record_abort(&ErrorReply { code: ErrorCode::Generic, message: "too slow".into() });
+            usage.record_abort(&ErrorReply { code: ErrorCode::Generic, message: "too slow".into(), needs_serial_address: false });
             usage.review(now_ms);
         }
         assert!(usage.review(604_000).unwrap().contains("2, the latest 599 s ago"));

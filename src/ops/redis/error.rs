@@ -11,6 +11,8 @@ use std::fmt;
 pub struct ErrorReply {
     pub(crate) code: ErrorCode,
     pub(crate) message: Cow<'static, str>,
+    /// True if a limit of the sharded port is the cause, and the message has yet to say where the serial port is.
+    pub(super) needs_serial_address: bool,
 }
 
 /// The first word of an error. Clients recognize some, and display the message for all.
@@ -56,7 +58,9 @@ pub(crate) enum ErrorCode {
 
 impl ErrorCode {
     pub(crate) fn reply(self, message: impl Into<Cow<'static, str>>) -> Response {
-        Response::Error(ErrorReply { code: self, message: message.into() })
+        // The core enforces the size limits of sharded keys, and its refusals arrive with only a kind and a text.
+        let needs_serial_address = self == ErrorCode::TooLarge;
+        Response::Error(ErrorReply { code: self, message: message.into(), needs_serial_address })
     }
 
     fn prefix(self) -> &'static str {

@@ -17,6 +17,7 @@ pub mod json_path;
 mod receipt;
 mod reply_budget;
 mod response;
+mod serial_advice;
 mod text;
 mod unsupported;
 

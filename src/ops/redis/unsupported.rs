@@ -1,7 +1,5 @@
 //! Error messages for unsupported commands, with reasons and alternatives.
 
-/// Ends a refusal that only the sharded port makes. The frontend adds the port's address to each `(--resp-serial)`.
-pub(super) const SERIAL_ADVICE: &str = "The serial port (--resp-serial) has no such limit";
 /// Lists, streams and blocking pops on the sharded port.
 pub(super) const SERIAL_ONLY: &str =
     "not supported on this port: lists, streams and blocking pops need the serial port (--resp-serial)";
@@ -16,9 +14,6 @@ pub(super) const MSETEX: &str = "MSETEX is not supported: use MSET, MSETNX, or o
 /// The script commands, unless they are allowed.
 pub(super) const SCRIPT: &str =
     "scripts are disabled: start the peer with --resp-allow scripts, or use the serial port (--resp-serial)";
-/// Scans and flushes in a script.
-pub(super) const SCAN_IN_SCRIPT: &str =
-    "a script can access only the keys that it declares: run KEYS or SCAN outside of it, or on the serial port (--resp-serial)";
 /// INFO, COMMAND and PUBSUB in a script.
 pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
 /// Redis functions.

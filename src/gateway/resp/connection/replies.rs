@@ -4,7 +4,6 @@ use super::Connection;
 use crate::gateway::resp::encoding::Protocol;
 use crate::gateway::resp::frontend::add;
 use crate::gateway::resp::script_host::Output;
-use crate::gateway::resp::serial_advice;
 use crate::gateway::resp::streamed::StreamedReply;
 use crate::ops::redis::Response;
 use crate::server::limit_unsent;
@@ -73,11 +72,11 @@ impl Connection {
             self.scripts.on_reply();
             self.session.large_reads.on_reply();
             self.unanswered.on_reply(&response, &self.session, &self.shared);
-            if let Response::Error(error) = &mut response {
+            if let Response::Error(_) = response {
                 add(&self.shared.stats.errors, 1);
-                if let Some(databases) = self.session.local_client().serial_databases() {
-                    serial_advice::add_address(error, databases);
-                }
+            }
+            if let Some(address) = self.shared.commands.serial_address.get() {
+                response.add_serial_address(address);
             }
             if self.is_reset {
                 continue;

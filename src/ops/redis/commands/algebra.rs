@@ -5,11 +5,11 @@ use super::sorted_sets::{members_reply, parse_score};
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::collection::Entries;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::operands::Operand;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::ops::redis::unsupported::SERIAL_ADVICE;
 use crate::rdb::Contents;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
@@ -99,7 +99,7 @@ impl<'a> Query<'a> {
             let input = db.read_operand(key, self.accepts_sorted_sets).await?;
             read_bytes += input.copied_bytes();
             if read_bytes > RESP_RESPONSE_BYTES_MAX {
-                return Err(Response::error(format!("the inputs exceed {RESP_RESPONSE_BYTES_MAX} bytes. {SERIAL_ADVICE}")));
+                return Err(ErrorCode::Generic.sharded_limit(format!("the inputs exceed {RESP_RESPONSE_BYTES_MAX} bytes")));
             }
             inputs.push((input, *weight));
         }

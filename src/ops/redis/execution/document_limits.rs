@@ -3,8 +3,8 @@
 use crate::coordinator::DraftError;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, PATH_BYTES_MAX};
 use crate::message::operation::Operation;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::Response;
-use crate::ops::redis::unsupported::SERIAL_ADVICE;
 use crate::vclock::{DocumentError, Path, element_text};
 use bytes::Bytes;
 use std::fmt::Display;
@@ -41,5 +41,5 @@ fn check_names<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Res
 }
 
 fn refusal(reason: impl Display) -> Response {
-    Response::error(format!("{reason}. {SERIAL_ADVICE}"))
+    ErrorCode::Generic.sharded_limit(reason)
 }

@@ -77,7 +77,7 @@ impl<B: RedisBackend> Database<B> {
                 let put = Conditional::new((!may_replace).then_some(Condition::Absent), Action::Put(bytes, expiry), Returns::Flag);
                 return Ok(self.run(key, put.into()).await? == Response::Integer(1));
             }
-            Contents::List(_) | Contents::Stream(_) => return Err(Response::error(unsupported::SERIAL_ONLY)),
+            Contents::List(_) | Contents::Stream(_) => return Err(Response::error(unsupported::SERIAL_ONLY).recommending_serial()),
             _ if contents.is_empty_collection() => Vec::new(),
             Contents::Set(members) => vec![Operation::AddMembers(members.into_iter().collect())],
             Contents::Hash(fields) => {

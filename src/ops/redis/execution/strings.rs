@@ -9,7 +9,6 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::text::{TEXT_BYTES_MAX, Text, TextLookup, require_string};
-use crate::ops::redis::unsupported::SERIAL_ADVICE;
 use crate::ring::routing_key;
 use crate::serial::{KeyChange, Value};
 use bytes::Bytes;
@@ -97,9 +96,8 @@ impl<B: RedisBackend> Database<B> {
         }
 
         if length > VALUE_BYTES_MAX {
-            return Err(Response::error(format!(
-                "only a string of at most {VALUE_BYTES_MAX} bytes can be changed in part. {SERIAL_ADVICE}"
-            )));
+            let reason = format!("only a string of at most {VALUE_BYTES_MAX} bytes can be changed in part");
+            return Err(ErrorCode::Generic.sharded_limit(reason));
         }
         let mut string = Vec::from(stored);
         string.resize(length, 0);
@@ -124,7 +122,7 @@ impl<B: RedisBackend> Database<B> {
         // Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
         let tag = pairs.keys().next().copied().map(|key| routing_key(key));
         if pairs.keys().any(|key| Some(routing_key(key)) != tag) {
-            return Err(ErrorCode::CrossSlot.reply(format!("Keys in request don't hash to the same slot. {SERIAL_ADVICE}")));
+            return Err(ErrorCode::CrossSlot.sharded_limit("Keys in request don't hash to the same slot"));
         }
 
         if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {

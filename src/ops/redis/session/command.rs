@@ -324,9 +324,14 @@ impl<B: RedisBackend> Command<B> {
 
         self.authorize(db, args)?;
         match self.handler {
-            _ if let Some(reason) = self.refusal(db.is_serial()) => Err(Response::error(reason)),
+            _ if let Some(reason) = self.refusal(db.is_serial()) => {
+                let error = Response::error(reason);
+                Err(if self.has(Flag::SerialOnly) { error.recommending_serial() } else { error })
+            }
             Handler::Flush(_) if !db.listener.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
-            Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
+            Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => {
+                Err(Response::error(unsupported::SCRIPT).recommending_serial())
+            }
             Handler::Write(_) if matches!(self.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
             _ => Ok(()),
         }

@@ -9,7 +9,7 @@ use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
 use crate::ops::redis::response::Response;
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Where the blocks and scripts of one connection run.
 #[derive(Clone)]
@@ -32,6 +32,8 @@ pub struct Shared {
 /// The state of all threads.
 pub(crate) struct Global {
     pub(crate) reads: Arc<Reads>,
+    /// The address that refusals recommend. Set only for the sharded port of a peer that also has a serial port.
+    pub(crate) serial_address: OnceLock<Arc<str>>,
     scripts: Mutex<Cache>,
     usage: Arc<ScriptUsage>,
 }
@@ -57,6 +59,10 @@ impl Shared {
         allowance
     }
 
+    pub(super) fn serial_address(&self) -> Option<&Arc<str>> {
+        self.global.serial_address.get()
+    }
+
     pub(super) fn usage(&self) -> &Arc<ScriptUsage> {
         &self.global.usage
     }
@@ -78,6 +84,6 @@ impl Shared {
 impl Global {
     /// See [`Shared::new`] for `random`.
     pub(crate) fn new(random: u64, usage: Arc<ScriptUsage>) -> Global {
-        Global { reads: Arc::new(Reads::new(random)), scripts: Mutex::default(), usage }
+        Global { reads: Arc::new(Reads::new(random)), serial_address: OnceLock::new(), scripts: Mutex::default(), usage }
     }
 }

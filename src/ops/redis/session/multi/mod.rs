@@ -31,7 +31,7 @@ use crate::ops::redis::execution::optimistic::NotRun;
 use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
-use crate::ops::redis::unsupported::{self, SERIAL_ADVICE};
+use crate::ops::redis::unsupported;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 pub(super) use block::Block;
@@ -166,9 +166,8 @@ impl<B: RedisBackend> Multi<B> {
             check_key(key)?;
         }
         if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
-            return Err(ErrorCode::CrossSlot.reply(format!(
-                "Keys in request don't hash to the same slot: watched keys must share a {{hash tag}}. {SERIAL_ADVICE}"
-            )));
+            let refusal = "Keys in request don't hash to the same slot: watched keys must share a {hash tag}";
+            return Err(ErrorCode::CrossSlot.sharded_limit(refusal));
         }
 
         let new = keys.iter().filter(|key| !self.watches.0.contains_key(*key));
@@ -298,10 +297,11 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let scans = commands.iter().any(|(command, _)| matches!(command.handler, Handler::Scan(_) | Handler::Flush(_)));
     let is_one_group = !scans && share_tag(keys.iter());
     if !is_one_group && !may_batch(&db, &watches) {
-        return Err(ErrorCode::CrossSlot.reply(format!(
+        let refusal = format!(
             "Keys in request don't hash to the same slot: a transaction is atomic only on one key or one {{hash tag}}. \
              {BATCH_ADVICE}"
-        )));
+        );
+        return Err(ErrorCode::CrossSlot.reply(refusal).recommending_serial());
     }
 
     let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&env.shared, args));
@@ -407,7 +407,7 @@ async fn run<B: RedisBackend>(
             Ok(Response::Array(replies)) => return Ok(merge_replies(items, replies)),
             Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
             Err(NotRun::TooLarge(reason)) => {
-                return Err(env.shared.report_abort(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}"))));
+                return Err(env.shared.report_abort(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}"))).recommending_serial());
             }
             Ok(error @ Response::Error(_)) => return Err(env.shared.report_abort(error)),
             result => return Ok(result?),
@@ -459,7 +459,7 @@ pub(super) async fn run_as_block<B: RedisBackend>(
         Ok(Response::Array(mut replies)) => return Ok(replies.swap_remove(0)),
         Ok(error) => error,
         Err(NotRun::TooLarge(reason)) => {
-            Response::error(format!("the command is too large for one linearizable operation: {reason}. {SERIAL_ADVICE}"))
+            ErrorCode::Generic.sharded_limit(format!("the command is too large for one linearizable operation: {reason}"))
         }
         Err(not_run) => return Err(not_run.into()),
     };
@@ -468,5 +468,5 @@ pub(super) async fn run_as_block<B: RedisBackend>(
 
 pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
     let refusal = "Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
-    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.reply(format!("{refusal}. {SERIAL_ADVICE}"))) }
+    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.sharded_limit(refusal)) }
 }

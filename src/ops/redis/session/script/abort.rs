@@ -37,6 +37,10 @@ pub(in crate::ops::redis::session) enum Abort {
     LargeChange(usize),
     #[error("the script accessed the undeclared key '{0}': pass every key in KEYS, or use the serial port (--resp-serial)")]
     UndeclaredKey(String),
+    #[error(
+        "a script can access only the keys that it declares: run KEYS or SCAN outside of it, or on the serial port (--resp-serial)"
+    )]
+    Scan,
     #[error("a script cannot read or write a string above {VALUE_BYTES_MAX} bytes")]
     LargeObject,
     #[error("the script is too large for one write: {0}")]
@@ -114,6 +118,11 @@ impl From<Abort> for Response {
             Abort::WrongClock => ErrorCode::Unavailable,
             _ => ErrorCode::Generic,
         };
-        code.reply(format!("{abort}; nothing was written"))
+
+        let reply = code.reply(format!("{abort}; nothing was written"));
+        match abort {
+            Abort::UndeclaredKey(_) | Abort::Scan | Abort::TooLarge(_) => reply.recommending_serial(),
+            _ => reply,
+        }
     }
 }

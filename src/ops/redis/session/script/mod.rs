@@ -122,6 +122,7 @@ pub(super) fn run_staged(
             let invocation = Invocation {
                 db: db.clone(),
                 usage: db.is_serial().then(|| shared.usage().clone()),
+                serial_address: shared.serial_address().cloned(),
                 keys: keys.into(),
                 is_read_only: command.has(Flag::ReadOnlyScript) || !script.may_write,
                 script,

@@ -25,6 +25,8 @@ pub(super) struct Invocation {
     pub db: Rc<Database<Detached>>,
     /// Where a script of the serial port reports its memory.
     pub usage: Option<Arc<ScriptUsage>>,
+    /// The serial port's address, for the refusals that a script of the sharded port meets.
+    pub serial_address: Option<Arc<str>>,
     pub script: Arc<Script>,
     pub keys: Args,
     pub is_read_only: bool,
@@ -53,9 +55,16 @@ impl Invocation {
 
     /// `redis.call` or `redis.pcall`.
     pub fn call(&self, args: Args) -> Result<CommandResult, Abort> {
-        let result = self.run_command(args)?;
+        let mut result = self.run_command(args)?;
         if matches!(&result, Err(Response::Error(error)) if !error.occurs_in_redis()) {
             self.has_diverged.set(true);
+        }
+
+        // Lua keeps only the text of an error, so the frontend could not add the address later.
+        if let Err(error) = &mut result
+            && let Some(address) = &self.serial_address
+        {
+            error.add_serial_address(address);
         }
         Ok(result)
     }
@@ -91,7 +100,7 @@ impl Invocation {
             Handler::Read(run) | Handler::Write(run) => run,
             Handler::Channel(run) if command.has(Flag::Publishes) => run,
             Handler::Scan(run) | Handler::Flush(run) if is_serial => run,
-            Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
+            Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Scan),
             Handler::Local(Local::Time) => {
                 let time_ms =
                     self.staging().map_or(Some(self.db.wall_ms()), |staging| staging.script_time_ms).ok_or(Abort::WrongClock)?;
