@@ -82,8 +82,13 @@ mod tests {
     /// Sends three bulk frames over a link that takes 1,000 bytes at a time, and `urgent_bytes` of another frame with each write.
     /// Returns the bulk frames received, and the longest queue that another frame has met.
     fn transmit(urgent_bytes: usize, may_split: bool) -> (Vec<Bytes>, usize) {
-        let (mut bulk, mut queue, mut received) = (BulkQueue::<FRAGMENT_BYTES>::default(), BytesMut::new(), BytesMut::new());
-        [frame(1, 500_000), frame(2, 10), frame(3, 100_000)].into_iter().for_each(|frame| bulk.push(frame, may_split));
+        let mut bulk = BulkQueue::<FRAGMENT_BYTES>::default();
+        for frame in [frame(1, 500_000), frame(2, 10), frame(3, 100_000)] {
+            bulk.push(frame, may_split);
+        }
+
+        let mut queue = BytesMut::new();
+        let mut received = BytesMut::new();
         let mut longest = 0;
         while bulk.bytes() > 0 {
             longest = longest.max(queue.len());
@@ -96,6 +101,7 @@ mod tests {
             }
         }
         received.extend_from_slice(&queue);
+
         let mut reassembly = Reassembly::default();
         let frames = std::iter::from_fn(|| take_frame(&mut received, FRAME_BYTES_MAX).unwrap()).filter_map(|frame| {
             if frame.kind() == ExtensionKind::Fragment as u8 { reassembly.push(&frame).unwrap() } else { Some(frame) }
