@@ -7,6 +7,8 @@
 mod bulk_queue;
 mod decoder;
 mod sender;
+#[cfg(test)]
+mod tests;
 
 pub use bulk_queue::BulkQueue;
 pub use decoder::{DecodeError, Decoded, Decoder};
