@@ -1,7 +1,7 @@
 //! The parts of `cjson` that handle text: decoding, and quoting of strings.
 
 use super::json_tokens::{Token, take_token};
-use super::library::invalid;
+use super::raised::invalid;
 use super::{Abort, Meter};
 use mlua::{Error, Lua, Result, Table, Value};
 

@@ -3,6 +3,7 @@
 use super::abort::cause_of;
 use super::cache::sha1_hex;
 use super::pattern::{self, Capture, Match, PatternError};
+use super::raised::{Raised, invalid};
 use super::run::Invocation;
 use super::values::{Converter, line_of};
 use super::vm::CHUNK_NAME;
@@ -10,21 +11,6 @@ use super::{Abort, Lane, bit, json, msgpack, packing};
 use crate::ops::redis::response::Response;
 use mlua::{Error, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::rc::Rc;
-
-/// An error that a script may catch, and that does not by itself undo the script.
-#[derive(Debug, thiserror::Error)]
-enum Raised {
-    /// The error of `redis.call`, which [`Invocation::call`] has judged already.
-    #[error("{0}")]
-    Command(String),
-    #[error("{0}")]
-    Invalid(String),
-}
-
-/// The error for arguments that the same function refuses in Redis.
-pub(super) fn invalid(message: impl ToString) -> Error {
-    Error::external(Raised::Invalid(message.to_string()))
-}
 
 /// The subject, the pattern and the position at which to start.
 type Search = (LuaString, LuaString, usize);

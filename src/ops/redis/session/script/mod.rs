@@ -19,6 +19,7 @@ mod meter;
 mod msgpack;
 mod packing;
 pub mod pattern;
+mod raised;
 mod random;
 mod run;
 mod values;

@@ -1,6 +1,7 @@
 //! The `cmsgpack` library.
 
-use super::library::{invalid, native};
+use super::library::native;
+use super::raised::invalid;
 use super::values::Converter;
 use super::{Abort, Invocation};
 use crate::limits::RESP_SCRIPT_DEPTH_MAX;

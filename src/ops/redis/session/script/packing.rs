@@ -2,7 +2,8 @@
 
 use super::Invocation;
 use super::layout::{Field, Kind, Layout, LayoutError};
-use super::library::{invalid, native};
+use super::library::native;
+use super::raised::invalid;
 use super::values::Converter;
 use mlua::{Error, FromLua, Lua, LuaString, MultiValue, Result, Table, Value};
 
