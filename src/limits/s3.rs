@@ -58,5 +58,7 @@ pub(crate) const LIFECYCLE_PAUSE_MS_MIN: u64 = 10;
 pub(crate) const LIFECYCLE_TAKEOVER_MS: u64 = 4 * PAGE_MS_MAX;
 /// Size of a form before its file, in bytes. It is read before authentication. Amazon allows 20 kB.
 pub(crate) const FORM_HEAD_BYTES_MAX: usize = 32 << 10;
+/// The most of a form that is read before its file becomes a stream, in bytes.
+pub(crate) const FORM_BUFFERED_BYTES_MAX: usize = FORM_HEAD_BYTES_MAX + super::S3_INLINE_BYTES_MAX;
 /// Fields of a form before its file. Most become headers, of which a request has as many.
 pub(crate) const FORM_FIELDS_MAX: usize = 100;

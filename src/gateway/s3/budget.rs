@@ -1,11 +1,10 @@
 //! The memory of documents, listings and responses, which all threads share. Streams have a budget of their own.
 
-use super::form;
 use super::response::Answer;
 use crate::auth::Action;
 use crate::gateway::http::connection::{Reserved, Streamed};
 use crate::gateway::http::pool::{NO_ROOM, Pool, WAIT_SECONDS_MAX};
-use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, XML_BYTES_MAX};
+use crate::limits::s3::{FORM_BUFFERED_BYTES_MAX, KEYS_IN_FLIGHT_MAX, XML_BYTES_MAX};
 use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::ops::s3::{Bucket, Code, Content, Error, Object};
 use crate::server::LocalClient;
@@ -77,7 +76,7 @@ impl Budget {
 
     /// Waits for the memory of a form's fields, and of the start of its file.
     pub async fn admit_form(&self, length: Option<u64>) -> Result<Option<SemaphorePermit<'_>>, Error> {
-        admit(&self.forms, length.unwrap_or(u64::MAX).min(form::BUFFERED_BYTES_MAX as u64) as usize).await
+        admit(&self.forms, length.unwrap_or(u64::MAX).min(FORM_BUFFERED_BYTES_MAX as u64) as usize).await
     }
 
     /// Waits until another listing may run.

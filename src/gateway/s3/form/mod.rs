@@ -20,8 +20,7 @@ use super::routes::note_target;
 use super::signature::{SIGNATURE_HEADERS, authenticate_form};
 use super::tags::{parse_tagging, tag_header};
 use crate::gateway::http::meter::note_principal;
-use crate::limits::s3::FORM_HEAD_BYTES_MAX;
-use crate::limits::{HTTP_BODY_DEADLINE_MS, S3_INLINE_BYTES_MAX};
+use crate::limits::HTTP_BODY_DEADLINE_MS;
 use crate::ops::s3::{Code, Error, Headers};
 use crate::system::wall_ms;
 use axum::http::Method;
@@ -33,8 +32,6 @@ use std::time::Duration;
 use success::Success;
 use tokio::time::timeout;
 
-/// The most of a form that is read before its file becomes a stream (bytes).
-pub(super) const BUFFERED_BYTES_MAX: usize = FORM_HEAD_BYTES_MAX + S3_INLINE_BYTES_MAX;
 /// The time for the fields, and again for the start of the file. The rest has the timeouts of a stream.
 const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
 /// The most text whose encoded word stays within the 75 characters that RFC 2047 allows.
