@@ -151,6 +151,22 @@ impl<T: Element> Sequence<T> {
     }
 }
 
+impl<T: Clone> Sequence<T> {
+    /// Takes the items in order, and lets go of each node as it is passed.
+    pub fn into_items(self) -> impl Iterator<Item = T> {
+        let mut unvisited = vec![self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match Arc::unwrap_or_clone(unvisited.pop()?.node) {
+                    Node::Leaf(items) => return Some(items),
+                    Node::Branch(children) => unvisited.extend(children.into_iter().rev()),
+                }
+            }
+        });
+        leaves.flatten()
+    }
+}
+
 impl<T> Subtree<T> {
     fn width(&self) -> usize {
         match &*self.node {
@@ -371,6 +387,7 @@ mod tests {
             for (sequence, model) in clones {
                 assert!(sequence.iter().eq(&model));
                 assert_eq!(sequence.item_heap_bytes, model.iter().map(Bytes::heap_bytes).sum::<usize>());
+                assert!(sequence.into_items().eq(model));
             }
         }
     }

@@ -30,6 +30,10 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize> Map<K, V> {
         self.range(self.partition_point(|(key, _)| *key < first)..self.partition_point(|(key, _)| *key <= last))
     }
 
+    pub fn into_pairs(self) -> impl Iterator<Item = (K, V)> {
+        self.0.into_items()
+    }
+
     /// Returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.search(&key) {
@@ -121,6 +125,10 @@ impl<V: Clone + HeapSize> Members<V> {
 
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
         self.range(0..self.len())
+    }
+
+    pub(super) fn into_pairs(self) -> impl Iterator<Item = (Bytes, V)> {
+        self.0.into_items().map(|member| (member.name, member.value))
     }
 
     /// The indexes of a page's members, and its last position. Members with the same position share a page.

@@ -168,9 +168,9 @@ impl Stream {
     }
 
     /// The changes that build it.
-    pub(super) fn changes(&self) -> impl Iterator<Item = StreamChange> {
-        let entries = self.entries.iter().map(|(id, fields)| StreamChange::Add(*id, fields.to_vec()));
-        let groups = self.groups.iter().flat_map(|(name, group)| group.changes(name));
+    pub(super) fn changes(&self) -> impl Iterator<Item = StreamChange> + use<> {
+        let entries = self.entries.clone().into_pairs().map(|(id, fields)| StreamChange::Add(id, fields.to_vec()));
+        let groups = self.groups.clone().into_pairs().flat_map(|(name, group)| group.into_changes(name));
         entries.chain([StreamChange::SetHistory(self.history)]).chain(groups)
     }
 }
@@ -207,15 +207,17 @@ impl Group {
         self.consumers.update(&delivery.consumer, |consumer| consumer.pending.remove(id))?
     }
 
-    fn changes(&self, name: &Bytes) -> impl Iterator<Item = StreamChange> {
-        let consumers = self.consumers.iter().map(|(consumer, state)| StreamChange::SetConsumer {
-            group: name.clone(),
-            consumer: consumer.clone(),
+    fn into_changes(self, name: Bytes) -> impl Iterator<Item = StreamChange> {
+        let creation = StreamChange::SetGroup { group: name.clone(), cursor: self.cursor };
+        let group = name.clone();
+        let consumers = self.consumers.into_pairs().map(move |(consumer, state)| StreamChange::SetConsumer {
+            group: group.clone(),
+            consumer,
             seen_ms: state.seen_ms,
         });
         let pending =
-            self.pending.iter().cloned().map(|(id, delivery)| StreamChange::SetPending { group: name.clone(), id, delivery });
-        [StreamChange::SetGroup { group: name.clone(), cursor: self.cursor }].into_iter().chain(consumers).chain(pending)
+            self.pending.into_pairs().map(move |(id, delivery)| StreamChange::SetPending { group: name.clone(), id, delivery });
+        [creation].into_iter().chain(consumers).chain(pending)
     }
 }
 

@@ -71,7 +71,7 @@ impl Compactor {
         }
 
         mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
-        let Some(uploaded) = journal.upload(&mut catalog, &copy.dataset).await? else { return Ok(()) };
+        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset).await? else { return Ok(()) };
         let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None, ..catalog };
         if journal.commit([journal.swap(JournalKey::Catalog, &catalog, &adopted)]).await? {
             self.record(journal, &adopted);
@@ -107,7 +107,7 @@ impl<B: Backend> Journal<'_, B> {
             return false;
         }
 
-        let memory_bytes = copy.dataset.memory_bytes() as u64;
+        let memory_bytes = (copy.dataset.memory_bytes() + copy.dataset.held_bytes()) as u64;
         let bytes_min = self.settings.snapshot_bytes_min;
         copy.head.weight.saturating_sub(current.head.weight) >= bytes_min.max(memory_bytes)
             || current.bytes > 2 * memory_bytes + bytes_min
@@ -115,12 +115,16 @@ impl<B: Backend> Journal<'_, B> {
 
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
     /// `None` if another upload has taken over.
-    pub(super) async fn upload(&self, catalog: &mut Catalog, dataset: &Dataset) -> Result<Option<Snapshot>, RequestError> {
+    pub(super) async fn upload(&self, catalog: &mut Catalog, dataset: Dataset) -> Result<Option<Snapshot>, RequestError> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
         let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };
 
-        for part in dataset.to_parts(self.settings.fragment_bytes) {
+        // The dataset would keep every value in memory that is replaced during the upload.
+        let parts = dataset.to_parts(self.settings.fragment_bytes);
+        drop(dataset);
+
+        for part in parts {
             snapshot.bytes += part.len() as u64;
             let part_end = snapshot.parts.end.saturating_add(1);
             let next = Catalog {
