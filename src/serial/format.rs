@@ -143,9 +143,7 @@ pub(crate) fn ends_record(fragment: &[u8]) -> bool {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    let mut encoded = vec![VERSION];
-    rmp_serde::encode::write(&mut encoded, value).expect("a vector accepts every write");
-    encoded.into()
+    msgpack::encode_after(vec![VERSION], value).into()
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatError> {
@@ -155,7 +153,7 @@ pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatErr
 /// Decodes the first value of `input`, and advances past it. The value's lengths are checked before anything is allocated.
 fn take_value<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, FormatError> {
     let rest = msgpack::skip_values(input, 1).ok_or_else(|| DecodeError::custom("invalid or truncated MessagePack"))?;
-    Ok(rmp_serde::from_slice(std::mem::replace(input, rest))?)
+    Ok(msgpack::decode_prechecked(std::mem::replace(input, rest))?)
 }
 
 fn body_of(encoded: &[u8]) -> Result<&[u8], FormatError> {
