@@ -813,6 +813,10 @@ rules! {
     EqualRecordsConfused("equal_records_confused", "ops", Gate),
     /// A pop is confirmed although a request has failed since, which may have been the record of its job.
     UnrecordedPopConfirmed("unrecorded_pop_confirmed", "ops", Gate),
+    /// A pop is confirmed before an earlier write has ended, which may be the record of its job.
+    ConfirmationPassesRecord("confirmation_passes_record", "ops", Gate),
+    /// A delivered pop returns to its queue while its confirmation waits.
+    WaitingHoldTimesOut("waiting_hold_times_out", "ops", Gate),
     /// A peer that is behind replaces a journal's snapshot with its own.
     OlderSnapshotAdopted("older_snapshot_adopted", "ops", Gate),
     /// Entries are deleted before the snapshot that replaces them is complete.
@@ -869,4 +873,6 @@ rules! {
     EffectReleasedEarly("effect_released_early", "link", Gate),
     /// A message is not translated for a link of an older protocol.
     TranslationSkipped("translation_skipped", "link", Gate),
+    /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.
+    ColdKeyHoldsRounds("cold_key_holds_rounds", "peer", Gate),
 }

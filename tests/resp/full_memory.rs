@@ -3,6 +3,7 @@
 use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, henge};
 use crate::resp_client::Redis;
+use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
 const JOBS: usize = 50;
@@ -114,6 +115,39 @@ async fn a_held_job_may_be_stored_under_another_key_of_a_full_database() {
 
     assert_contains(&other.call(&format!("LPUSH jobs {JOB}")).await, &["-OOM"]);
     assert_eq!(other.call(&format!("LPUSH processing {JOB}")).await, ":1");
+}
+
+/// Lets each of several workers pop `job`, and returns their connections.
+async fn pop_equal_jobs(cluster: &Cluster, job: &str, count: usize) -> Vec<Redis> {
+    assert_eq!(connect(cluster).await.call(&format!("RPUSH jobs{}", format!(" {job}").repeat(count))).await, format!(":{count}"));
+    let pop = async |_| {
+        let mut worker = connect(cluster).await;
+        assert!(worker.call("LPOP jobs").await == job);
+        worker
+    };
+    join_all((0..count).map(pop)).await
+}
+
+#[tokio::test]
+async fn a_refused_command_returns_every_job_that_it_may_have_wrapped() {
+    let cluster = start("full-equal", &["--serial-memory", "1MiB"]).await;
+    let mut recorder = connect(&cluster).await;
+    // These do not return in one entry.
+    let job = "j".repeat(280_000);
+    let _workers = pop_equal_jobs(&cluster, &job, 3).await;
+
+    let record = format!("HSET active job [{job}] input {}", "x".repeat(1_100_000));
+    assert_contains(&recorder.call(&record).await, &["-OOM"]);
+    assert_eq!(recorder.call("LLEN jobs").await, ":3");
+}
+
+#[tokio::test]
+async fn the_jobs_of_other_workers_keep_no_record_out() {
+    let cluster = start("full-others", &["--serial-memory", "1MiB"]).await;
+    let mut workers = pop_equal_jobs(&cluster, &"j".repeat(200_000), 4).await;
+
+    // The peer cannot recognize a job that its worker has encoded anew.
+    assert_eq!(workers[0].call(&format!("HSET active 1 {}", "6a".repeat(200_000))).await, ":1");
 }
 
 #[tokio::test]

@@ -39,9 +39,18 @@ struct Call {
     consumes: bool,
 }
 
+/// When a call that consumes its key gets new copies of it.
+#[derive(Clone, Copy, Debug)]
+enum Refill {
+    /// All pops start at once.
+    InAdvance,
+    /// The pops also cause heavy writes, and with them snapshots.
+    BeforeEachCall,
+}
+
 impl Call {
-    /// One reader's pipeline, and the commands that must run first. A call that consumes its key runs on `copies` of it.
-    fn for_reader(&self, reader: usize, copies: usize) -> (Vec<u8>, Vec<String>) {
+    /// One reader's pipeline, and the commands that must run first. A call that consumes its key runs on copies of it.
+    fn for_reader(&self, reader: usize, port: Frontend, refill: Refill) -> (Vec<u8>, Vec<String>) {
         let words = Vec::from_iter(self.text.split(' '));
         if !self.consumes {
             return (encoded(&words).repeat(PIPELINE), Vec::new());
@@ -50,8 +59,16 @@ impl Call {
         let is_key = |word: &&str| ["string", "json", "hash", "set", "zset", "list", "stream"].contains(word);
         let index = words.iter().rposition(is_key).unwrap();
         let key = words[index];
+        let call_on = |name: &str| encoded(&[&words[..index], &[name], &words[index + 1..]].concat());
+        if let Refill::BeforeEachCall = refill {
+            let name = format!("{{{key}}}{reader}");
+            return ([encoded(&["COPY", key, &name, "REPLACE"]), call_on(&name)].concat().repeat(PIPELINE), Vec::new());
+        }
+
+        // One copy for each reader fills the serial databases.
+        let copies = if matches!(port, Frontend::Serial) { 1 } else { PIPELINE / 2 };
         let names = Vec::from_iter((0..copies).map(|copy| format!("{{{key}}}{reader}:{copy}")));
-        let pipeline = names.iter().flat_map(|name| encoded(&[&words[..index], &[name.as_str()], &words[index + 1..]].concat()));
+        let pipeline = names.iter().flat_map(|name| call_on(name));
         (pipeline.collect(), names.iter().map(|name| format!("COPY {key} {name}")).collect())
     }
 }
@@ -174,31 +191,31 @@ async fn walk(name: &str, port: Frontend, known: &[&str]) {
     let is_long = std::env::var_os("HENGE_LONG").is_some();
     // A minute after a burst of writes, their journal is trimmed. Only the long run adds that memory to another command's.
     let shares_peer = |call: &Call| !call.consumes && (!call.writes || matches!(port, Frontend::Resp) || is_long);
-    load(peer, port, calls.values().filter(|call| shares_peer(call))).await;
+    load(peer, port, Refill::InAdvance, calls.values().filter(|call| shares_peer(call))).await;
 
     for (command, call) in calls.iter().filter(|(_, call)| !shares_peer(call)) {
         // The copies take seconds for each command.
         if call.consumes && !is_long && !known.contains(&command.as_str()) {
             continue;
         }
-        let cluster = start(&format!("{name}-{command}"), "128MiB").await;
-        load(&cluster.peers[0], port, [call]).await;
+        for refill in [Refill::InAdvance].into_iter().chain(call.consumes.then_some(Refill::BeforeEachCall)) {
+            let cluster = start(&format!("{name}-{command}-{refill:?}"), "128MiB").await;
+            load(&cluster.peers[0], port, refill, [call]).await;
+        }
     }
 }
 
 /// Sends each call from many slow readers, and checks the peer's peak.
-async fn load(peer: &Peer, port: Frontend, calls: impl IntoIterator<Item = &Call>) {
+async fn load(peer: &Peer, port: Frontend, refill: Refill, calls: impl IntoIterator<Item = &Call>) {
     let mut redis = Redis::connect(peer.address_of(port)).await;
     let _subscriber = populate(peer, port, MANY).await;
     for call in calls {
-        // One copy for each reader fills the serial databases.
-        let copies = if matches!(port, Frontend::Serial) { 1 } else { PIPELINE / 2 };
-        for copy in (0..READERS).flat_map(|reader| call.for_reader(reader, copies).1) {
+        for copy in (0..READERS).flat_map(|reader| call.for_reader(reader, port, refill).1) {
             let reply = redis.call(&copy).await;
             assert!(reply == ":1" || reply.starts_with("-OOM the serial databases are full"), "{copy}: {reply}");
         }
 
-        let _readers = stall(peer, port, |reader| call.for_reader(reader, copies).0).await;
+        let _readers = stall(peer, port, |reader| call.for_reader(reader, port, refill).0).await;
         assert_eq!(redis.call("GET missing").await, "nil");
         println!("{}: {:?}", call.text, peer.process_status().lines().find(|line| line.starts_with("VmHWM")));
 

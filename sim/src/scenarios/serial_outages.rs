@@ -108,6 +108,12 @@ fn increment_at(world: &mut World, node: usize, shown_time: u64) -> Promise<Resp
     reply
 }
 
+fn confirm(popped: Option<Response>) {
+    if let Some(Response::Held(_, receipt)) = popped {
+        receipt.confirm();
+    }
+}
+
 /// A worker at c cannot record its job through a second connection, while its first one confirms the pop.
 pub(super) fn record_of_a_job_is_refused(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, _, c]) = start_owners(seed, print_trace);
@@ -119,14 +125,51 @@ pub(super) fn record_of_a_job_is_refused(seed: u64, print_trace: bool) -> Vec<Vi
     wait(&mut world, SECOND / 10);
     let record = send(&mut world, c, "HSET unacked 1 job");
     wait(&mut world, 2 * SECOND);
-    if let Some(Response::Held(_, receipt)) = popped {
-        receipt.confirm();
-    }
+    confirm(popped);
     world.join(record);
 
     drop_held_messages(&mut world);
     wait(&mut world, OUTAGE + HOLD_TIMEOUT);
     check(&mut world, a, "EXISTS unacked", Integer(0));
     check(&mut world, a, "LLEN jobs", Integer(1));
+    finish(world)
+}
+
+/// A worker confirms its pop while its record waits for the lock. The record then does not fit.
+pub(super) fn pop_is_confirmed_before_its_record_fails(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const JOB: &str = "a-job-of-some-length";
+    let (mut world, [a, _, c]) = start_owners(seed, print_trace);
+    world.plan.serial.memory_bytes_max = Some(4 << 10);
+    check(&mut world, c, &format!("LPUSH jobs {JOB}"), Integer(1));
+    let popped = call(&mut world, c, "RPOP jobs");
+
+    let record = send(&mut world, c, &format!("HSET unacked 1 {JOB}{}", "x".repeat(8 << 10)));
+    wait(&mut world, SECOND / 10_000);
+    confirm(popped);
+    world.join(record);
+
+    check(&mut world, a, "EXISTS unacked", Integer(0));
+    check(&mut world, a, "LLEN jobs", Integer(1));
+    finish(world)
+}
+
+/// A confirmation waits for a record that takes longer than the timeout of a hold, and succeeds.
+pub(super) fn record_outlasts_its_hold(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, _, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "LPUSH jobs job", Integer(1));
+    let popped = call(&mut world, c, "RPOP jobs");
+    check(&mut world, a, "LLEN jobs", Integer(0));
+    world.enable_notices();
+
+    hold(&mut world, move |from, _, _| from == c);
+    let record = send(&mut world, c, "HSET unacked 1 job");
+    wait(&mut world, SECOND / 10);
+    confirm(popped);
+    wait(&mut world, OUTAGE + HOLD_TIMEOUT);
+
+    drop_held_messages(&mut world);
+    expect_reply(&mut world, record, Integer(1));
+    wait(&mut world, 2 * HOLD_TIMEOUT);
+    check(&mut world, a, "LLEN jobs", Integer(0));
     finish(world)
 }

@@ -55,7 +55,7 @@ pub(super) async fn serve(
     };
     let (_guard, ()) = tokio::select! {
         ended = join(stopping, connections) => ended,
-        never = databases.relay_confirmations(&client) => match never {},
+        never = databases.renew_holds(&client) => match never {},
     };
     databases.stop();
     _ = ended.await;

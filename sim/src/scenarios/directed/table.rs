@@ -958,6 +958,16 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::UnrecordedPopConfirmed],
     },
     Directed {
+        name: "a pop is confirmed before its record fails",
+        run: serial_outages::pop_is_confirmed_before_its_record_fails,
+        detects: &[Rule::ConfirmationPassesRecord],
+    },
+    Directed {
+        name: "the record of a job outlasts its hold",
+        run: serial_outages::record_outlasts_its_hold,
+        detects: &[Rule::WaitingHoldTimesOut],
+    },
+    Directed {
         name: "a serial key expires at a fast clock",
         run: serial::key_expires_at_a_fast_clock,
         detects: &[Rule::ExpiryUnlogged],
@@ -993,6 +1003,6 @@ pub const DIRECTED: &[Directed] = &[
         run: links::write_crosses_an_older_link,
         detects: &[Rule::TranslationSkipped],
     },
-    Directed { name: "one of two rounds reads a cold key", run: shared_rounds::key_is_cold, detects: &[] },
+    Directed { name: "one of two rounds reads a cold key", run: shared_rounds::key_is_cold, detects: &[Rule::ColdKeyHoldsRounds] },
     Directed { name: "one of two rounds is rejected", run: shared_rounds::ballot_is_rejected, detects: &[] },
 ];

@@ -108,7 +108,14 @@ impl World {
         self.serial.running_ports += 1;
 
         let shared = Rc::new(Shared::new(Policy::serial(), 0));
-        let serve = async move |task| databases.serve(DatabaseId::DEFAULT, Frontend::new(task), shared).await;
+        let serve = async move |task: Task| {
+            let frontend = Frontend::new(task.clone());
+            tokio::select! {
+                biased;
+                () = databases.serve(DatabaseId::DEFAULT, Frontend::new(task), shared) => {}
+                never = databases.renew_holds(&frontend) => match never {},
+            }
+        };
         self.spawn_service(node, serve, move |world| {
             world.serial.running_ports -= 1;
             world.serial.ports[index].incarnation = u64::MAX;

@@ -1,6 +1,6 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
-use super::holds;
+use super::holds::{self, RETURNED_BYTES_MAX};
 use super::job_records::recorded_holds;
 use super::new_entries::NewEntries;
 use super::program::Runner;
@@ -33,8 +33,6 @@ use std::time::Duration;
 
 /// A batch takes no further request after this much processor time, since the other peers wait for its lock.
 const TIME_MAX: Duration = Duration::from_millis(20);
-/// A batch returns no further pop after this many bytes. Until its commit, the elements are in memory four times.
-const UPKEEP_BYTES_MAX: usize = 512 << 10;
 
 /// The work that a batch may do.
 #[derive(Clone, Copy)]
@@ -56,9 +54,9 @@ pub(super) struct Batch {
 #[derive(Default)]
 pub(super) struct Results {
     /// For the first requests of the queue.
-    pub queued: Vec<Outcome>,
+    pub queued: Vec<RequestResult>,
     /// For the blocked commands that have ended.
-    pub served: BTreeMap<WaiterId, Outcome>,
+    pub served: BTreeMap<WaiterId, RequestResult>,
     /// The blocked commands that could have ended, but whose replies have no memory yet.
     pub postponed: BTreeMap<WaiterId, NoRoom>,
     /// The changed keys whose waiters have not all had their turn.
@@ -66,28 +64,39 @@ pub(super) struct Results {
     /// The clients of the requests that have effects.
     pub writers: Vec<SharedRequester>,
     pub returned_pops: u64,
+    /// The batch's position, if the next request of the queue has more jobs to return before it can be refused.
+    pub deferred_refusal: Option<u64>,
     pub has_upkeep_left: bool,
 }
 
 /// The result of one request.
-pub(super) struct Outcome {
+pub(super) struct RequestResult {
     pub reply: Reply,
     /// If set, the command blocks instead of replying.
     pub wait: Option<Wait>,
     pub hold: Option<HoldId>,
     pub has_effects: bool,
     pub lookups: Lookups,
+    /// The pops whose jobs the request would have recorded, had there been memory.
+    unrecorded: Vec<HoldId>,
 }
 
-impl Outcome {
+impl RequestResult {
     /// True if the request has effects that stay even if its client gets no reply, unlike a held pop.
     pub fn is_irrevocable(&self) -> bool {
         self.has_effects && self.hold.is_none()
     }
 
     /// The result of a request that has been undone.
-    fn undone(response: Response) -> Outcome {
-        Outcome { reply: response.into(), wait: None, hold: None, has_effects: false, lookups: Lookups::default() }
+    fn undone(response: Response) -> RequestResult {
+        RequestResult {
+            reply: response.into(),
+            wait: None,
+            hold: None,
+            has_effects: false,
+            lookups: Lookups::default(),
+            unrecorded: Vec::new(),
+        }
     }
 }
 
@@ -114,8 +123,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
         if let Scope::WithUpkeep = scope {
             workspace.sweep();
-            results.returned_pops = self.holds.settle(&mut workspace, UPKEEP_BYTES_MAX);
-            results.has_upkeep_left = workspace.effect_bytes() >= UPKEEP_BYTES_MAX;
+            results.returned_pops = self.holds.settle(&mut workspace);
+            results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
         }
 
         let mut builder = Builder {
@@ -179,7 +188,7 @@ impl<B: RedisBackend> Builder<'_, B> {
             self.workspace.replace(current);
 
             if let Some(outcome) = outcome {
-                self.results.served.insert(id, Outcome { wait: None, has_effects: false, ..outcome });
+                self.results.served.insert(id, RequestResult { wait: None, has_effects: false, ..outcome });
             }
             if self.is_full() {
                 return;
@@ -188,7 +197,7 @@ impl<B: RedisBackend> Builder<'_, B> {
     }
 
     /// Runs a blocked command. Returns `None`, and postpones the command, if its reply has no memory.
-    async fn run_blocked(&mut self, id: WaiterId, request: &Request) -> Option<Outcome> {
+    async fn run_blocked(&mut self, id: WaiterId, request: &Request) -> Option<RequestResult> {
         match self.run(request).await {
             Ok(outcome) => Some(outcome),
             Err(no_room) => {
@@ -199,12 +208,19 @@ impl<B: RedisBackend> Builder<'_, B> {
     }
 
     /// Runs a request of the queue. Returns `None`, and undoes the request, if it must wait for the next batch.
-    async fn run_queued(&mut self, request: &Request) -> Option<Outcome> {
+    async fn run_queued(&mut self, request: &Request) -> Option<RequestResult> {
         let start = self.workspace.borrow().savepoint();
         let outcome = self.run(request).await.map_err(|no_room| request.reply_room.ask(no_room)).ok()?;
-        mutant!(BatchHidesEntries, return Some(outcome));
-
         let mut workspace = self.workspace.borrow_mut();
+
+        // The worker will confirm its pop after the refusal, so the job must have returned by then.
+        self.results.returned_pops += holds::undo(&mut workspace, &outcome.unrecorded);
+        if outcome.unrecorded.iter().any(|id| workspace.dataset().holds().get(id).is_some()) {
+            self.results.deferred_refusal = Some(self.next_hold.position);
+            return None;
+        }
+
+        mutant!(BatchHidesEntries, return Some(outcome));
         let effects = &workspace.effects()[start.effects..];
         if self.new_entries.are_hidden_by(effects, workspace.dataset()) {
             workspace.roll_back(start);
@@ -255,7 +271,7 @@ impl<B: RedisBackend> Builder<'_, B> {
     }
 
     /// Runs a request, and undoes it unless both its data and its reply have memory.
-    async fn run(&mut self, request: &Request) -> Result<Outcome, NoRoom> {
+    async fn run(&mut self, request: &Request) -> Result<RequestResult, NoRoom> {
         let start = self.workspace.borrow().savepoint();
         let (mut result, uncounted) = self.attempt(request);
         if !uncounted.is_empty() && self.count_receivers(uncounted).await {
@@ -276,15 +292,14 @@ impl<B: RedisBackend> Builder<'_, B> {
             Ok(response) => response,
             Err(refusal) => {
                 workspace.roll_back(start);
-                return Ok(Outcome::undone(refusal));
+                return Ok(RequestResult::undone(refusal));
             }
         };
 
         let purpose = self.purpose_of(request, &workspace, start);
         if let Err((shortage, unrecorded)) = self.check_room(request, purpose, &workspace, start) {
             workspace.roll_back(start);
-            self.results.returned_pops += holds::undo(&mut workspace, &unrecorded);
-            return Ok(Outcome::undone(ErrorCode::OutOfMemory.reply(shortage.advice())));
+            return Ok(RequestResult { unrecorded, ..RequestResult::undone(ErrorCode::OutOfMemory.reply(shortage.advice())) });
         }
 
         let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
@@ -302,7 +317,7 @@ impl<B: RedisBackend> Builder<'_, B> {
             request.reply_room.give_back();
         }
         self.next_hold.number += u64::from(hold.is_some());
-        Ok(Outcome { reply: Reply { response, messages, charge }, wait, hold, has_effects, lookups })
+        Ok(RequestResult { reply: Reply { response, messages, charge }, wait, hold, has_effects, lookups, unrecorded: Vec::new() })
     }
 
     /// Checks the memory of a request that has run since `start`. A refusal comes with the pops whose record the request is.
@@ -314,21 +329,17 @@ impl<B: RedisBackend> Builder<'_, B> {
         start: Savepoint,
     ) -> Result<(), (Shortage, Vec<HoldId>)> {
         let effects = &workspace.effects()[start.effects..];
-        let is_push = effects.iter().any(Effect::enqueues);
-
-        // The jobs that other workers hold must not keep out a record that cannot be recognized.
-        let held = if purpose == Purpose::FollowsJob && !is_push { 0 } else { workspace.dataset().held_bytes() };
-        let room = Room { held, ..self.room };
+        let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
         let check = |purpose| room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
         let Err(shortage) = check(purpose) else { return Ok(()) };
 
         // A single command with a job's id usually stores its result.
         let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());
         // No client knows the pops of this batch yet.
-        recorded.retain(|id| id.position < self.next_hold.position);
+        recorded.retain(|id| id.position < request.refused_at.unwrap_or(self.next_hold.position));
 
         // A push may also come from a producer that sends one job to several queues.
-        let as_record = if is_push { Purpose::FollowsJob } else { Purpose::TakesJob };
+        let as_record = if effects.iter().any(Effect::enqueues) { Purpose::ForwardsJob } else { Purpose::TakesJob };
         if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
     }
 

@@ -115,10 +115,13 @@ impl SerialClient {
         self.submit(backend, database, Program::Configure(None), false).await
     }
 
-    async fn submit(&self, backend: &impl RedisBackend, database: DatabaseId, program: Program, may_write: bool) -> CommandResult {
+    async fn submit<B: RedisBackend>(&self, backend: &B, database: DatabaseId, program: Program, may_write: bool) -> CommandResult {
         if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SERIAL) {
             return Err(needs_upgrade().into());
         }
+
+        let inbox = &self.databases.inboxes[database.index()];
+        let may_record = may_write && !matches!(&program, Program::Command(args) if Command::<B>::of(args).is_blocking());
 
         let (reply, mut replied) = oneshot::channel();
         let sender = self.sender.clone();
@@ -127,13 +130,14 @@ impl SerialClient {
         let request = Request {
             program,
             may_write,
+            possible_record: may_record.then(|| inbox.confirmations().next_arrival()),
+            refused_at: None,
             authorizer: backend.authorizer(),
             requester: backend.requester(),
             sender,
             reply_room: room.clone(),
             reply,
         };
-        let inbox = &self.databases.inboxes[database.index()];
         inbox.update(|mail| mail.requests.push(request));
 
         let replied = poll_fn(|context| {

@@ -4,8 +4,11 @@ use crate::broken::mutant;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::serial::{Dataset, Effect, HoldId, Replay};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// A batch returns no further pop after this many bytes. Until its commit, the elements are in memory four times.
+pub(super) const RETURNED_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Fate {
@@ -26,6 +29,13 @@ pub(super) struct Holds {
 impl Holds {
     pub fn record(&mut self, ids: &[HoldId], fate: Fate) {
         self.fates.extend(ids.iter().map(|id| (*id, fate)));
+    }
+
+    /// Restarts the timeouts of these holds.
+    pub fn renew(&mut self, ids: &BTreeSet<HoldId>) {
+        for id in ids {
+            self.first_seen.remove(id);
+        }
     }
 
     /// Forgets the holds that have ended. One whose entry the copy may yet get is kept.
@@ -51,14 +61,14 @@ impl Holds {
 
     /// Ends the holds whose fate is known, and returns how many were undone.
     ///
-    /// Undoes no more once the batch has `bytes_max` of effects.
-    pub fn settle(&self, workspace: &mut Workspace, bytes_max: usize) -> u64 {
+    /// Undoes no more once the batch has [`RETURNED_BYTES_MAX`] of effects.
+    pub fn settle(&self, workspace: &mut Workspace) -> u64 {
         let mut returned = 0;
         // The latest first, which restores the order of a list.
         for (id, fate) in self.fates.iter().rev() {
             let Some(hold) = workspace.dataset().holds().get(id) else { continue };
             if *fate == Fate::Undelivered {
-                if workspace.effect_bytes() >= bytes_max {
+                if workspace.effect_bytes() >= RETURNED_BYTES_MAX {
                     continue;
                 }
                 returned += 1;
@@ -78,8 +88,8 @@ impl Holds {
     }
 }
 
-/// Undoes these pops at once, and returns their number.
+/// Undoes as many of these pops as fit in the batch, and returns their number.
 pub(super) fn undo(workspace: &mut Workspace, ids: &[HoldId]) -> u64 {
     let fates = ids.iter().map(|id| (*id, Fate::Undelivered)).collect();
-    Holds { fates, ..Holds::default() }.settle(workspace, usize::MAX)
+    Holds { fates, ..Holds::default() }.settle(workspace)
 }

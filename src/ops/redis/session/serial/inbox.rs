@@ -1,14 +1,15 @@
 //! Passes work from any thread to the sequencer of a database.
 
-use super::notice::Notice;
+use super::confirmations::{Arrival, Confirmations};
+use super::notice::{Notice, Report};
 use super::request::Request;
 use crate::broken::mutant;
 use crate::ops::redis::receipt::Receipt;
 use crate::serial::HoldId;
 use futures_channel::oneshot;
 use futures_util::task::AtomicWaker;
+use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
@@ -20,19 +21,17 @@ const NOTICES_MAX: usize = 64;
 pub(super) struct Inbox<T = Mail> {
     mail: Mutex<Option<T>>,
     reader: AtomicWaker,
-    /// True while the reader gets no response from its journal.
-    is_stalled: AtomicBool,
-    /// Counts the calls of [`Inbox::void_receipts`]. It changes only while `mail` is locked.
-    receipt_epoch: AtomicU64,
+    /// Never lock `mail` while this is locked.
+    confirmations: Mutex<Confirmations>,
 }
 
 #[derive(Default)]
 pub(super) struct Mail {
     pub requests: Vec<Request>,
     pub notices: Vec<Notice>,
-    /// The pops whose replies have been written to their sockets.
-    pub delivered: Vec<HoldId>,
-    /// The pops whose replies never will be.
+    /// The pops whose timeouts start again.
+    pub renewed: BTreeSet<HoldId>,
+    /// The pops whose replies will never be written to their sockets.
     pub undelivered: Vec<HoldId>,
     pub wants_refresh: bool,
     /// A refresh is answered once the copy has caught up or is found unreadable, and dropped if the journal does not respond.
@@ -66,7 +65,9 @@ impl<T: Default> Inbox<T> {
 impl Inbox {
     pub fn push_notice(&self, notice: Notice) {
         self.update(|mail| {
-            if let Some(last) = mail.notices.get_mut(NOTICES_MAX - 1) {
+            if let Some(Report::Renewed(ids)) = notice.report {
+                mail.renewed.extend(ids);
+            } else if let Some(last) = mail.notices.get_mut(NOTICES_MAX - 1) {
                 // The journal may not have these yet.
                 last.delivered.extend(notice.delivered);
                 mail.wants_refresh = true;
@@ -76,23 +77,19 @@ impl Inbox {
         });
     }
 
-    pub fn set_stalled(&self, is_stalled: bool) {
-        self.is_stalled.store(is_stalled, Ordering::Relaxed);
-    }
-
     pub fn has_unread_requests(&self) -> bool {
         self.lock().as_ref().is_some_and(|mail| !mail.requests.is_empty())
     }
 
     /// The receipt by which a connection reports the fate of a pop.
     pub fn issue_receipt(self: Arc<Self>, id: HoldId) -> Receipt {
-        let epoch = self.receipt_epoch.load(Ordering::Relaxed);
+        let issued = self.confirmations().next_arrival();
         Receipt::new(move |is_delivered| {
             self.update(|mail| {
-                if !is_delivered {
+                if is_delivered {
+                    self.confirmations().push(id, issued);
+                } else {
                     mail.undelivered.push(id);
-                } else if self.receipt_epoch.load(Ordering::Relaxed) == epoch {
-                    mail.delivered.push(id);
                 }
             });
         })
@@ -102,17 +99,18 @@ impl Inbox {
     /// read or record any of their jobs, through any connection, and then drops the job.
     pub fn void_receipts(&self) {
         mutant!(UnrecordedPopConfirmed, return);
-        self.update(|mail| {
-            self.receipt_epoch.fetch_add(1, Ordering::Relaxed);
-            mail.delivered.clear();
-        });
+        self.confirmations().void();
     }
 
-    /// The delivered pops of which the sequencer has yet to learn. None count during a stall, since their records may still fail.
-    pub fn unread_deliveries(&self) -> Vec<HoldId> {
-        if self.is_stalled.load(Ordering::Relaxed) {
-            return Vec::new();
-        }
-        self.lock().as_ref().map(|mail| mail.delivered.clone()).unwrap_or_default()
+    /// Takes the confirmations that no longer wait for a write, either in the sequencer's `queue` or in the mail.
+    pub fn take_confirmations(&self, queue: &[Request]) -> Vec<HoldId> {
+        let mail = self.lock();
+        let requests = queue.iter().chain(mail.iter().flat_map(|mail| &mail.requests));
+        let open_write: Option<Arrival> = requests.filter_map(|request| request.possible_record).min();
+        self.confirmations().take_before(open_write)
+    }
+
+    pub fn confirmations(&self) -> MutexGuard<'_, Confirmations> {
+        self.confirmations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

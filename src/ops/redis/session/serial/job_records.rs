@@ -11,13 +11,16 @@ use std::ops::RangeInclusive;
 const ID_BYTES: RangeInclusive<usize> = 16..=128;
 /// A record is short, so only this many words of a write are compared with the jobs.
 const WORDS_MAX: usize = 16;
+/// A value is searched for a job only if it is at most this much longer, since every refused write searches for every held job.
+const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
-/// The holds with an element that these effects store whole, or by its id if `accepts_id` is true.
+/// The holds with an element that these effects store whole, even inside a longer value, or by its id if `accepts_id` is true.
 pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect], accepts_id: bool) -> Vec<HoldId> {
     let names = Vec::from_iter(effects.iter().flat_map(added_names).take(WORDS_MAX));
     let values = Vec::from_iter(effects.iter().flat_map(added_values).take(WORDS_MAX));
-    let is_stored_whole =
-        |job: &Bytes| job.len() >= *ID_BYTES.start() && (values.contains(&job) || (accepts_id && names.contains(&job)));
+    let is_stored_whole = |job: &Bytes| {
+        job.len() >= *ID_BYTES.start() && (values.iter().any(|value| wraps(value, job)) || (accepts_id && names.contains(&job)))
+    };
 
     // A write to the queue itself adds a new job, which may be equal to a held one.
     let written_keys = BTreeSet::from_iter(effects.iter().flat_map(Effect::keys));
@@ -44,6 +47,10 @@ fn has_job(popped: &Popped, matches: &dyn Fn(&Bytes) -> bool) -> bool {
         Popped::Elements(_, jobs) | Popped::SetMembers(jobs) => jobs.iter().any(matches),
         Popped::Members(jobs) => jobs.iter().any(|job| matches(&job.name)),
     }
+}
+
+fn wraps(value: &[u8], job: &[u8]) -> bool {
+    (job.len()..=job.len() + ENVELOPE_BYTES_MAX).contains(&value.len()) && memchr::memmem::find(value, job).is_some()
 }
 
 fn has_id(text: &[u8], id: &[u8]) -> bool {

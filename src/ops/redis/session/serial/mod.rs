@@ -8,6 +8,7 @@
 mod batch;
 pub(super) mod client;
 mod condition;
+mod confirmations;
 mod holds;
 mod import;
 mod inbox;
@@ -18,7 +19,7 @@ mod notifier;
 mod outage;
 mod program;
 mod recovery;
-mod relay;
+mod renewal;
 mod reply_room;
 mod request;
 mod room;

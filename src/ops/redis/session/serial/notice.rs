@@ -9,6 +9,9 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
+/// The first protocol whose notices may have a report.
+pub(super) const PROTOCOL_REPORTS: u16 = 8;
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Notice {
     pub database: usize,
@@ -18,15 +21,23 @@ pub(super) struct Notice {
     pub entry: Option<Bytes>,
     /// The pops whose replies the sender has delivered.
     pub delivered: Vec<HoldId>,
-    /// The snapshot from which the sender cannot reach the head. A peer with a whole copy replaces it.
+    /// Requires [`PROTOCOL_REPORTS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub damaged: Option<Snapshot>,
+    pub report: Option<Report>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Report {
+    /// The snapshot from which the sender cannot reach the head. A peer with a whole copy replaces it.
+    Damaged(Snapshot),
+    /// The pops whose confirmations wait at the sender. Their timeouts start again.
+    Renewed(Vec<HoldId>),
 }
 
 impl Notice {
     /// A notice that only gives the head of the sender's copy.
     pub fn new(database: DatabaseId, head: Head) -> Notice {
-        Notice { database: database.index(), head, entry: None, delivered: Vec::new(), damaged: None }
+        Notice { database: database.index(), head, entry: None, delivered: Vec::new(), report: None }
     }
 }
 
@@ -61,13 +72,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_notice_of_damage_has_a_fifth_field() {
+    fn only_a_notice_with_a_report_has_a_fifth_field() {
         let head = Head { position: 1, digest: 2, weight: 3 };
         let snapshot = Snapshot { head, parts: 4..5, bytes: 6 };
-        for (damaged, golden) in [(None, "01940093010203c090"), (Some(snapshot), "01950093010203c090939301020392040506")] {
-            let encoded = serial::encode(&Notice { damaged: damaged.clone(), ..Notice::new(DatabaseId::DEFAULT, head) });
+        let cases = [
+            (None, "01940093010203c090"),
+            (Some(Report::Damaged(snapshot)), "01950093010203c09081a744616d61676564939301020392040506"),
+            (Some(Report::Renewed(vec![HoldId { position: 4, number: 5 }])), "01950093010203c09081a752656e6577656491920405"),
+        ];
+        for (report, golden) in cases {
+            let encoded = serial::encode(&Notice { report: report.clone(), ..Notice::new(DatabaseId::DEFAULT, head) });
             assert_eq!(format!("{encoded:x}"), golden);
-            assert_eq!(serial::decode::<Notice>(&encoded).unwrap().damaged, damaged);
+            assert_eq!(serial::decode::<Notice>(&encoded).unwrap().report, report);
         }
     }
 }

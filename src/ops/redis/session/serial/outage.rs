@@ -5,7 +5,6 @@
 
 use super::batch::Results;
 use super::holds::Fate;
-use super::inbox::Inbox;
 use super::request::Request;
 use super::sequencer::Sequencer;
 use crate::broken::mutant;
@@ -16,38 +15,17 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::serial::Head;
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a writer waits whose connection the peer is closing. A Sentinel client may find a majority elsewhere.
 const CLOSING_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A journal counts as stalled once a call has taken this long. That must be noticed before the handover of a pop ends.
-const STALL_TIME: Duration = Duration::from_secs(1);
 
 /// The error for the requests that are known to have had no effect.
 pub(super) fn journal_unavailable() -> RequestError {
     RequestError::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written")
-}
-
-/// Awaits a call to the journal. If the call is slow or fails, the inbox is marked as stalled until another succeeds.
-pub(super) async fn watch_for_stall<T, E>(
-    inbox: &Inbox,
-    runtime: &impl Runtime,
-    call: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    let result = match select(pin!(call), pin!(runtime.sleep(STALL_TIME))).await {
-        Either::Left((result, _)) => result,
-        Either::Right(((), call)) => {
-            inbox.set_stalled(true);
-            call.await
-        }
-    };
-    inbox.set_stalled(result.is_err());
-    result
 }
 
 impl<B: RedisBackend> Sequencer<'_, B> {

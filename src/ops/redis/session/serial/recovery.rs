@@ -3,7 +3,7 @@
 //! A peer that cannot load the journal first tells the others, since any that still has a whole copy in memory can write a snapshot
 //! beyond the damage. If none does, the peer truncates the journal to its readable part.
 
-use super::notice::Notice;
+use super::notice::{Notice, PROTOCOL_REPORTS, Report};
 use super::sequencer::Sequencer;
 use crate::broken::mutant;
 use crate::limits::SERIAL_HOLD_MS;
@@ -13,8 +13,6 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::serial::Catalog;
 use std::time::Duration;
 
-/// The first protocol whose notices report damage.
-const PROTOCOL_DAMAGE_NOTICES: u16 = 8;
 /// How long all members must be up, and the catalog unchanged, before the journal is truncated. Each part of another peer's snapshot
 /// changes the catalog, but that peer may first have to finish a long script.
 const RESCUE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -35,7 +33,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     /// Handles a load that has found the journal of this catalog damaged.
     pub(super) async fn recover(&mut self, catalog: Catalog) {
         // An older peer cannot be asked for its copy, so nothing may be discarded.
-        let is_upgraded = self.journal.backend.cluster_protocol() >= Some(PROTOCOL_DAMAGE_NOTICES);
+        let is_upgraded = self.journal.backend.cluster_protocol() >= Some(PROTOCOL_REPORTS);
         if is_upgraded {
             self.ask_for_snapshot(&catalog);
         }
@@ -76,7 +74,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     fn ask_for_snapshot(&mut self, catalog: &Catalog) {
         mutant!(WholeCopyIgnored, return);
-        let notice = Notice { damaged: Some(catalog.snapshot.clone()), ..Notice::new(self.journal.database, self.copy.head) };
+        let report = Some(Report::Damaged(catalog.snapshot.clone()));
+        let notice = Notice { report, ..Notice::new(self.journal.database, self.copy.head) };
         self.outbox.send(self.journal.backend, &notice);
     }
 

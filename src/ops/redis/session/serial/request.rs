@@ -1,5 +1,6 @@
 //! A command, block or script on its way to a sequencer, and its reply.
 
+use super::confirmations::Arrival;
 use super::reply_room::ReplyRoom;
 use super::watches::Watch;
 use crate::abandonment::SharedRequester;
@@ -20,6 +21,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(super) struct Request {
     pub program: Program,
     pub may_write: bool,
+    /// The request's arrival, if it could be a worker's record of its job: a write other than a blocking pop.
+    pub possible_record: Option<Arrival>,
+    /// The journal's position when the request first returned jobs that it could not record. It knows of no later pop.
+    pub refused_at: Option<u64>,
     pub authorizer: Authorizer,
     pub requester: Option<SharedRequester>,
     pub sender: Arc<Sender>,

@@ -26,6 +26,8 @@ pub(super) enum Purpose {
     TakesJob,
     /// The write may be a worker's, since it closely follows a pop. That is a guess, so it gets only half of their margin.
     FollowsJob,
+    /// A push that may put a held job into another queue. It has the margin of [`Purpose::FollowsJob`].
+    ForwardsJob,
 }
 
 /// The setting that keeps a write out.
@@ -46,11 +48,9 @@ impl Purpose {
 
         if effects.iter().any(Effect::consumes) {
             Purpose::TakesJob
-        } else if follows_own_pop {
-            Purpose::FollowsJob
         } else if effects.iter().any(Effect::enqueues) {
-            Purpose::AddsJob
-        } else if may_record_job && effects.iter().any(adds_member) {
+            if follows_own_pop { Purpose::ForwardsJob } else { Purpose::AddsJob }
+        } else if follows_own_pop || (may_record_job && effects.iter().any(adds_member)) {
             Purpose::FollowsJob
         } else {
             Purpose::StoresData
@@ -64,15 +64,15 @@ impl Room {
         let total_max = match purpose {
             Purpose::AddsJob => self.available.min(self.bytes_max / 10 * 9),
             Purpose::StoresData => self.available,
-            Purpose::FollowsJob => self.available.saturating_add(self.bytes_max / 8),
+            Purpose::FollowsJob | Purpose::ForwardsJob => self.available.saturating_add(self.bytes_max / 8),
             Purpose::TakesJob => self.available.saturating_add(self.bytes_max / 4),
         };
 
-        // A worker must be able to record the job that it holds.
+        // A worker must be able to record the job that it holds, whatever other workers hold.
         let held = match purpose {
             Purpose::AddsJob | Purpose::StoresData => self.held,
-            Purpose::FollowsJob => self.held.saturating_sub(after.saturating_sub(before)),
-            Purpose::TakesJob => 0,
+            Purpose::ForwardsJob => self.held.saturating_sub(after.saturating_sub(before)),
+            Purpose::FollowsJob | Purpose::TakesJob => 0,
         };
 
         if after <= before || self.elsewhere + held + after <= total_max {

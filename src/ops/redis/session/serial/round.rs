@@ -3,8 +3,8 @@
 //! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a read of the head instead,
 //! which must begin after its last request has arrived.
 
-use super::batch::{Batch, Outcome, Scope};
-use super::outage::{journal_unavailable, watch_for_stall};
+use super::batch::{Batch, RequestResult, Scope};
+use super::outage::journal_unavailable;
 use super::request::{Program, Request};
 use super::sequencer::Sequencer;
 use super::waiters::with_timeouts;
@@ -148,7 +148,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
         let append = journal.backend.on_behalf_of(writers.clone(), journal.append(base, &fragments));
 
-        match self.await_peer(watch_for_stall(self.inbox(), self.runtime(), append)).await {
+        match self.await_peer(append).await {
             Ok(Some(head)) => Ok(self.finish_commit(head, batch, &fragments)),
             Ok(None) => Ok(Attempt::Discarded),
             Err(failure) if failure.kind == FailureKind::Unknown => {
@@ -218,6 +218,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         for (request, outcome) in Vec::from_iter(self.queue.drain(..results.queued.len())).into_iter().zip(results.queued) {
             self.deliver(request, outcome);
         }
+        if let Some(position) = results.deferred_refusal {
+            self.queue[0].refused_at.get_or_insert(position);
+        }
 
         // A command that has just blocked may have been followed by a push.
         self.waiters.changed = results.unserved_keys;
@@ -226,7 +229,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Attempt::Done
     }
 
-    fn deliver(&mut self, request: Request, Outcome { mut reply, wait, hold, lookups, .. }: Outcome) {
+    fn deliver(&mut self, request: Request, RequestResult { mut reply, wait, hold, lookups, .. }: RequestResult) {
         if let Some(wait) = wait {
             return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }

@@ -2,9 +2,8 @@
 
 use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
-use super::notice::{Notice, Outbox};
+use super::notice::{Notice, Outbox, Report};
 use super::notifier::{self, Notifier};
-use super::outage::watch_for_stall;
 use super::recovery::Damage;
 use super::request::Request;
 use super::waiters::{Waiters, with_timeouts};
@@ -158,6 +157,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             }
         }
 
+        self.accept_confirmations();
         if self.holds.has_fates() {
             self.needs_upkeep = true;
             // After a failure, the holds time out at the other peers.
@@ -247,7 +247,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub fn read_mail(&mut self) {
-        let Mail { requests, notices, delivered, undelivered, wants_refresh, refreshes, wants_stop } = self.inbox().take();
+        let Mail { requests, notices, renewed, undelivered, wants_refresh, refreshes, wants_stop } = self.inbox().take();
         self.enqueue(requests);
         self.is_behind |= wants_refresh || !refreshes.is_empty();
         self.refreshes.extend(refreshes);
@@ -260,9 +260,18 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         self.needs_upkeep |= !undelivered.is_empty();
         self.holds.record(&undelivered, Fate::Undelivered);
+        self.holds.renew(&renewed);
+        self.accept_confirmations();
+    }
 
-        // A write that its client has given up is about to be dismissed, which voids these receipts too.
-        if !delivered.is_empty() && !self.queue.iter().chain(&self.paused).any(Request::is_given_up_write) {
+    fn accept_confirmations(&mut self) {
+        // The dismissal of such a write will void them, even if it arrived later: a freeze reorders connections.
+        if self.queue.iter().chain(&self.paused).any(Request::is_given_up_write) {
+            return;
+        }
+
+        let delivered = self.inbox().take_confirmations(&self.queue);
+        if !delivered.is_empty() {
             self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
             self.announce(None, delivered);
@@ -281,9 +290,9 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         }));
     }
 
-    fn on_notice(&mut self, Notice { head, entry, delivered, damaged, .. }: Notice) {
-        if damaged.is_some() {
-            self.damaged_snapshot = damaged;
+    fn on_notice(&mut self, Notice { head, entry, delivered, report, .. }: Notice) {
+        if let Some(Report::Damaged(snapshot)) = report {
+            self.damaged_snapshot = Some(snapshot);
             // Only a copy that matches the head may replace the snapshot.
             self.is_behind = true;
         }
@@ -313,7 +322,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
-        let result = watch_for_stall(self.inbox(), self.runtime(), self.read_journal()).await;
+        let result = self.read_journal().await;
 
         let has_responded = !matches!(&result, Err(CatchUpError::Failed(failure)) if failure.kind != FailureKind::Storage);
         let refreshes = std::mem::take(&mut self.refreshes);
