@@ -168,6 +168,10 @@ impl ReadServer {
         }
     }
 
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Continues a read after its [`Task`] was resumed or rejected.
     pub fn resume(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), Refusal>) {
         match self.waiting.remove(&id) {

@@ -98,6 +98,11 @@ impl Transactions {
         self.start(cx, replica, requests, call);
     }
 
+    /// True while a read for another peer's round waits, usually for the disk.
+    pub fn has_waiting_reads(&self) -> bool {
+        self.reads.has_waiting()
+    }
+
     /// Counts a transaction that was refused before it got here.
     pub fn count_refusal(&mut self) {
         self.in_flight.stats.failed += 1;
