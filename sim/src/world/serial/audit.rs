@@ -19,7 +19,7 @@ use henge::unstable::redis::Response;
 const SETTLING: u64 = 11 * SECOND + HOLD_TIMEOUT;
 
 /// The commands that show all keys without a TTL.
-const DUMP: [&str; 9] = [
+const DUMP: [&str; 10] = [
     "GET count",
     "GET busy",
     "LRANGE jobs 0 -1",
@@ -29,6 +29,7 @@ const DUMP: [&str; 9] = [
     "XPENDING log group",
     "ZRANGE board 0 -1 WITHSCORES",
     "ZRANGE totals 0 -1 WITHSCORES",
+    "SMEMBERS tags",
 ];
 
 impl World {

@@ -21,8 +21,8 @@ const TTLS_MS: [u64; 2] = [500, 1_800_000];
 /// Longer than a waiter's patience while an owner is down (microseconds).
 const WORK_MIN: u64 = 400_000;
 
-/// Changes of a stream and a sorted set, which the audit compares between the copies. `#` stands for a digit.
-const CHANGES: [&str; 12] = [
+/// Changes of a stream, a sorted set and a set, which the audit compares between the copies. `#` stands for a digit.
+const CHANGES: [&str; 14] = [
     "XADD log * field #",
     "XADD log MAXLEN 6 * field #",
     "XGROUP CREATE log group 0 MKSTREAM",
@@ -35,9 +35,11 @@ const CHANGES: [&str; 12] = [
     "ZINCRBY board 0.# member#",
     "ZUNIONSTORE totals 2 totals board",
     "BZPOPMAX board 0.2",
+    "SADD tags tag# other#",
+    "SPOP tags 2",
 ];
 /// Changes that must also work while memory is full.
-const REMOVALS: [&str; 4] = ["ZPOPMIN board", "ZREM board member#", "XTRIM log MAXLEN #", "DEL totals"];
+const REMOVALS: [&str; 5] = ["SPOP tags", "ZPOPMIN board", "ZREM board member#", "XTRIM log MAXLEN #", "DEL totals"];
 
 pub(super) struct Client {
     pub connection: Connection,
