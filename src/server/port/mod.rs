@@ -111,13 +111,13 @@ struct Slot {
     caller: Option<Waker>,
     /// True if the ticket is gone, so that nobody takes the response.
     is_abandoned: bool,
-    stage: Stage,
+    progress: SlotProgress,
     /// Present for a read whose size is not known yet.
     copy: Option<Box<UnsizedRead>>,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum SlotProgress {
     Queued(&'static str, Work, Option<SharedRequester>),
     /// A large read or write, which joins its lane once the caller has room for the response.
     Deferred(Box<Admitted>),
@@ -198,16 +198,16 @@ impl Port {
         let copy = if self.forwards_reads.load(Ordering::Relaxed) { UnsizedRead::of(frontend, &work) } else { None };
 
         let mut state = self.lock();
-        let stage = if state.is_closed || state.is_fenced {
-            Stage::Done(Completion::Rejected)
+        let progress = if state.is_closed || state.is_fenced {
+            SlotProgress::Done(Completion::Rejected)
         } else if let Some(cost) = state.dropped.take_cost(&work) {
             defer(frontend, work, cost)
         } else {
-            Stage::Queued(frontend, work, requester)
+            SlotProgress::Queued(frontend, work, requester)
         };
 
-        let is_queued = matches!(stage, Stage::Queued(..));
-        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage, copy });
+        let is_queued = matches!(progress, SlotProgress::Queued(..));
+        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, progress, copy });
         if is_queued {
             state.lanes[usize::from(lane)].queue.push_back(key);
         }
@@ -340,7 +340,7 @@ impl Port {
 
     /// True if no call is queued or running.
     pub(super) fn is_idle(&self) -> bool {
-        self.lock().slots.values().all(|slot| matches!(slot.stage, Stage::Done(_)))
+        self.lock().slots.values().all(|slot| matches!(slot.progress, SlotProgress::Done(_)))
     }
 
     /// Ends all queued and running calls, and those that are submitted before the relay runs again.
@@ -354,10 +354,10 @@ impl Port {
         state.distribute_completions(&mut callers);
 
         state.slots.retain(|_, slot| {
-            match slot.stage {
-                Stage::Queued(..) | Stage::Deferred(_) => slot.stage = Stage::Done(Completion::Rejected),
-                Stage::Running(..) => slot.stage = Stage::Done(Completion::Lost),
-                Stage::Done(_) => {}
+            match slot.progress {
+                SlotProgress::Queued(..) | SlotProgress::Deferred(_) => slot.progress = SlotProgress::Done(Completion::Rejected),
+                SlotProgress::Running(..) => slot.progress = SlotProgress::Done(Completion::Lost),
+                SlotProgress::Done(_) => {}
             }
             callers.extend(slot.caller.take());
             !slot.is_abandoned
@@ -390,11 +390,13 @@ impl State {
             while lane.running < lane.running_max.saturating_mul(factor)
                 && let Some(key) = lane.queue.pop_front()
             {
-                let Some(slot @ Slot { stage: Stage::Queued(..), .. }) = self.slots.get_mut(key) else { continue };
-                let Stage::Queued(frontend, work, requester) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) else {
+                let Some(slot @ Slot { progress: SlotProgress::Queued(..), .. }) = self.slots.get_mut(key) else { continue };
+                let SlotProgress::Queued(frontend, work, requester) =
+                    std::mem::replace(&mut slot.progress, SlotProgress::Running(0, None))
+                else {
                     continue;
                 };
-                slot.stage = Stage::Running(work.weight(), lane.window.as_ref().map(|_| (Instant::now(), lane.running)));
+                slot.progress = SlotProgress::Running(work.weight(), lane.window.as_ref().map(|_| (Instant::now(), lane.running)));
                 lane.running += work.weight();
 
                 let id = key.data().as_ffi().wrapping_add(self.id_offset);
@@ -410,13 +412,13 @@ impl State {
         for (id, completion) in completions.drain(..) {
             let key = DefaultKey::from(KeyData::from_ffi(id.wrapping_sub(self.id_offset)));
             let Some(slot) = self.slots.get_mut(key) else { continue };
-            let Stage::Running(weight, sent) = slot.stage else { continue };
+            let SlotProgress::Running(weight, sent) = slot.progress else { continue };
 
             let lane = &mut self.lanes[usize::from(slot.lane)];
             lane.running -= weight;
             if let Completion::Partial(weight) = completion {
                 lane.running += weight;
-                slot.stage = Stage::Running(weight, sent);
+                slot.progress = SlotProgress::Running(weight, sent);
                 continue;
             }
 
@@ -425,9 +427,9 @@ impl State {
                 lane.running_max = window.size();
             }
 
-            slot.stage = match completion {
-                Completion::Deferred(work) => Stage::Deferred(work),
-                completion => Stage::Done(completion),
+            slot.progress = match completion {
+                Completion::Deferred(work) => SlotProgress::Deferred(work),
+                completion => SlotProgress::Done(completion),
             };
             callers.extend(slot.caller.take().filter(|caller| !callers.last().is_some_and(|last| last.will_wake(caller))));
             if slot.is_abandoned {
@@ -441,7 +443,9 @@ impl State {
     #[cold]
     fn queue_deferred(&mut self, key: DefaultKey) {
         let slot = &mut self.slots[key];
-        let Stage::Deferred(deferred) = std::mem::replace(&mut slot.stage, Stage::Running(0, None)) else { return };
+        let SlotProgress::Deferred(deferred) = std::mem::replace(&mut slot.progress, SlotProgress::Running(0, None)) else {
+            return;
+        };
 
         slot.copy = None;
 
@@ -452,7 +456,7 @@ impl State {
         }
 
         let requester = if is_write { current_requester() } else { None };
-        slot.stage = Stage::Queued(deferred.frontend, deferred.work, requester);
+        slot.progress = SlotProgress::Queued(deferred.frontend, deferred.work, requester);
         self.lanes[usize::from(slot.lane)].queue.push_back(key);
     }
 

@@ -1,6 +1,6 @@
 //! A caller's handle on its slot.
 
-use super::{Completion, Port, Slot, Stage, wake_relay};
+use super::{Completion, Port, Slot, SlotProgress, wake_relay};
 use crate::ops::redis::ReplyBudget;
 use slotmap::{DefaultKey, Key};
 use std::fmt;
@@ -56,11 +56,11 @@ impl<P: Deref<Target = Port>> Ticket<P> {
         }
 
         let slot = &mut state.slots[self.key];
-        if !matches!(slot.stage, Stage::Done(_)) {
+        if !matches!(slot.progress, SlotProgress::Done(_)) {
             if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
                 slot.caller = Some(context.waker().clone());
             }
-            if let Stage::Deferred(deferred) = &slot.stage
+            if let SlotProgress::Deferred(deferred) = &slot.progress
                 && gate.is_none_or(|gate| deferred.work.passes(gate, context.waker()))
             {
                 state.queue_deferred(self.key);
@@ -69,7 +69,7 @@ impl<P: Deref<Target = Port>> Ticket<P> {
             return Poll::Pending;
         }
         match state.remove(std::mem::take(&mut self.key)) {
-            Some(Slot { stage: Stage::Done(completion), .. }) => Poll::Ready(completion),
+            Some(Slot { progress: SlotProgress::Done(completion), .. }) => Poll::Ready(completion),
             _ => unreachable!("the slot was just seen to be done"),
         }
     }
@@ -84,8 +84,8 @@ impl<P: Deref<Target = Port>> Ticket<P> {
         let state = &mut *self.port.lock();
         let slot = &mut state.slots[self.key];
         let lane = usize::from(slot.lane);
-        let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
-        if !is_cancelled && !matches!(slot.stage, Stage::Done(_) | Stage::Deferred(_)) {
+        let is_cancelled = matches!(slot.progress, SlotProgress::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
+        if !is_cancelled && !matches!(slot.progress, SlotProgress::Done(_) | SlotProgress::Deferred(_)) {
             slot.is_abandoned = true;
             slot.caller = None;
             return;

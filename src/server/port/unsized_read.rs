@@ -1,7 +1,7 @@
 //! Reads of keys that this peer may not own. Their size shows only in their response, so the port keeps a copy of each call. If the
 //! caller has no room for a large response, the port drops it, and treats the call as if the driver had handed it back.
 
-use super::{Admitted, Completion, ReadGate, Stage, State, Work};
+use super::{Admitted, Completion, ReadGate, SlotProgress, State, Work};
 use crate::limits::REPLY_BYTES_PER_COST;
 use crate::message::values::BriefReply;
 use crate::message::{Found, PlainRequest};
@@ -67,7 +67,7 @@ impl State {
     /// Drops the large values of a response that has just arrived, unless the gate has room for them.
     pub(super) fn fit_response(&mut self, key: DefaultKey, gate: &dyn ReadGate, waker: &Waker) {
         let slot = &mut self.slots[key];
-        let Stage::Done(Completion::Response(response)) = &mut slot.stage else { return };
+        let SlotProgress::Done(Completion::Response(response)) = &mut slot.progress else { return };
         let Some(read) = slot.copy.take() else { return };
 
         let unfit_cost =
@@ -87,17 +87,17 @@ impl State {
                     }
                 }
             }
-            _ if let Some(cost) = unfit_cost => slot.stage = defer(read.frontend, Work::Call(Box::new(read.call)), cost),
+            _ if let Some(cost) = unfit_cost => slot.progress = defer(read.frontend, Work::Call(Box::new(read.call)), cost),
             _ => {}
         }
     }
 }
 
-/// The stage of a frontend's call that has turned out to be a large read.
-pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> Stage {
+/// The progress of a frontend's call that has turned out to be a large read.
+pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> SlotProgress {
     let work = if let Work::Call(call) = work { Work::LargeRead(call, cost) } else { work };
     // It gets its id when it is admitted.
-    Stage::Deferred(Box::new(Admitted { id: 0, frontend, work }))
+    SlotProgress::Deferred(Box::new(Admitted { id: 0, frontend, work }))
 }
 
 /// The cost of a response's large values, if it has any.
