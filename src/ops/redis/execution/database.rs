@@ -3,12 +3,12 @@
 //! The reads of this file return the versioned values of the sharded port, and fail in a serial database. So they are private to
 //! `execution`, and commands use the typed reads of the neighbouring files, which serve both ports.
 
-use super::listener::{Listener, Lookups};
+use super::listener::Listener;
 use super::lock::LatestLock;
 use super::quorums::Quorums;
 use super::staging::StagingArea;
 use super::watch::Watches;
-use super::workspace::Workspace;
+use super::workspace::{Lookups, Workspace};
 use crate::broken::mutant;
 use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;

@@ -4,6 +4,7 @@ use super::combine::{Groups, Unproposed};
 use super::cursors::Cursors;
 use super::quorums::{Quorums, ReplicaCount};
 use super::update::Updates;
+use super::workspace::Lookups;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::feature::Feature;
 use bytes::Bytes;
@@ -56,13 +57,6 @@ pub(crate) struct Reads {
     pub(crate) hidden: AtomicU64,
     /// Writes whose quorum has included a fallback node.
     pub(crate) sloppy_writes: AtomicU64,
-}
-
-/// The keyspace hits and misses of one request.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Lookups {
-    pub(super) hits: u64,
-    pub(super) misses: u64,
 }
 
 impl Listener {

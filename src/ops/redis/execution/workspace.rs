@@ -1,7 +1,6 @@
 //! The copy of a serial database on which a batch of commands runs. It records their effects, which are committed afterwards.
 
 use super::events::Event;
-use super::listener::Lookups;
 use super::wait::Wait;
 use crate::broken::mutant;
 use crate::evaluate::{evaluate_serial, typed};
@@ -43,6 +42,13 @@ pub(crate) struct Outputs {
     /// Set by a blocking command that has found nothing.
     pub wait: Option<Wait>,
     pub lookups: Lookups,
+}
+
+/// The keyspace hits and misses of one request.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Lookups {
+    pub(super) hits: u64,
+    pub(super) misses: u64,
 }
 
 /// The state of a workspace between two commands.
