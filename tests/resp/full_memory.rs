@@ -163,8 +163,12 @@ async fn the_refusal_of_other_data_repeats_no_job() {
     assert_eq!(other.call("LLEN jobs").await, ":0");
 
     // A short job occurs in other data by chance, and the result of a finished job has its id.
-    for (job, write) in [("1", "MULTI; HSET session visits 1 data VALUE; EXEC"), ("job-0123456789abcdef", "HSET results JOB VALUE")]
-    {
+    let cases = [
+        ("1", "MULTI; HSET session visits 1 data VALUE; EXEC"),
+        ("job-0123456789abcdef", "HSET results JOB VALUE"),
+        ("job-fedcba9876543210", "HSET result status [JOB,done] data VALUE"),
+    ];
+    for (job, write) in cases {
         let pop = format!("DEL cache; RPUSH jobs {job}; SETRANGE cache 1000000 x; LPOP jobs");
         assert_eq!(last_reply(&mut worker, &pop).await, job);
 

@@ -137,7 +137,7 @@ pub(super) fn record_of_a_job_is_refused(seed: u64, print_trace: bool) -> Vec<Vi
 
 /// A worker confirms its pop while its record waits for the lock. The record then does not fit.
 pub(super) fn pop_is_confirmed_before_its_record_fails(seed: u64, print_trace: bool) -> Vec<Violation> {
-    const JOB: &str = "a-job-of-some-length";
+    const JOB: &str = "[a,job,with,arguments]";
     let (mut world, [a, _, c]) = start_owners(seed, print_trace);
     world.plan.serial.memory_bytes_max = Some(4 << 10);
     check(&mut world, c, &format!("LPUSH jobs {JOB}"), Integer(1));

@@ -1,10 +1,12 @@
 //! Decides when the confirmation of a pop counts.
 //!
 //! A worker may record its job through one connection while it confirms the pop through another, and it drops the job if that
-//! record fails. So a confirmation waits for the writes that arrived before it, and a failed request voids it.
+//! record fails. So a confirmation waits for the writes that have arrived since its pop, and a failed request voids it.
 
 use crate::broken::mutant;
 use crate::serial::HoldId;
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// The place of a request or a confirmation among those of one database at one peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -15,8 +17,8 @@ pub(super) struct Confirmations {
     last_arrival: Arrival,
     /// The receipts that were issued up to this point confirm nothing.
     voided_until: Arrival,
-    /// The confirmations that do not count yet, oldest first.
-    waiting: Vec<(Arrival, HoldId)>,
+    /// The confirmations that do not count yet, each with the span from its receipt to its own arrival.
+    waiting: Vec<(Range<Arrival>, HoldId)>,
 }
 
 impl Confirmations {
@@ -29,7 +31,7 @@ impl Confirmations {
     pub fn push(&mut self, id: HoldId, issued: Arrival) {
         if issued > self.voided_until {
             let arrival = self.next_arrival();
-            self.waiting.push((arrival, id));
+            self.waiting.push((issued..arrival, id));
         }
     }
 
@@ -38,14 +40,53 @@ impl Confirmations {
         self.waiting.clear();
     }
 
-    /// Takes the confirmations that arrived before the oldest write which has yet to end, or all if there is none.
-    pub fn take_before(&mut self, mut open_write: Option<Arrival>) -> Vec<HoldId> {
-        mutant!(ConfirmationPassesRecord, open_write = None);
-        let count = self.waiting.partition_point(|(arrival, _)| open_write.is_none_or(|write| *arrival < write));
-        self.waiting.drain(..count).map(|(_, id)| id).collect()
+    /// Takes the confirmations that wait for none of the writes which have yet to end.
+    pub fn take_ready(&mut self, open_writes: impl Iterator<Item = Arrival>) -> Vec<HoldId> {
+        if self.waiting.is_empty() {
+            return Vec::new();
+        }
+
+        let mut open_writes = BTreeSet::from_iter(open_writes);
+        mutant!(ConfirmationPassesRecord, open_writes.clear());
+        let ready = self.waiting.extract_if(.., |(span, _)| open_writes.range(span.clone()).next().is_none());
+        ready.map(|(_, id)| id).collect()
     }
 
     pub fn waiting(&self) -> Vec<HoldId> {
         self.waiting.iter().map(|(_, id)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: HoldId = HoldId { position: 1, number: 2 };
+
+    #[test]
+    fn a_confirmation_waits_only_for_the_writes_between_its_pop_and_itself() {
+        let mut confirmations = Confirmations::default();
+        let earlier = confirmations.next_arrival();
+        let issued = confirmations.next_arrival();
+        let record = confirmations.next_arrival();
+        confirmations.push(ID, issued);
+        let later = confirmations.next_arrival();
+
+        assert_eq!(confirmations.take_ready([earlier, record, later].into_iter()), []);
+        assert_eq!(confirmations.take_ready([earlier, later].into_iter()), [ID]);
+    }
+
+    #[test]
+    fn a_failure_voids_the_earlier_pops_whether_or_not_they_have_been_confirmed() {
+        let mut confirmations = Confirmations::default();
+        let issued = confirmations.next_arrival();
+        confirmations.push(ID, issued);
+        confirmations.void();
+        confirmations.push(ID, issued);
+        assert_eq!(confirmations.waiting(), []);
+
+        let issued = confirmations.next_arrival();
+        confirmations.push(ID, issued);
+        assert_eq!(confirmations.waiting(), [ID]);
     }
 }

@@ -4,7 +4,7 @@ use crate::broken::mutant;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::serial::{Dataset, Effect, HoldId, Replay};
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A batch returns no further pop after this many bytes. Until its commit, the elements are in memory four times.
@@ -31,10 +31,13 @@ impl Holds {
         self.fates.extend(ids.iter().map(|id| (*id, fate)));
     }
 
-    /// Restarts the timeouts of these holds.
-    pub fn renew(&mut self, ids: &BTreeSet<HoldId>) {
+    /// Restarts the timeouts of these holds, even if they have run out.
+    pub fn renew(&mut self, ids: impl IntoIterator<Item = HoldId>) {
         for id in ids {
-            self.first_seen.remove(id);
+            self.first_seen.remove(&id);
+            if self.fates.get(&id) == Some(&Fate::Undelivered) {
+                self.fates.remove(&id);
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Passes work from any thread to the sequencer of a database.
 
-use super::confirmations::{Arrival, Confirmations};
+use super::confirmations::Confirmations;
 use super::notice::{Notice, Report};
 use super::request::Request;
 use crate::broken::mutant;
@@ -102,12 +102,11 @@ impl Inbox {
         self.confirmations().void();
     }
 
-    /// Takes the confirmations that no longer wait for a write, either in the sequencer's `queue` or in the mail.
-    pub fn take_confirmations(&self, queue: &[Request]) -> Vec<HoldId> {
+    /// Takes the confirmations that wait for no write, neither among the sequencer's open `requests` nor in the mail.
+    pub fn take_confirmations<'a>(&self, requests: impl Iterator<Item = &'a Request>) -> Vec<HoldId> {
         let mail = self.lock();
-        let requests = queue.iter().chain(mail.iter().flat_map(|mail| &mail.requests));
-        let open_write: Option<Arrival> = requests.filter_map(|request| request.possible_record).min();
-        self.confirmations().take_before(open_write)
+        let unread = mail.iter().flat_map(|mail| &mail.requests).filter_map(|request| request.possible_record);
+        self.confirmations().take_ready(requests.filter_map(|request| request.possible_record).chain(unread))
     }
 
     pub fn confirmations(&self) -> MutexGuard<'_, Confirmations> {

@@ -19,8 +19,16 @@ pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect], accepts_id: 
     let names = Vec::from_iter(effects.iter().flat_map(added_names).take(WORDS_MAX));
     let values = Vec::from_iter(effects.iter().flat_map(added_values).take(WORDS_MAX));
     let is_stored_whole = |job: &Bytes| {
-        job.len() >= *ID_BYTES.start() && (values.iter().any(|value| wraps(value, job)) || (accepts_id && names.contains(&job)))
+        if job.len() < *ID_BYTES.start() {
+            false
+        } else if is_bare_id(job) {
+            // A longer value with the id is usually the job's result.
+            values.contains(&job)
+        } else {
+            values.iter().any(|value| wraps(value, job))
+        }
     };
+    let is_name = |job: &Bytes| accepts_id && job.len() >= *ID_BYTES.start() && names.contains(&job);
 
     // A write to the queue itself adds a new job, which may be equal to a held one.
     let written_keys = BTreeSet::from_iter(effects.iter().flat_map(Effect::keys));
@@ -29,7 +37,7 @@ pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect], accepts_id: 
         Vec::from_iter(holds.filter(|(_, hold)| has_job(&hold.popped, matches)))
     };
 
-    let mut recorded = holds_with(&is_stored_whole);
+    let mut recorded = holds_with(&|job| is_stored_whole(job) || is_name(job));
     if accepts_id {
         for name in &names {
             // A word that different jobs have, such as the name of their task, is no id.
@@ -47,6 +55,10 @@ fn has_job(popped: &Popped, matches: &dyn Fn(&Bytes) -> bool) -> bool {
         Popped::Elements(_, jobs) | Popped::SetMembers(jobs) => jobs.iter().any(matches),
         Popped::Members(jobs) => jobs.iter().any(|job| matches(&job.name)),
     }
+}
+
+fn is_bare_id(job: &[u8]) -> bool {
+    ID_BYTES.contains(&job.len()) && job.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_:.".contains(byte))
 }
 
 fn wraps(value: &[u8], job: &[u8]) -> bool {

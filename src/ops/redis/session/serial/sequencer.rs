@@ -222,6 +222,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.watches.prune();
         self.outbox.poll();
         self.holds.prune(&self.copy);
+        self.holds.renew(self.inbox().confirmations().waiting());
 
         self.needs_upkeep |= self.holds.review(&self.copy.dataset, now, self.databases.settings.hold_timeout);
         self.needs_upkeep |= self.has_expired_keys();
@@ -260,7 +261,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         self.needs_upkeep |= !undelivered.is_empty();
         self.holds.record(&undelivered, Fate::Undelivered);
-        self.holds.renew(&renewed);
+        self.holds.renew(renewed);
         self.accept_confirmations();
     }
 
@@ -270,7 +271,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             return;
         }
 
-        let delivered = self.inbox().take_confirmations(&self.queue);
+        let delivered = self.inbox().take_confirmations(self.queue.iter().chain(&self.paused));
         if !delivered.is_empty() {
             self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
