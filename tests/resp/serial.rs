@@ -432,6 +432,8 @@ async fn refusals_in_blocks_and_scripts_give_the_serial_address_but_the_text_of_
     let value = "x".repeat(DOCUMENT_BYTES_MAX * 2 / 3);
     assert_eq!(sharded.call_args(&["HSET", "hash", "first", &value]).await, ":1");
     assert_advice(&sharded.call_args(&["HSET", "hash", "second", &value]).await, address);
+    assert_advice(&sharded.call_args(&["HSET", "hash", "long", &value.repeat(2)]).await, address);
+    assert_advice(&sharded.call(&format!("EVAL return 2000{}", " key".repeat(2_000))).await, address);
 
     assert_eq!(sharded.call_args(&["EVAL", "return {err = 'MINE (--resp-serial)'}", "0"]).await, "-MINE (--resp-serial)");
     assert_contains(&sharded.call("EVAL redis.call('get','(--resp-serial)') 1 jobs").await, &["key '(--resp-serial)'"]);

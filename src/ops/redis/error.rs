@@ -11,7 +11,7 @@ use std::fmt;
 pub struct ErrorReply {
     pub(crate) code: ErrorCode,
     pub(crate) message: Cow<'static, str>,
-    /// True if a limit of the sharded port is the cause, and the message has yet to say where the serial port is.
+    /// True if a limit of the sharded port may be the cause, and the message has yet to say where the serial port is.
     pub(super) needs_serial_address: bool,
 }
 

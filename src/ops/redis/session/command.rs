@@ -314,12 +314,22 @@ impl<B: RedisBackend> Command<B> {
         self.group.name()
     }
 
+    #[cold]
+    fn large_argument_error(&self) -> Response {
+        let reason = format!("an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name);
+        if self.accepts_large_arguments(true) && self.refusal(true).is_none() {
+            Response::error(format!("{reason}, except on the serial port (--resp-serial)")).recommending_serial()
+        } else {
+            Response::error(reason)
+        }
+    }
+
     /// The checks of a command that has the right number of arguments, whether a client or a script sends it.
     #[inline]
     pub(super) fn check(&self, db: &Database<B>, args: &Args) -> Result<(), Response> {
         // Only string values may be larger. Other arguments, such as patterns, are processed without yielding.
         if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && !self.accepts_large_arguments(db.is_serial()) {
-            return Err(Response::error(format!("an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", self.name)));
+            return Err(self.large_argument_error());
         }
 
         self.authorize(db, args)?;

@@ -41,7 +41,7 @@ pub(in crate::ops::redis::session) enum Abort {
         "a script can access only the keys that it declares: run KEYS or SCAN outside of it, or on the serial port (--resp-serial)"
     )]
     Scan,
-    #[error("a script cannot read or write a string above {VALUE_BYTES_MAX} bytes")]
+    #[error("a script cannot read or write a string above {VALUE_BYTES_MAX} bytes, except on the serial port (--resp-serial)")]
     LargeObject,
     #[error("the script is too large for one write: {0}")]
     TooLarge(String),
@@ -121,7 +121,7 @@ impl From<Abort> for Response {
 
         let reply = code.reply(format!("{abort}; nothing was written"));
         match abort {
-            Abort::UndeclaredKey(_) | Abort::Scan | Abort::TooLarge(_) => reply.recommending_serial(),
+            Abort::UndeclaredKey(_) | Abort::Scan | Abort::LargeObject | Abort::TooLarge(_) => reply.recommending_serial(),
             _ => reply,
         }
     }

@@ -147,7 +147,7 @@ fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
 
 fn check_keys(keys: &[Bytes]) -> Result<(), Response> {
     if keys.len() > TRANSACTION_OPERATIONS_MAX {
-        return Err(Response::error(format!("a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
+        return Err(ErrorCode::Generic.sharded_limit(format!("a script can declare at most {TRANSACTION_OPERATIONS_MAX} keys")));
     }
 
     for key in keys {
