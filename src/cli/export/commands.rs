@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::fmt::Display;
 
 pub(super) fn select(database: DatabaseId) -> Vec<u8> {
-    encode_command(words(format_args!("SELECT {database}"))).to_vec()
+    encode_command(words(format_args!("SELECT {database}")))
 }
 
 /// The commands that recreate a key. They begin with a delete, so that a load can be repeated.
@@ -22,7 +22,7 @@ pub(super) fn of_item(name: &[u8], item: &Item) -> impl Iterator<Item = Vec<u8>>
 
     let key = Bytes::copy_from_slice(name);
     let all = [("DEL", Vec::new())].into_iter().chain(creation.into_iter().flatten()).chain(item.changes().map(command));
-    all.map(move |(name, arguments)| encode_command([words(name), vec![key.clone()], arguments].concat()).to_vec())
+    all.map(move |(name, arguments)| encode_command([words(name), vec![key.clone()], arguments].concat()))
 }
 
 /// A value of the sharded port, with the type that TYPE reports. An `expiry_ms` of 0 means never.

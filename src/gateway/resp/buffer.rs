@@ -1,4 +1,4 @@
-//! A byte queue in chunks. Unlike one growing buffer, it never copies its contents and frees memory as it drains.
+//! A byte queue in chunks. Unlike one growing buffer, it copies at most one chunk as it grows, and frees memory as it drains.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 /// [`ChunkedBuffer::shrink`] keeps less memory than this (bytes).
 const RETAINED_BYTES: usize = 4 << 10;
+/// The capacity with which a chunk starts (bytes).
+const INITIAL_BYTES: usize = 256;
 
 /// A first-in, first-out queue of bytes.
 #[derive(Default)]
@@ -46,6 +48,45 @@ impl ChunkedBuffer {
             self.end_chunk();
         }
         result
+    }
+
+    /// Appends a copy. All long contents get chunks of one size, so that the allocator can reuse the memory of any reply for the
+    /// next. Freed memory of other sizes would stay resident beside it.
+    #[inline]
+    pub(super) fn put_slice(&mut self, bytes: &[u8]) {
+        self.len += bytes.len();
+        if bytes.len() <= self.tail.capacity() - self.tail.len() {
+            self.tail.extend_from_slice(bytes);
+        } else {
+            self.put_growing(bytes);
+        }
+    }
+
+    #[cold]
+    fn put_growing(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            if self.tail.len() >= CHUNK_BYTES {
+                self.end_chunk();
+            }
+
+            let (piece, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - self.tail.len()));
+            if !self.tail.try_reclaim(piece.len()) {
+                let capacity = (self.tail.len() + piece.len()).next_power_of_two().max(INITIAL_BYTES);
+                let start = std::mem::replace(&mut self.tail, BytesMut::with_capacity(capacity));
+                self.tail.extend_from_slice(&start);
+            }
+            self.tail.extend_from_slice(piece);
+            bytes = rest;
+        }
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        let mut contents = Vec::with_capacity(self.len);
+        for chunk in &self.full {
+            contents.extend_from_slice(&chunk.bytes);
+        }
+        contents.extend_from_slice(&self.tail);
+        contents
     }
 
     /// Appends bytes without copying them. Their owner accounts for their memory.
@@ -94,6 +135,20 @@ impl ChunkedBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copies_of_any_length_fill_chunks_of_one_size() {
+        let input: Vec<u8> = (0..3 * CHUNK_BYTES + 3).map(|index| (index % 251) as u8).collect();
+        for length in [7, 1_000, CHUNK_BYTES, input.len()] {
+            let mut buffer = ChunkedBuffer::default();
+            for piece in input.chunks(length) {
+                buffer.put_slice(piece);
+                assert!(buffer.tail.capacity() <= CHUNK_BYTES);
+            }
+            assert!(buffer.len() == input.len() && buffer.to_vec() == input);
+            assert_eq!(Vec::from_iter(buffer.full.iter().map(|chunk| chunk.bytes.len())), [CHUNK_BYTES; 3]);
+        }
+    }
 
     #[test]
     fn bytes_leave_in_order_and_drained_chunks_are_freed() {

@@ -3,7 +3,7 @@
 use super::buffer::ChunkedBuffer;
 use crate::limits::SHARED_PAYLOAD_BYTES_MIN;
 use crate::ops::redis::Response;
-use bytes::{BufMut, BytesMut};
+use bytes::Bytes;
 
 /// A connection's protocol version: 2 until the client sends `HELLO 3`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -16,54 +16,28 @@ pub(super) enum Protocol {
 }
 
 impl Response {
-    /// Like [`Response::write`], but frees each element of an array once it is encoded. In one growing buffer, a large reply
-    /// would take several times its size.
-    pub(super) fn write_chunked(self, protocol: Protocol, out: &mut ChunkedBuffer) {
-        match self {
-            Response::Array(items) => {
-                out.append(|chunk| put_length(chunk, b'*', items.len()));
-                for item in items {
-                    item.write_chunked(protocol, out);
-                }
-            }
-            Response::Map(_) | Response::Pairs(_) | Response::Set(_) => out.append(|chunk| {
-                chunk.reserve(self.bytes());
-                self.write(protocol, chunk);
-            }),
-            Response::Pushes(messages) => {
-                for message in messages {
-                    out.append(|chunk| put_length(chunk, push_type(protocol), message.len()));
-                    for element in message {
-                        element.write_pushed(protocol, out);
-                    }
-                }
-            }
-            _ => out.append(|chunk| self.write(protocol, chunk)),
-        }
-    }
-
     /// Encodes an element of a push. A large payload is not copied, since it may wait in any number of connections.
     fn write_pushed(self, protocol: Protocol, out: &mut ChunkedBuffer) {
         match self {
             Response::Bulk(payload) if payload.len() >= SHARED_PAYLOAD_BYTES_MIN => {
-                out.append(|chunk| put_length(chunk, b'$', payload.len()));
+                put_length(out, b'$', payload.len());
                 out.append_shared(payload);
-                out.append(|chunk| chunk.put_slice(b"\r\n"));
+                out.put_slice(b"\r\n");
             }
-            _ => out.append(|chunk| self.write(protocol, chunk)),
+            _ => self.write(protocol, out),
         }
     }
 
-    /// Encodes the response in the given protocol version.
-    pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
+    /// Encodes the response in the given protocol version, and frees each element once that is encoded.
+    pub(super) fn write(self, protocol: Protocol, out: &mut ChunkedBuffer) {
         match self {
             Response::Simple(text) => put_line(out, b'+', text.as_bytes()),
-            Response::Status(text) => put_text_line(out, b'+', text),
+            Response::Status(text) => put_text_line(out, b'+', &text),
             Response::Error(error) => put_text_line(out, b'-', &error.to_string()),
-            Response::Integer(number) => put_number(out, b':', *number),
+            Response::Integer(number) => put_number(out, b':', number),
             Response::Double(score) if protocol == Protocol::Three => put_line(out, b',', score.to_string().as_bytes()),
             Response::Double(score) => put_bulk(out, b'$', b"", score.to_string().as_bytes()),
-            Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
+            Response::Bulk(bytes) => put_bulk(out, b'$', b"", &bytes),
             Response::Object(..) => unreachable!("objects are streamed"),
             Response::Unread(..) => unreachable!("the queue reads such a key again"),
             Response::Held(..) => unreachable!("the connection takes its receipt"),
@@ -76,7 +50,10 @@ impl Response {
             Response::Set(items) => put_items(out, if protocol == Protocol::Three { b'~' } else { b'*' }, items, protocol),
             Response::Pushes(messages) => {
                 for message in messages {
-                    put_items(out, push_type(protocol), message, protocol);
+                    put_length(out, push_type(protocol), message.len());
+                    for element in message {
+                        element.write_pushed(protocol, out);
+                    }
                 }
             }
             Response::Pairs(pairs) if protocol == Protocol::Three => put_nested_pairs(out, pairs, protocol),
@@ -96,27 +73,27 @@ impl Response {
 }
 
 /// A command as a client sends it.
-pub(crate) fn encode_command(words: Vec<bytes::Bytes>) -> BytesMut {
-    let mut out = BytesMut::new();
+pub(crate) fn encode_command(words: Vec<Bytes>) -> Vec<u8> {
+    let mut out = ChunkedBuffer::default();
     put_length(&mut out, b'*', words.len());
     for word in words {
         put_bulk(&mut out, b'$', b"", &word);
     }
-    out
+    out.to_vec()
 }
 
 fn push_type(protocol: Protocol) -> u8 {
     if protocol == Protocol::Three { b'>' } else { b'*' }
 }
 
-fn put_items(out: &mut BytesMut, type_byte: u8, items: &[Response], protocol: Protocol) {
+fn put_items(out: &mut ChunkedBuffer, type_byte: u8, items: Vec<Response>, protocol: Protocol) {
     put_length(out, type_byte, items.len());
     for item in items {
         item.write(protocol, out);
     }
 }
 
-fn put_nested_pairs(out: &mut BytesMut, pairs: &[(Response, Response)], protocol: Protocol) {
+fn put_nested_pairs(out: &mut ChunkedBuffer, pairs: Vec<(Response, Response)>, protocol: Protocol) {
     put_length(out, b'*', pairs.len());
     for (first, second) in pairs {
         put_length(out, b'*', 2);
@@ -125,32 +102,30 @@ fn put_nested_pairs(out: &mut BytesMut, pairs: &[(Response, Response)], protocol
     }
 }
 
-fn put_line(out: &mut BytesMut, type_byte: u8, text: &[u8]) {
-    out.put_u8(type_byte);
+fn put_line(out: &mut ChunkedBuffer, type_byte: u8, text: &[u8]) {
+    out.put_slice(&[type_byte]);
     out.put_slice(text);
     out.put_slice(b"\r\n");
 }
 
 /// Replaces control characters: text after a line break would be parsed as another response.
-fn put_text_line(out: &mut BytesMut, type_byte: u8, text: &str) {
-    out.put_u8(type_byte);
-    out.extend(text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }));
-    out.put_slice(b"\r\n");
+fn put_text_line(out: &mut ChunkedBuffer, type_byte: u8, text: &str) {
+    let line = Vec::from_iter(text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }));
+    put_line(out, type_byte, &line);
 }
 
-fn put_bulk(out: &mut BytesMut, type_byte: u8, prefix: &[u8], bytes: &[u8]) {
-    out.reserve(prefix.len() + bytes.len() + 32);
+fn put_bulk(out: &mut ChunkedBuffer, type_byte: u8, prefix: &[u8], bytes: &[u8]) {
     put_length(out, type_byte, prefix.len() + bytes.len());
     out.put_slice(prefix);
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
 
-pub(super) fn put_length(out: &mut BytesMut, type_byte: u8, length: usize) {
+pub(super) fn put_length(out: &mut ChunkedBuffer, type_byte: u8, length: usize) {
     put_number(out, type_byte, i64::try_from(length).expect("an in-memory length fits in i64"));
 }
 
-fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
+fn put_number(out: &mut ChunkedBuffer, type_byte: u8, number: i64) {
     // The type, a sign, 19 digits and the line break. Appending them at once checks the capacity once.
     let mut text = [0; 23];
     let mut start = text.len() - 2;
@@ -171,7 +146,7 @@ fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
         text[start] = b'-';
     }
     text[start - 1] = type_byte;
-    out.extend_from_slice(&text[start - 1..]);
+    out.put_slice(&text[start - 1..]);
 }
 
 #[cfg(test)]
@@ -179,8 +154,8 @@ mod tests {
     use super::*;
 
     fn encode(response: &Response, protocol: Protocol) -> String {
-        let mut out = BytesMut::new();
-        response.write(protocol, &mut out);
+        let mut out = ChunkedBuffer::default();
+        response.clone().write(protocol, &mut out);
         String::from_utf8(out.to_vec()).unwrap()
     }
 

@@ -38,7 +38,7 @@ impl StreamedReply {
     fn expand(&mut self, response: Response, out: &mut ChunkedBuffer) {
         let elements = match response {
             Response::Array(elements) => {
-                out.append(|chunk| put_length(chunk, b'*', elements.len()));
+                put_length(out, b'*', elements.len());
                 elements
             }
             single => vec![single],
@@ -73,16 +73,16 @@ impl StreamedReply {
             Some(bulk) => match (ready!(bulk.data.poll_next(context)).transpose(), bulk.header.take()) {
                 (Ok(piece), header) => {
                     if let Some(length) = header {
-                        out.append(|chunk| put_length(chunk, b'$', length));
+                        put_length(out, b'$', length);
                     }
-                    out.append(|chunk| chunk.extend_from_slice(piece.as_deref().unwrap_or(b"\r\n")));
+                    out.put_slice(piece.as_deref().unwrap_or(b"\r\n"));
                     if piece.is_none() {
                         self.current = None;
                     }
                 }
                 (Err(failure), Some(_)) => {
                     add(&stats.errors, 1);
-                    out.append(|chunk| unreadable(failure).write(self.protocol, chunk));
+                    unreadable(failure).write(self.protocol, out);
                     self.current = None;
                 }
                 (Err(failure), None) => return Poll::Ready(Err(failure)),
@@ -105,7 +105,7 @@ impl StreamedReply {
                 self.current = Some(Bulk { data: client.objects().download(*manifest, range), header });
             }
             array if array.has_object() => self.expand(array, out),
-            other => out.append(|chunk| other.write(self.protocol, chunk)),
+            other => other.write(self.protocol, out),
         }
     }
 }

@@ -88,7 +88,7 @@ impl Connection {
             if response.has_object() {
                 self.streamed = StreamedReply::start(response, protocol, &mut self.out);
             } else {
-                response.write_chunked(protocol, &mut self.out);
+                response.write(protocol, &mut self.out);
             }
             if let Some(receipt) = receipt {
                 self.deliveries.push(receipt, self.out.len());
