@@ -35,7 +35,7 @@ impl Item {
         let mut changes = changes.into_iter().peekable();
         let mut value = Value::initial(changes.peek().ok_or(Mismatch)?)?;
         for change in changes {
-            value.apply(&change)?;
+            value.apply(&change, detached)?;
         }
         Ok(Item { value, expiry_ms })
     }
@@ -109,7 +109,7 @@ impl Dataset {
             Effect::Key(key, KeyChange::Expire(expiry_ms)) => self.expire(key, *expiry_ms)?,
             Effect::Key(key, KeyChange::Rename(target)) => self.rename(key, target)?,
             Effect::Key(key, KeyChange::Pop { end, count, hold }) => self.pop(key, *end, *count, *hold)?,
-            Effect::Key(key, change) => self.change_value(key, change)?,
+            Effect::Key(key, change) => self.change_value(key, change, detached)?,
             Effect::Hold(id, hold) => _ = self.holds.insert(*id, hold.clone()),
             Effect::Release(id) => _ = self.holds.remove(id),
             Effect::SetNotifications(notifications) => self.notifications = *notifications,
@@ -177,8 +177,8 @@ impl Dataset {
         Ok(())
     }
 
-    fn change_value(&mut self, key: &Bytes, change: &KeyChange) -> Result<(), Mismatch> {
-        let apply = |item: &mut Item| item.value.apply(change).map(|()| item.value.is_exhausted());
+    fn change_value(&mut self, key: &Bytes, change: &KeyChange, stored: fn(&Bytes) -> Bytes) -> Result<(), Mismatch> {
+        let apply = |item: &mut Item| item.value.apply(change, stored).map(|()| item.value.is_exhausted());
         let is_exhausted = match self.keys.update(key, apply) {
             Some(result) => result?,
             None => {
@@ -195,12 +195,21 @@ impl Dataset {
         Ok(())
     }
 
+    /// Applies the changes of [`Hold::undo`], without copying the elements.
+    pub(crate) fn put_back(&mut self, hold: &Hold) {
+        for change in hold.undo(self) {
+            let result = match change {
+                KeyChange::Expire(expiry_ms) => self.expire(&hold.key, expiry_ms),
+                change => self.change_value(&hold.key, &change, Bytes::clone),
+            };
+            result.expect("it was computed on this dataset");
+        }
+    }
+
     /// The keys with a prefix, after all held elements have returned to them. Holds mean nothing outside their journal.
     pub(crate) fn extract(mut self, prefix: &[u8]) -> Dataset {
         for (_, hold) in std::mem::take(&mut self.holds).iter().rev() {
-            for change in hold.undo(&self) {
-                self.apply(&Effect::Key(hold.key.clone(), change)).expect("it was computed on this dataset");
-            }
+            self.put_back(hold);
         }
 
         for (key, _) in self.keys.clone().iter().filter(|(key, _)| !key.starts_with(prefix)) {

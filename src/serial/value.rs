@@ -1,6 +1,6 @@
 //! The value of a key, and how each change applies to it.
 
-use super::effect::{KeyChange, Mismatch, detached};
+use super::effect::{KeyChange, Mismatch};
 use super::hold::{End, Popped};
 use super::map::Members;
 use super::stream::Stream;
@@ -94,23 +94,24 @@ impl Value {
         }
     }
 
-    pub(super) fn apply(&mut self, change: &KeyChange) -> Result<(), Mismatch> {
+    /// `stored` gives the bytes to keep for each string of the change.
+    pub(super) fn apply(&mut self, change: &KeyChange, stored: fn(&Bytes) -> Bytes) -> Result<(), Mismatch> {
         match (self, change) {
-            (value, KeyChange::Put(bytes)) => *value = Value::String(detached(bytes)),
+            (value, KeyChange::Put(bytes)) => *value = Value::String(stored(bytes)),
             (Value::String(string), KeyChange::Patch { offset, bytes }) => patch(string, *offset, bytes)?,
             (Value::Hash(hash), KeyChange::SetFields(fields)) => {
                 for (name, value) in fields {
-                    hash.insert(detached(name), detached(value));
+                    hash.insert(stored(name), stored(value));
                 }
             }
             (Value::Set(set), KeyChange::AddMembers(names)) => {
                 for name in names {
-                    set.insert(detached(name), ());
+                    set.insert(stored(name), ());
                 }
             }
             (Value::SortedSet(set), KeyChange::SetScores(members)) => {
                 for member in members {
-                    set.insert(detached(&member.name), member.score);
+                    set.insert(stored(&member.name), member.score);
                 }
             }
             (value, KeyChange::RemoveMembers(names)) => {
@@ -120,7 +121,7 @@ impl Value {
             }
             (Value::List(list), KeyChange::Insert { index, elements }) if *index <= list.len() => {
                 for (offset, element) in elements.iter().enumerate() {
-                    list.insert(index + offset, detached(element));
+                    list.insert(index + offset, stored(element));
                 }
             }
             (Value::List(list), KeyChange::Remove { index, count }) if index.saturating_add(*count) <= list.len() => {

@@ -292,10 +292,15 @@ impl Workspace {
 
     /// Puts the elements of a hold back, with the event of a command that would.
     pub(crate) fn return_popped(&mut self, hold: &Hold) {
+        let before = self.dataset.clone();
         self.begin_command(Event::of_return(&hold.popped));
         for change in hold.undo(&self.dataset) {
             self.change(&hold.key, change);
         }
+
+        // The effects have stored copies. Keep the originals instead, since a running snapshot keeps those in memory anyway.
+        self.dataset = before;
+        self.dataset.put_back(hold);
     }
 
     /// Makes the command wait, unless it is part of a block or script.

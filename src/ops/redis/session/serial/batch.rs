@@ -287,6 +287,11 @@ impl<B: RedisBackend> Builder<'_, B> {
         }
 
         let response = match result {
+            // The elements would only return, through the journal.
+            Ok(_) if request.discards_reply() && hold.is_some() => {
+                workspace.roll_back(start);
+                return Ok(RequestResult::undone(Response::Null));
+            }
             Ok(_) if request.discards_reply() => Response::Null,
             Ok(response) => response,
             Err(refusal) => {
