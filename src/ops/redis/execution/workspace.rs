@@ -9,12 +9,15 @@ use crate::message::channel::Published;
 use crate::message::key_name;
 use crate::message::operation::{Operation, OperationError};
 use crate::ops::redis::response::{CommandResult, Response};
+use crate::sequence::HeapSize;
 use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, KeyChange, Popped, Record, Value};
 use crate::vclock::{CheckedTime, PageRequest};
 use bytes::Bytes;
 
 /// The expired keys that one batch deletes without being asked for them.
 const SWEPT_KEYS_MAX: usize = 1_000;
+/// The copy of a smaller hold costs less than the clone of the dataset that would avoid it.
+const LARGE_HOLD_BYTES: usize = 16 << 10;
 
 /// A serial database while a batch runs on it. The methods take keys with or without the prefix of their database.
 pub(crate) struct Workspace {
@@ -292,15 +295,18 @@ impl Workspace {
 
     /// Puts the elements of a hold back, with the event of a command that would.
     pub(crate) fn return_popped(&mut self, hold: &Hold) {
-        let before = self.dataset.clone();
+        let before = (hold.heap_bytes() >= LARGE_HOLD_BYTES).then(|| self.dataset.clone());
         self.begin_command(Event::of_return(&hold.popped));
         for change in hold.undo(&self.dataset) {
             self.change(&hold.key, change);
         }
 
         // The effects have stored copies. Keep the originals instead, since a running snapshot keeps those in memory anyway.
-        self.dataset = before;
-        self.dataset.put_back(hold);
+        if let Some(before) = before {
+            self.dataset = before;
+            self.dataset.put_back(hold);
+            self.checkpoints.push((self.dataset.clone(), self.effects.len()));
+        }
     }
 
     /// Makes the command wait, unless it is part of a block or script.
@@ -351,6 +357,23 @@ impl Workspace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_job_returns_without_a_copy_and_as_its_effects_say() {
+        let job = Bytes::from(vec![0; LARGE_HOLD_BYTES]);
+        let hold = Hold { key: "jobs".into(), expiry_ms: Some(20), popped: Popped::Elements(End::Left, vec![job.clone()]) };
+        let mut workspace = Workspace::new(Dataset::default(), CheckedTime::of_only_clock(10));
+        let mut follower = workspace.dataset().clone();
+        workspace.return_popped(&hold);
+        workspace.roll_back(workspace.savepoint());
+
+        let (record, dataset) = workspace.finish();
+        for effect in &record.effects {
+            follower.apply(effect).unwrap();
+        }
+        assert_eq!(follower, dataset);
+        assert_eq!(dataset.get(b"jobs").unwrap().value.as_list().unwrap().at(0).as_ptr(), job.as_ptr());
+    }
 
     #[test]
     fn a_page_deletes_the_expired_keys_that_it_would_list() {
