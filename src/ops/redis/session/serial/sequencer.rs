@@ -22,7 +22,7 @@ use crate::serial::{Catalog, Effect, Head, HoldId, Replay, Snapshot};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::select;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
@@ -39,6 +39,14 @@ const IDLE_POLL: Duration = Duration::from_secs(5);
 struct Offer {
     copy: Replay,
     damaged_snapshot: Option<Snapshot>,
+}
+
+/// The sequencer's way to its compactor.
+#[derive(Default)]
+struct Offers {
+    inbox: Inbox<Offer>,
+    /// A busy compactor gets no offer, since that would keep replaced values in memory while it waits.
+    is_busy: Cell<bool>,
 }
 
 pub(super) struct Sequencer<'a, B> {
@@ -128,14 +136,14 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.inbox().wait().await;
 
         let journal = self.journal;
-        let copies = Inbox::default();
+        let copies = Offers::default();
         let backlog = self.notifier.backlog.clone();
         let compaction = pin!(compact(journal, &copies));
         let notification = pin!(notifier::deliver(journal.backend, journal.database, &backlog));
         select(pin!(self.serve(&copies)), select(compaction, notification)).await;
     }
 
-    async fn serve(&mut self, compactor: &Inbox<Offer>) {
+    async fn serve(&mut self, compactor: &Offers) {
         let mut next_tick = Duration::ZERO;
         while !self.is_stopping {
             self.read_mail();
@@ -216,7 +224,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         request.respond(result.map_or_else(Response::from, |()| Response::OK));
     }
 
-    fn tick(&mut self, now: Duration, compactor: &Inbox<Offer>) {
+    fn tick(&mut self, now: Duration, compactor: &Offers) {
         self.is_backing_off = self.refreshes.is_empty() && self.damage.as_ref().is_some_and(|damage| now < damage.retry_at);
         self.waiters.dismiss_closing(|_| true);
         self.watches.prune();
@@ -227,8 +235,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.needs_upkeep |= self.holds.review(&self.copy.dataset, now, self.databases.settings.hold_timeout);
         self.needs_upkeep |= self.has_expired_keys();
 
-        if self.copy.position() > 0 && !self.is_behind {
-            compactor.update(|offer| {
+        if self.copy.position() > 0 && !self.is_behind && !compactor.is_busy.get() {
+            compactor.inbox.update(|offer| {
                 offer.copy = self.copy.clone();
                 offer.damaged_snapshot = self.damaged_snapshot.take().or(offer.damaged_snapshot.take());
             });
@@ -384,11 +392,14 @@ fn observe(waiters: &mut Waiters, watches: &mut Watches, copy: &Replay, effects:
     }
 }
 
-async fn compact(journal: Journal<'_, impl RedisBackend>, copies: &Inbox<Offer>) {
+async fn compact(journal: Journal<'_, impl RedisBackend>, copies: &Offers) {
     let mut compactor = Compactor::default();
     loop {
-        copies.wait().await;
-        let Offer { copy, damaged_snapshot } = copies.take();
+        copies.is_busy.set(false);
+        copies.inbox.wait().await;
+        copies.is_busy.set(true);
+
+        let Offer { copy, damaged_snapshot } = copies.inbox.take();
         if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
