@@ -164,7 +164,8 @@ impl LargeReads {
         if is_ordinary && acquire(&self.shared.value_overdraft, bytes, &mut overdraft.values) {
             return true;
         }
-        if is_sized && acquire(&self.shared.block_overdraft, bytes, &mut overdraft.sized) {
+        let is_ordinary_reply = is_ordinary && need == Need::Measured;
+        if is_sized && !is_ordinary_reply && acquire(&self.shared.block_overdraft, bytes, &mut overdraft.sized) {
             return true;
         }
 
