@@ -123,7 +123,11 @@ impl Connection {
             match self.socket.writer.try_write(self.out.front()) {
                 Ok(written) => {
                     self.out.consume(written);
+                    let had_unwritten_pops = self.deliveries.has_unwritten();
                     self.deliveries.on_written(written, Instant::now);
+                    if had_unwritten_pops && !self.deliveries.has_unwritten() {
+                        self.session.commands.on_pops_sent();
+                    }
                     self.blocked_since = None;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {

@@ -122,6 +122,13 @@ impl<B: RedisBackend> Session<B> {
         }
     }
 
+    /// Reports that the socket has taken the replies of all pops so far.
+    pub(crate) fn on_pops_sent(&self) {
+        if let Some(serial) = &self.env.serial {
+            serial.on_pops_sent();
+        }
+    }
+
     /// Makes blocked commands fail, since the connection is closing.
     pub fn stop_waiting(&self) {
         if let Some(serial) = &self.env.serial {

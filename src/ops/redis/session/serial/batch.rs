@@ -28,6 +28,7 @@ use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A batch takes no further request after this much processor time, since the other peers wait for its lock.
@@ -343,7 +344,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         recorded.retain(|id| id.position < request.refused_at.unwrap_or(self.next_hold.position));
 
         // A push may also come from a producer that sends one job to several queues.
-        let as_record = if effects.iter().any(Effect::enqueues) { Purpose::ForwardsJob } else { Purpose::TakesJob };
+        let as_record = if effects.iter().any(Effect::enqueues) { Purpose::BesideHeldJobs } else { Purpose::TakesJob };
         if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
     }
 
@@ -353,7 +354,11 @@ impl<B: RedisBackend> Builder<'_, B> {
         let follows_own_pop = request.sender.last_hold().is_some_and(|id| holds.get(&id).is_some());
         let is_compound = request.is_compound();
         let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
-        Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, is_compound && (!holds.is_empty() || expects_record()))
+        let may_record_job = is_compound && (!holds.is_empty() || expects_record());
+        let purpose = Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, may_record_job);
+
+        let is_pop_unsent = follows_own_pop && request.sender.has_unsent_pop.load(Ordering::Relaxed);
+        if purpose == Purpose::FollowsJob && is_pop_unsent { Purpose::BesideHeldJobs } else { purpose }
     }
 
     /// Notes that a request has taken a job, so that the record of that job gets the memory of the workers.
@@ -362,6 +367,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         self.sequencer.holds.expects_record_until.set(until);
         if hold.is_some() {
             *request.sender.last_hold() = hold;
+            request.sender.has_unsent_pop.store(true, Ordering::Relaxed);
         }
     }
 

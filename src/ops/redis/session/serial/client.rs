@@ -48,6 +48,10 @@ impl SerialClient {
         self.release_replies(usize::MAX);
     }
 
+    pub fn on_pops_sent(&self) {
+        self.sender.has_unsent_pop.store(false, Ordering::Relaxed);
+    }
+
     pub fn release_replies(&self, bytes: usize) {
         let before = self.sender.reply_bytes.update(Ordering::Relaxed, Ordering::Relaxed, |held| held.saturating_sub(bytes));
         if before >= SERIAL_REPLY_BYTES_MAX {

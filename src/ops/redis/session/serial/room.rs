@@ -26,8 +26,9 @@ pub(super) enum Purpose {
     TakesJob,
     /// The write may be a worker's, since it closely follows a pop. That is a guess, so it gets only half of their margin.
     FollowsJob,
-    /// A push that may put a held job into another queue. It has the margin of [`Purpose::FollowsJob`].
-    ForwardsJob,
+    /// Like [`Purpose::FollowsJob`], but held jobs count too, or they could pile up: the write is a push, or its client has yet to
+    /// receive the pop.
+    BesideHeldJobs,
 }
 
 /// The setting that keeps a write out.
@@ -49,7 +50,7 @@ impl Purpose {
         if effects.iter().any(Effect::consumes) {
             Purpose::TakesJob
         } else if effects.iter().any(Effect::enqueues) {
-            if follows_own_pop { Purpose::ForwardsJob } else { Purpose::AddsJob }
+            if follows_own_pop { Purpose::BesideHeldJobs } else { Purpose::AddsJob }
         } else if follows_own_pop || (may_record_job && effects.iter().any(adds_member)) {
             Purpose::FollowsJob
         } else {
@@ -64,14 +65,14 @@ impl Room {
         let total_max = match purpose {
             Purpose::AddsJob => self.available.min(self.bytes_max / 10 * 9),
             Purpose::StoresData => self.available,
-            Purpose::FollowsJob | Purpose::ForwardsJob => self.available.saturating_add(self.bytes_max / 8),
+            Purpose::FollowsJob | Purpose::BesideHeldJobs => self.available.saturating_add(self.bytes_max / 8),
             Purpose::TakesJob => self.available.saturating_add(self.bytes_max / 4),
         };
 
         // A worker must be able to record the job that it holds, whatever other workers hold.
         let held = match purpose {
             Purpose::AddsJob | Purpose::StoresData => self.held,
-            Purpose::ForwardsJob => self.held.saturating_sub(after.saturating_sub(before)),
+            Purpose::BesideHeldJobs => self.held.saturating_sub(after.saturating_sub(before)),
             Purpose::FollowsJob | Purpose::TakesJob => 0,
         };
 
