@@ -41,7 +41,10 @@ mod key_map;
 mod msgpack;
 #[cfg(feature = "server")]
 mod prefetch;
+#[cfg(feature = "server")]
+mod recency;
 mod sequence;
+mod varint;
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod hedging;

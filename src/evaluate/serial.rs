@@ -8,8 +8,7 @@ use super::{hashes, sorted_sets, strings};
 use crate::limits::{RESP_COMMAND_BYTES_MAX, TTL_MS_MAX};
 use crate::message::operation::{Action, Conditional, Field, Operation, OperationError, OperationResult, Outcome, ScoreOptions};
 use crate::message::{Expiry, FailureKind, RequestError};
-use crate::sequence::HeapSize;
-use crate::serial::{Item, KeyChange, Members, Value};
+use crate::serial::{Item, KeyChange, MemberValue, Members, Value};
 use crate::vclock::ExpiresAt;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
@@ -70,7 +69,7 @@ impl<'a> Key<'a> {
             Operation::CreateField(field) if self.field(&field.name)?.is_some() => Outcome::Flag(false),
             Operation::CreateField(field) => self.set_field(&field.name, field.value.clone(), Outcome::Flag(true)),
             Operation::AddToField(name, amount) => {
-                let sum = hashes::integer_sum(self.field(name)?.unwrap_or(b"0"), *amount)?;
+                let sum = hashes::integer_sum(self.field(name)?.as_deref().unwrap_or(b"0"), *amount)?;
                 self.set_field(name, sum.to_string().into(), Outcome::Number(sum.into()))
             }
             Operation::AddFloatToField(field) => self.add_float_to_field(field)?,
@@ -165,13 +164,13 @@ impl<'a> Key<'a> {
         if names.is_empty() { count } else { self.write(change(names), count) }
     }
 
-    fn remove<V: Clone + HeapSize>(&mut self, names: &BTreeSet<Bytes>, view: fn(&Value) -> Option<&Members<V>>) -> OperationResult {
+    fn remove<V: MemberValue>(&mut self, names: &BTreeSet<Bytes>, view: fn(&Value) -> Option<&Members<V>>) -> OperationResult {
         let members = typed(self.item, view)?;
         Ok(self.write_names(KeyChange::RemoveMembers, names.iter().filter(|name| has(members, name))))
     }
 
-    fn field(&self, name: &Bytes) -> Result<Option<&'a [u8]>, OperationError> {
-        Ok(typed(self.item, Value::as_hash)?.and_then(|hash| hash.get(name)).map(|value| &value[..]))
+    fn field(&self, name: &Bytes) -> Result<Option<Bytes>, OperationError> {
+        Ok(typed(self.item, Value::as_hash)?.and_then(|hash| hash.get(name)))
     }
 
     fn set_field(&mut self, name: &Bytes, value: Bytes, outcome: Outcome) -> Outcome {
@@ -180,13 +179,13 @@ impl<'a> Key<'a> {
 
     fn add_float_to_field(&mut self, Field { name, value }: &Field) -> OperationResult {
         let amount = hashes::finite_amount(value)?;
-        let sum = hashes::float_sum(self.field(name)?.unwrap_or(b"0"), amount)?;
+        let sum = hashes::float_sum(self.field(name)?.as_deref().unwrap_or(b"0"), amount)?;
         Ok(self.set_field(name, sum.clone(), Outcome::Text(sum)))
     }
 
     fn set_scores(&mut self, options: ScoreOptions, members: &[(Bytes, Score)]) -> OperationResult {
         let stored = typed(self.item, Value::as_scores)?;
-        let (changed, outcome) = sorted_sets::decide_all(options, members, |name| stored?.get(name).copied())?;
+        let (changed, outcome) = sorted_sets::decide_all(options, members, |name| stored?.get(name))?;
         if changed.is_empty() {
             return Ok(outcome);
         }
@@ -194,6 +193,6 @@ impl<'a> Key<'a> {
     }
 }
 
-fn has<V: Clone + HeapSize>(members: Option<&Members<V>>, name: &Bytes) -> bool {
-    members.is_some_and(|members| members.get(name).is_some())
+fn has<V: MemberValue>(members: Option<&Members<V>>, name: &Bytes) -> bool {
+    members.is_some_and(|members| members.contains(name))
 }

@@ -42,20 +42,20 @@ pub(super) fn encode(value: &Value) -> Result<Vec<u8>, AmbiguousLength> {
         }
         Value::List(list) => {
             output.begin(code::LIST, list.len());
-            list.iter().for_each(|element| output.string(element));
+            list.iter().for_each(|element| output.string(&element));
         }
         Value::Set(members) => {
             output.begin(code::SET, members.len());
-            members.iter().for_each(|(name, ())| output.string(name));
+            members.iter().for_each(|(name, ())| output.string(&name));
         }
         Value::Hash(fields) => {
             output.begin(code::HASH, fields.len());
-            fields.iter().flat_map(<[&Bytes; 2]>::from).for_each(|string| output.string(string));
+            fields.iter().flat_map(<[Bytes; 2]>::from).for_each(|string| output.string(&string));
         }
         Value::SortedSet(set) => {
             output.begin(code::SORTED_SET, set.scores.len());
             for (name, score) in set.scores.iter() {
-                output.string(name);
+                output.string(&name);
                 output.0.put_f64_le(score.get());
             }
         }
@@ -71,7 +71,7 @@ fn check_lengths(stream: &Stream) -> Result<(), AmbiguousLength> {
     let is_ambiguous = |bytes: &usize| (2..=4).any(|groups| LONG_STRING_PREFIX_BYTES + bytes == (1usize << (7 * groups)) - 1);
     for (id, fields) in stream.entries.iter() {
         if let Some(bytes) = fields.iter().map(|field| field.len()).find(is_ambiguous) {
-            return Err(AmbiguousLength { id: *id, bytes });
+            return Err(AmbiguousLength { id, bytes });
         }
     }
     Ok(())
@@ -123,14 +123,14 @@ impl Output {
 
         self.count(entries.len());
         self.id(history.last_id);
-        self.id(entries.iter().next().map_or(StreamId::MIN, |(id, _)| *id));
+        self.id(entries.keys().next().unwrap_or(StreamId::MIN));
         self.id(history.max_deleted_id);
         self.number(history.entries_added);
 
         self.count(groups.len());
         for (name, group) in groups.iter() {
-            self.string(name);
-            self.group(group);
+            self.string(&name);
+            self.group(&group);
         }
     }
 
@@ -140,17 +140,17 @@ impl Output {
 
         self.count(pending.len());
         for (id, delivery) in pending.iter() {
-            self.0.put_slice(&fixed_id(*id));
+            self.0.put_slice(&fixed_id(id));
             self.0.put_u64_le(delivery.time_ms);
             self.number(delivery.count);
         }
 
         self.count(consumers.len());
         for (name, consumer) in consumers.iter() {
-            self.string(name);
+            self.string(&name);
             self.0.put_u64_le(consumer.seen_ms);
             self.count(consumer.pending.len());
-            consumer.pending.iter().for_each(|(id, ())| self.0.put_slice(&fixed_id(*id)));
+            consumer.pending.iter().for_each(|(id, ())| self.0.put_slice(&fixed_id(id)));
         }
     }
 }
@@ -160,7 +160,7 @@ fn fixed_id(id: StreamId) -> [u8; 16] {
 }
 
 /// A node without shared names or deleted entries. Requires: it has an entry.
-fn node(entries: &[&(StreamId, Fields)]) -> Vec<u8> {
+fn node(entries: &[(StreamId, Fields)]) -> Vec<u8> {
     let base = entries[0].0;
     let mut listpack = Listpack::default();
     listpack.integers([entries.len() as u64, 0, 0, 0]);

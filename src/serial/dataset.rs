@@ -1,13 +1,17 @@
 //! The keys of one database.
 
-use super::effect::{Effect, KeyChange, Mismatch, detached};
+use super::effect::{Effect, KeyChange, Mismatch};
 use super::hold::{End, Hold, HoldId};
-use super::map::{Map, Members};
+use super::item::{Item, ItemHeader};
+use super::map::Map;
+use super::members::Members;
 use super::notifications::Notifications;
 use super::value::Value;
 use crate::broken::mutant;
-use crate::sequence::HeapSize;
+use crate::sequence::{Iter, Reader, Size, detached};
+use crate::vclock::PageRequest;
 use bytes::Bytes;
+use std::ops::Range;
 
 /// The state of a serial database at one position of its journal. A clone takes constant time.
 ///
@@ -15,50 +19,16 @@ use bytes::Bytes;
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Dataset {
     keys: Members<Item>,
-    by_expiry: Map<(u64, Bytes), ()>,
+    expiring_keys: usize,
     holds: Map<HoldId, Hold>,
     /// The time of the last batch, in Unix milliseconds.
     pub(crate) time_ms: u64,
     pub(crate) notifications: Notifications,
 }
 
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Item {
-    pub value: Value,
-    /// Unix milliseconds.
-    pub expiry_ms: Option<u64>,
-}
-
-impl Item {
-    /// The inverse of [`Item::changes`], for those that concern its value.
-    pub fn build(changes: impl IntoIterator<Item = KeyChange>, expiry_ms: Option<u64>) -> Result<Item, Mismatch> {
-        let mut changes = changes.into_iter().peekable();
-        let mut value = Value::initial(changes.peek().ok_or(Mismatch)?)?;
-        for change in changes {
-            value.apply(&change, detached)?;
-        }
-        Ok(Item { value, expiry_ms })
-    }
-
-    /// The item's share of [`Dataset::memory_bytes`] under this name.
-    pub fn memory_bytes(&self, name: &Bytes) -> usize {
-        Members::<Item>::SLOT_BYTES + name.heap_bytes() + self.heap_bytes()
-    }
-
-    pub fn has_expired(&self, wall_ms: u64) -> bool {
-        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
-    }
-}
-
-impl HeapSize for Item {
-    fn heap_bytes(&self) -> usize {
-        // Every key is charged for an expiry, so that EXPIRE works in a full database.
-        self.value.heap_bytes() + 2 * size_of::<(u64, Bytes)>()
-    }
-}
-
 impl Dataset {
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
+    /// The item may keep its whole leaf in memory, and a change of the key copies more while it exists.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Item> {
         self.keys.get(key)
     }
 
@@ -70,8 +40,20 @@ impl Dataset {
         &self.holds
     }
 
+    /// The names and headers of some keys.
+    pub(crate) fn headers(&self, indexes: Range<usize>) -> Iter<'_, (Bytes, ItemHeader)> {
+        self.keys.0.range_as(indexes)
+    }
+
+    /// The keys of a page, and its last position.
+    pub(crate) fn page(&self, page: PageRequest) -> (Iter<'_, (Bytes, ItemHeader)>, u64) {
+        let (indexes, last) = self.keys.indexes_of(page);
+        (self.headers(indexes), last)
+    }
+
     pub(crate) fn holds_of(&self, key: &[u8]) -> Vec<HoldId> {
-        self.holds.iter().filter(|(_, hold)| hold.key == key).map(|(id, _)| *id).collect()
+        let holds = self.holds.range_as::<(HoldId, Bytes)>(0..self.holds.len());
+        holds.filter(|(_, held_key)| held_key == key).map(|(id, _)| id).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -79,26 +61,32 @@ impl Dataset {
     }
 
     pub(crate) fn expiring_keys(&self) -> usize {
-        self.by_expiry.len()
+        self.expiring_keys
     }
 
     pub(crate) fn has_expired_keys(&self, wall_ms: u64) -> bool {
-        self.by_expiry.iter().next().is_some_and(|((expiry_ms, _), ())| *expiry_ms <= wall_ms)
+        self.keys.0.has_expired(wall_ms)
     }
 
-    pub(crate) fn expired_keys(&self, wall_ms: u64) -> impl ExactSizeIterator<Item = &Bytes> {
-        let count = self.by_expiry.partition_point(|((expiry_ms, _), ())| *expiry_ms <= wall_ms);
-        self.by_expiry.range(0..count).map(|((_, key), ())| key)
+    /// Up to `count_max` expired keys, in the order of their expiries.
+    pub(crate) fn expired_keys(&self, wall_ms: u64, count_max: usize) -> Vec<Bytes> {
+        let mut records = self.keys.0.expired(wall_ms, count_max);
+        records.sort_by_key(Reader::expiry_ms);
+        records.into_iter().map(|mut record| Bytes::copy_from_slice(record.slice())).collect()
     }
 
-    /// An estimate, which is the same at every peer.
+    /// The size of the keys. Its memory differs a little between peers, since that depends on the order of the inserts.
+    pub(crate) fn size(&self) -> Size {
+        self.keys.0.size()
+    }
+
     pub(crate) fn memory_bytes(&self) -> usize {
-        if self.keys.len() == 0 { 0 } else { self.keys.heap_bytes() }
+        self.size().memory_bytes
     }
 
     /// The memory of the holds. [`Dataset::memory_bytes`] omits it, so that a full database can be drained.
     pub(crate) fn held_bytes(&self) -> usize {
-        if self.holds.is_empty() { 0 } else { self.holds.heap_bytes() }
+        self.holds.size().memory_bytes
     }
 
     /// After an error, the dataset must be discarded.
@@ -110,7 +98,7 @@ impl Dataset {
             Effect::Key(key, KeyChange::Rename(target)) => self.rename(key, target)?,
             Effect::Key(key, KeyChange::Pop { end, count, hold }) => self.pop(key, *end, *count, *hold)?,
             Effect::Key(key, change) => self.change_value(key, change, detached)?,
-            Effect::Hold(id, hold) => _ = self.holds.insert(*id, hold.clone()),
+            Effect::Hold(id, hold) => self.holds.insert(*id, hold.clone()),
             Effect::Release(id) => _ = self.holds.remove(id),
             Effect::SetNotifications(notifications) => self.notifications = *notifications,
             Effect::Notify { .. } => {}
@@ -129,31 +117,27 @@ impl Dataset {
 
     fn remove(&mut self, key: &Bytes) -> Option<Item> {
         let item = self.keys.remove(key)?;
-        if let Some(expiry_ms) = item.expiry_ms {
-            self.by_expiry.remove(&(expiry_ms, key.clone()));
-        }
+        self.expiring_keys -= usize::from(item.expiry_ms.is_some());
         Some(item)
     }
 
     /// Requires: the key is missing.
     fn insert(&mut self, key: &Bytes, item: Item) {
-        let key = detached(key);
-        if let Some(expiry_ms) = item.expiry_ms {
-            self.by_expiry.insert((expiry_ms, key.clone()), ());
-        }
-        self.keys.insert(key, item);
+        self.expiring_keys += usize::from(item.expiry_ms.is_some());
+        self.keys.insert_new(detached(key), item);
     }
 
     fn expire(&mut self, key: &Bytes, expiry_ms: Option<u64>) -> Result<(), Mismatch> {
-        let item = self.remove(key).ok_or(Mismatch)?;
-        self.insert(key, Item { expiry_ms, ..item });
+        let previous = self.keys.update(key, |item| std::mem::replace(&mut item.expiry_ms, expiry_ms)).ok_or(Mismatch)?;
+        self.expiring_keys += usize::from(expiry_ms.is_some());
+        self.expiring_keys -= usize::from(previous.is_some());
         Ok(())
     }
 
     fn rename(&mut self, key: &Bytes, target: &Bytes) -> Result<(), Mismatch> {
         let item = self.remove(key).ok_or(Mismatch)?;
         // A queue whose last job is held does not exist, and so is not replaced.
-        if self.get(target).is_some() {
+        if self.keys.contains(target) {
             self.delete(target);
         }
         self.insert(target, item);
@@ -209,11 +193,11 @@ impl Dataset {
     /// The keys with a prefix, after all held elements have returned to them. Holds mean nothing outside their journal.
     pub(crate) fn extract(mut self, prefix: &[u8]) -> Dataset {
         for (_, hold) in std::mem::take(&mut self.holds).iter().rev() {
-            self.put_back(hold);
+            self.put_back(&hold);
         }
 
-        for (key, _) in self.keys.clone().iter().filter(|(key, _)| !key.starts_with(prefix)) {
-            self.remove(key);
+        for (key, _) in self.clone().headers(0..self.keys.len()).filter(|(key, _)| !key.starts_with(prefix)) {
+            self.remove(&key);
         }
         self
     }

@@ -128,8 +128,3 @@ impl KeyChange {
 pub(super) fn total_bytes<'a>(elements: impl IntoIterator<Item = &'a Bytes>) -> usize {
     elements.into_iter().map(|element| OVERHEAD_BYTES + element.len()).sum()
 }
-
-/// A copy to store. The data of an effect may be a slice, which would keep a whole input buffer alive.
-pub(super) fn detached(bytes: &Bytes) -> Bytes {
-    Bytes::copy_from_slice(bytes)
-}

@@ -2,7 +2,7 @@
 
 use super::effect::{KeyChange, total_bytes};
 use super::{Dataset, Value};
-use crate::sequence::HeapSize;
+use crate::sequence::{Packed, Reader, Writer};
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -39,14 +39,6 @@ pub(crate) enum End {
     Right,
 }
 
-impl HeapSize for HoldId {}
-
-impl HeapSize for Hold {
-    fn heap_bytes(&self) -> usize {
-        self.bytes()
-    }
-}
-
 impl End {
     /// The index at which to insert into a list of this length.
     pub fn index(self, len: usize) -> usize {
@@ -55,7 +47,8 @@ impl End {
 }
 
 impl Hold {
-    pub(super) fn bytes(&self) -> usize {
+    /// The hold's approximate encoded size, in bytes.
+    pub fn bytes(&self) -> usize {
         self.key.len()
             + match &self.popped {
                 Popped::Elements(_, elements) | Popped::SetMembers(elements) => total_bytes(elements),
@@ -65,8 +58,8 @@ impl Hold {
 
     /// The changes that put its elements back. A newer member stays, and so does a value of another type.
     pub fn undo(&self, dataset: &Dataset) -> Vec<KeyChange> {
-        let value = dataset.get(&self.key).map(|item| &item.value);
-        let change = match (self.popped.clone(), value) {
+        let value = dataset.get(&self.key).map(|item| item.value);
+        let change = match (self.popped.clone(), &value) {
             (Popped::Elements(_, elements) | Popped::SetMembers(elements), _) if elements.is_empty() => return Vec::new(),
             (Popped::Members(members), _) if members.is_empty() => return Vec::new(),
             (Popped::Elements(_, elements), None) => KeyChange::Insert { index: 0, elements },
@@ -75,7 +68,7 @@ impl Hold {
             }
             (Popped::Members(members), None) => KeyChange::SetScores(members),
             (Popped::Members(mut members), Some(Value::SortedSet(set))) => {
-                members.retain(|member| set.scores.get(&member.name).is_none());
+                members.retain(|member| !set.scores.contains(&member.name));
                 KeyChange::SetScores(members)
             }
             (Popped::SetMembers(members), None | Some(Value::Set(_))) => KeyChange::AddMembers(members),
@@ -87,5 +80,62 @@ impl Hold {
             changes.push(KeyChange::Expire(self.expiry_ms));
         }
         changes
+    }
+}
+
+impl Packed for HoldId {
+    fn pack(&self, writer: &mut Writer) {
+        writer.fixed(self.position);
+        writer.fixed(self.number);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> HoldId {
+        HoldId { position: reader.fixed(), number: reader.fixed() }
+    }
+}
+
+/// The key comes first, so that it can be read alone.
+impl Packed for Hold {
+    fn pack(&self, writer: &mut Writer) {
+        self.key.pack(writer);
+        self.expiry_ms.pack(writer);
+        self.popped.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Hold {
+        Hold { key: reader.read(), expiry_ms: reader.read(), popped: reader.read() }
+    }
+}
+
+/// The tags of the variants in a record.
+impl Popped {
+    const LEFT_ELEMENTS: u64 = 0;
+    const RIGHT_ELEMENTS: u64 = 1;
+    const MEMBERS: u64 = 2;
+    const SET_MEMBERS: u64 = 3;
+}
+
+impl Packed for Popped {
+    fn pack(&self, writer: &mut Writer) {
+        writer.number(match self {
+            Popped::Elements(End::Left, _) => Popped::LEFT_ELEMENTS,
+            Popped::Elements(End::Right, _) => Popped::RIGHT_ELEMENTS,
+            Popped::Members(_) => Popped::MEMBERS,
+            Popped::SetMembers(_) => Popped::SET_MEMBERS,
+        });
+        match self {
+            Popped::Elements(_, elements) | Popped::SetMembers(elements) => elements.pack(writer),
+            Popped::Members(members) => members.pack(writer),
+        }
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Popped {
+        match reader.number() {
+            Popped::LEFT_ELEMENTS => Popped::Elements(End::Left, reader.read()),
+            Popped::RIGHT_ELEMENTS => Popped::Elements(End::Right, reader.read()),
+            Popped::MEMBERS => Popped::Members(reader.read()),
+            Popped::SET_MEMBERS => Popped::SetMembers(reader.read()),
+            tag => unreachable!("no variant has the tag {tag}"),
+        }
     }
 }

@@ -8,22 +8,25 @@ mod dataset;
 mod effect;
 mod format;
 mod hold;
+mod item;
 mod map;
+mod members;
 mod notifications;
 mod replay;
 mod snapshot;
+mod sorted_set;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
 mod value;
 
 pub use dataset::Dataset;
-pub(crate) use dataset::Item;
 pub(crate) use effect::{Effect, KeyChange};
 pub use format::FormatError;
 pub(crate) use format::{Catalog, Floor, Head, Record, Snapshot, begins_record, decode, encode, ends_record};
 pub(crate) use hold::{End, Hold, HoldId, Popped};
-pub(crate) use map::Members;
+pub(crate) use item::{Item, ItemHeader};
+pub(crate) use members::{MemberValue, Members};
 pub(crate) use notifications::{Class, Notifications};
 pub(crate) use replay::Replay;
-pub(crate) use value::{List, Value};
+pub(crate) use value::{Kind, List, Value};

@@ -23,6 +23,7 @@ pub(crate) enum Class {
     Hash = b'h',
     SortedSet = b'z',
     Expired = b'x',
+    Evicted = b'e',
     Stream = b't',
     New = b'n',
     KeyChannels = b'K',

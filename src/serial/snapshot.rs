@@ -1,39 +1,70 @@
 //! A snapshot is the sequence of effects that builds a dataset.
 
-use super::{Dataset, Effect, FormatError, Item, KeyChange, Notifications, Record, Replay, Value};
-use crate::sequence::HeapSize;
+use super::members::Member;
+use super::stream::{Fields, StreamChange, StreamId};
+use super::{Dataset, Effect, FormatError, Hold, HoldId, Item, KeyChange, List, Notifications, Record, Replay, Value};
+use crate::sequence::Sequence;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
+use std::collections::VecDeque;
 
-/// The elements of a collection that share an effect.
-const CHUNK_ELEMENTS: usize = 16;
-/// An effect takes no further element after this many bytes, since it is encoded whole.
-const CHUNK_BYTES: usize = 64 << 10;
+/// The parts of a snapshot. It keeps only the data that it has yet to encode.
+pub(crate) struct Parts {
+    time_ms: u64,
+    bytes_max: usize,
+    /// The fields from here on are the remaining data, in its order.
+    fragments: VecDeque<Bytes>,
+    effects: VecDeque<Effect>,
+    next_keys: VecDeque<(Bytes, Changes)>,
+    keys: Sequence<Member<Item>>,
+    holds: Sequence<(HoldId, Hold)>,
+}
+
+/// The changes that create an item. Each has about one leaf of a collection.
+pub(crate) struct Changes {
+    contents: Contents,
+    expiry_ms: Option<u64>,
+}
+
+/// The part of a value for which there have been no changes yet.
+enum Contents {
+    String(Option<Bytes>),
+    Hash(Sequence<Member<Bytes>>),
+    Set(Sequence<Member<()>>),
+    SortedSet(Sequence<Scored>),
+    List {
+        next_index: usize,
+        elements: List,
+    },
+    Stream {
+        next_entries: VecDeque<(StreamId, Fields)>,
+        entries: Sequence<(StreamId, Fields)>,
+        rest: Box<dyn Iterator<Item = StreamChange> + Send>,
+    },
+}
 
 impl Dataset {
     /// Encodes the parts of its snapshot as they are needed. Each has at most `bytes_max` of data, and there is at least one.
-    ///
-    /// The iterator keeps only the data that it has yet to encode, so it frees the rest once the dataset has been dropped.
     pub fn to_parts(&self, bytes_max: usize) -> impl Iterator<Item = Bytes> + use<> {
-        let time_ms = self.time_ms;
-        let effects_of = |(key, item): (Bytes, Item)| item.changes().map(move |change| Effect::Key(key.clone(), change));
-        let keys = self.keys().clone().into_pairs().flat_map(effects_of);
-        let holds = self.holds().clone().into_pairs().map(|(id, hold)| Effect::Hold(id, hold));
-        let setting = (self.notifications != Notifications::default()).then_some(Effect::SetNotifications(self.notifications));
-        let mut remaining = [Effect::Flush].into_iter().chain(setting).chain(keys).chain(holds);
+        self.clone().into_parts(bytes_max)
+    }
 
-        let records = std::iter::from_fn(move || {
-            let mut effects = Vec::new();
-            let mut bytes = 0;
-            while bytes <= bytes_max / 4 * 3
-                && let Some(effect) = remaining.next()
-            {
-                bytes += effect.bytes();
-                effects.push(effect);
-            }
-            (!effects.is_empty()).then_some(Record { time_ms, effects })
-        });
-        records.flat_map(move |record| record.fragments(bytes_max))
+    /// Like [`Dataset::to_parts`], and frees each value that has been encoded.
+    pub(crate) fn into_parts(self, bytes_max: usize) -> Parts {
+        let mut effects = VecDeque::from([Effect::Flush]);
+        if self.notifications != Notifications::default() {
+            effects.push_back(Effect::SetNotifications(self.notifications));
+        }
+
+        Parts {
+            time_ms: self.time_ms,
+            bytes_max,
+            fragments: VecDeque::new(),
+            effects,
+            next_keys: VecDeque::new(),
+            keys: self.keys().0.clone(),
+            holds: self.holds().clone().into_pairs(),
+        }
     }
 
     /// The inverse of [`Dataset::to_parts`].
@@ -46,60 +77,139 @@ impl Dataset {
     }
 }
 
-impl Item {
-    /// The changes that create it.
-    pub fn changes(&self) -> impl Iterator<Item = KeyChange> + use<> {
-        let contents: Box<dyn Iterator<Item = KeyChange> + Send> = match self.value.clone() {
-            Value::String(bytes) => Box::new([KeyChange::Put(bytes)].into_iter()),
-            Value::Hash(hash) => Box::new(chunks(hash.into_pairs()).map(KeyChange::SetFields)),
-            Value::Set(set) => Box::new(chunks(set.into_pairs().map(|(name, ())| name)).map(KeyChange::AddMembers)),
-            Value::SortedSet(set) => {
-                let scored = |(name, score)| Scored { score, name };
-                Box::new(
-                    chunks(set.scores.into_pairs()).map(move |chunk| KeyChange::SetScores(chunk.into_iter().map(scored).collect())),
-                )
+impl Parts {
+    /// Estimates the memory that only this snapshot keeps, because the database has replaced or deleted it since.
+    pub fn pinned_bytes(&self) -> usize {
+        let next_keys: usize = self.next_keys.iter().map(|(_, changes)| changes.contents.unshared_bytes()).sum();
+        next_keys + self.keys.unshared_bytes() + self.holds.unshared_bytes()
+    }
+
+    fn next_effect(&mut self) -> Option<Effect> {
+        while self.effects.is_empty() {
+            if let Some((key, changes)) = self.next_keys.front_mut() {
+                match changes.next() {
+                    Some(change) => return Some(Effect::Key(key.clone(), change)),
+                    None => _ = self.next_keys.pop_front(),
+                }
+            } else if let Some(keys) = self.keys.take_run() {
+                self.next_keys.extend(keys.into_iter().map(|Member { name, value }| (name, Changes::of(value))));
+            } else {
+                self.effects.extend(self.holds.take_run()?.into_iter().map(|(id, hold)| Effect::Hold(id, hold)));
             }
-            Value::List(list) => {
-                let mut end = 0;
-                Box::new(chunks(list.into_items()).map(move |elements| {
-                    let index = end;
-                    end += elements.len();
-                    KeyChange::Insert { index, elements }
-                }))
-            }
-            Value::Stream(stream) => Box::new(stream.changes().map(KeyChange::Stream)),
-        };
-        contents.chain(self.expiry_ms.map(|expiry_ms| KeyChange::Expire(Some(expiry_ms))))
+        }
+        self.effects.pop_front()
+    }
+
+    fn next_record(&mut self) -> Option<Record> {
+        let mut effects = Vec::new();
+        let mut bytes = 0;
+        while bytes <= self.bytes_max / 4 * 3
+            && let Some(effect) = self.next_effect()
+        {
+            bytes += effect.bytes();
+            effects.push(effect);
+        }
+        (!effects.is_empty()).then_some(Record { time_ms: self.time_ms, effects })
     }
 }
 
-fn chunks<T: HeapSize>(mut elements: impl Iterator<Item = T>) -> impl Iterator<Item = Vec<T>> {
-    std::iter::from_fn(move || {
-        let mut chunk = Vec::new();
-        let mut bytes = 0;
-        while chunk.len() < CHUNK_ELEMENTS
-            && bytes < CHUNK_BYTES
-            && let Some(element) = elements.next()
-        {
-            bytes += element.heap_bytes();
-            chunk.push(element);
+impl Iterator for Parts {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        if self.fragments.is_empty() {
+            self.fragments = self.next_record()?.fragments(self.bytes_max).into();
         }
-        (!chunk.is_empty()).then_some(chunk)
-    })
+        self.fragments.pop_front()
+    }
+}
+
+impl Item {
+    /// The changes that create it.
+    pub fn changes(&self) -> Changes {
+        Changes::of(self.clone())
+    }
+}
+
+impl Changes {
+    fn of(Item { value, expiry_ms }: Item) -> Changes {
+        let contents = match value {
+            Value::String(bytes) => Contents::String(Some(bytes)),
+            Value::Hash(fields) => Contents::Hash(fields.0),
+            Value::Set(members) => Contents::Set(members.0),
+            Value::SortedSet(set) => Contents::SortedSet(set.ranking.into_members()),
+            Value::List(elements) => Contents::List { next_index: 0, elements },
+            Value::Stream(stream) => {
+                let rest = Box::new(stream.changes_after_entries());
+                Contents::Stream { next_entries: VecDeque::new(), entries: stream.entries.into_pairs(), rest }
+            }
+        };
+        Changes { contents, expiry_ms }
+    }
+}
+
+impl Iterator for Changes {
+    type Item = KeyChange;
+
+    fn next(&mut self) -> Option<KeyChange> {
+        self.contents.take_change().or_else(|| self.expiry_ms.take().map(|expiry_ms| KeyChange::Expire(Some(expiry_ms))))
+    }
+}
+
+impl Contents {
+    fn take_change(&mut self) -> Option<KeyChange> {
+        Some(match self {
+            Contents::String(bytes) => KeyChange::Put(bytes.take()?),
+            Contents::Hash(fields) => {
+                KeyChange::SetFields(fields.take_run()?.into_iter().map(|field| (field.name, field.value)).collect())
+            }
+            Contents::Set(members) => KeyChange::AddMembers(members.take_run()?.into_iter().map(|member| member.name).collect()),
+            Contents::SortedSet(members) => KeyChange::SetScores(members.take_run()?),
+            Contents::List { next_index, elements } => {
+                let index = *next_index;
+                let elements = elements.take_run()?;
+                *next_index += elements.len();
+                KeyChange::Insert { index, elements }
+            }
+            Contents::Stream { next_entries, entries, rest } => {
+                if next_entries.is_empty() {
+                    *next_entries = entries.take_run().unwrap_or_default().into();
+                }
+                KeyChange::Stream(match next_entries.pop_front() {
+                    Some((id, fields)) => StreamChange::Add(id, fields),
+                    None => rest.next()?,
+                })
+            }
+        })
+    }
+
+    fn unshared_bytes(&self) -> usize {
+        match self {
+            // The next part begins to encode it in any case.
+            Contents::String(_) => 0,
+            Contents::Hash(fields) => fields.unshared_bytes(),
+            Contents::Set(members) => members.unshared_bytes(),
+            Contents::SortedSet(members) => members.unshared_bytes(),
+            Contents::List { elements, .. } => elements.unshared_bytes(),
+            Contents::Stream { entries, .. } => entries.unshared_bytes(),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const JOB_BYTES: usize = 64 << 10;
+
     #[test]
     fn a_snapshot_frees_the_large_elements_that_it_has_encoded() {
         let mut dataset = Dataset::default();
-        let elements = vec![Bytes::from(vec![0; CHUNK_BYTES]); 20];
+        let elements = vec![Bytes::from(vec![0; JOB_BYTES]); 20];
         dataset.apply(&Effect::Key("jobs".into(), KeyChange::Insert { index: 0, elements })).unwrap();
-        let stored = Vec::from_iter(dataset.get(b"jobs").unwrap().value.as_list().unwrap().iter().cloned());
+        let stored = Vec::from_iter(dataset.get(b"jobs").unwrap().value.as_list().unwrap().iter());
 
-        let mut parts = dataset.to_parts(2 * CHUNK_BYTES + 1_000);
+        let mut parts = dataset.to_parts(2 * JOB_BYTES + 1_000);
         drop(dataset);
         for encoded in [2, 4, 6] {
             parts.next().unwrap();

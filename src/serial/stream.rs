@@ -1,12 +1,11 @@
 //! Streams and their consumer groups.
 
-use super::effect::{OVERHEAD_BYTES, detached, total_bytes};
+use super::effect::{OVERHEAD_BYTES, total_bytes};
 use super::map::Map;
-use crate::sequence::HeapSize;
+use crate::sequence::{Packed, Reader, Writer, detached};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::Arc;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct StreamId {
@@ -15,7 +14,7 @@ pub(crate) struct StreamId {
 }
 
 /// Alternating names and values.
-pub(crate) type Fields = Arc<[Bytes]>;
+pub(crate) type Fields = Vec<Bytes>;
 
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct Stream {
@@ -126,7 +125,7 @@ impl fmt::Display for StreamId {
 impl Stream {
     /// The id of the last entry that has not been deleted.
     pub fn newest_entry(&self) -> Option<StreamId> {
-        self.entries.iter().next_back().map(|(id, _)| *id)
+        self.entries.last_key()
     }
 
     /// `None` if the change refers to something that is missing.
@@ -141,18 +140,14 @@ impl Stream {
                 self.entries.remove(id)?;
                 self.history.max_deleted_id = self.history.max_deleted_id.max(*id);
             }
-            StreamChange::Trim(count) => {
-                for _ in 0..self.entries.len().min(*count) {
-                    self.entries.remove_at(0);
-                }
-            }
+            StreamChange::Trim(count) => self.entries.remove_first(*count),
             StreamChange::SetHistory(history) => self.history = *history,
             StreamChange::SetGroup { group, cursor } => {
                 if self.groups.update(group, |group| group.cursor = *cursor).is_none() {
                     self.groups.insert(detached(group), Group { cursor: *cursor, ..Group::default() });
                 }
             }
-            StreamChange::RemoveGroup { group } => _ = self.groups.remove(group)?,
+            StreamChange::RemoveGroup { group } => self.groups.remove(group)?,
             StreamChange::SetConsumer { group, consumer, seen_ms } => {
                 self.groups.update(group, |group| group.set_consumer(consumer, *seen_ms))?;
             }
@@ -167,19 +162,19 @@ impl Stream {
         Some(())
     }
 
-    /// The changes that build it.
-    pub(super) fn changes(&self) -> impl Iterator<Item = StreamChange> + use<> {
-        let entries = self.entries.clone().into_pairs().map(|(id, fields)| StreamChange::Add(id, fields.to_vec()));
-        let groups = self.groups.clone().into_pairs().flat_map(|(name, group)| group.into_changes(name));
-        entries.chain([StreamChange::SetHistory(self.history)]).chain(groups)
+    /// The changes that build the rest of the stream, once it has its entries.
+    pub(super) fn changes_after_entries(&self) -> impl Iterator<Item = StreamChange> + use<> {
+        let groups = self.groups.clone().into_pairs().into_items().flat_map(|(name, group)| group.into_changes(name));
+        [StreamChange::SetHistory(self.history)].into_iter().chain(groups)
     }
 }
 
 impl Group {
     /// A consumer's pending entries from `first` to `last`, inclusive.
-    pub fn pending_of(&self, consumer: &Bytes, first: StreamId, last: StreamId) -> impl Iterator<Item = (StreamId, &Delivery)> {
-        let ids = self.consumers.get(consumer).into_iter().flat_map(move |consumer| consumer.pending.between(first, last));
-        ids.filter_map(|(id, ())| Some((*id, self.pending.get(id)?)))
+    pub fn pending_of(&self, consumer: &Bytes, first: StreamId, last: StreamId) -> impl Iterator<Item = (StreamId, Delivery)> {
+        let own = self.consumers.get(consumer).unwrap_or_default().pending;
+        let ids = (own.count_below(&first)..own.len()).map(move |index| own.at(index).0).take_while(move |id| *id <= last);
+        ids.filter_map(|id| Some((id, self.pending.get(&id)?)))
     }
 
     fn set_consumer(&mut self, name: &Bytes, seen_ms: u64) {
@@ -189,10 +184,10 @@ impl Group {
     }
 
     fn remove_consumer(&mut self, name: &Bytes) -> Option<()> {
-        for (id, ()) in self.consumers.remove(name)?.pending.iter() {
-            self.pending.remove(id);
+        for id in self.consumers.get(name)?.pending.keys() {
+            self.pending.remove(&id);
         }
-        Some(())
+        self.consumers.remove(name)
     }
 
     fn set_pending(&mut self, id: StreamId, delivery: &Delivery) -> Option<()> {
@@ -203,20 +198,24 @@ impl Group {
     }
 
     fn remove_pending(&mut self, id: &StreamId) -> Option<()> {
-        let delivery = self.pending.remove(id)?;
+        let delivery = self.pending.get(id)?;
+        self.pending.remove(id);
         self.consumers.update(&delivery.consumer, |consumer| consumer.pending.remove(id))?
     }
 
     fn into_changes(self, name: Bytes) -> impl Iterator<Item = StreamChange> {
         let creation = StreamChange::SetGroup { group: name.clone(), cursor: self.cursor };
         let group = name.clone();
-        let consumers = self.consumers.into_pairs().map(move |(consumer, state)| StreamChange::SetConsumer {
+        let consumers = self.consumers.into_pairs().into_items().map(move |(consumer, state)| StreamChange::SetConsumer {
             group: group.clone(),
             consumer,
             seen_ms: state.seen_ms,
         });
-        let pending =
-            self.pending.into_pairs().map(move |(id, delivery)| StreamChange::SetPending { group: name.clone(), id, delivery });
+        let pending = self.pending.into_pairs().into_items().map(move |(id, delivery)| StreamChange::SetPending {
+            group: name.clone(),
+            id,
+            delivery,
+        });
         [creation].into_iter().chain(consumers).chain(pending)
     }
 }
@@ -235,34 +234,76 @@ impl StreamChange {
     }
 }
 
-impl HeapSize for StreamId {}
+impl Packed for StreamId {
+    fn pack(&self, writer: &mut Writer) {
+        writer.number(self.ms);
+        writer.number(self.sequence);
+    }
 
-impl HeapSize for Fields {
-    fn heap_bytes(&self) -> usize {
-        size_of_val(&self[..]) + self.iter().map(Bytes::heap_bytes).sum::<usize>()
+    fn unpack(reader: &mut Reader<'_>) -> StreamId {
+        StreamId { ms: reader.number(), sequence: reader.number() }
     }
 }
 
-impl HeapSize for Delivery {
-    fn heap_bytes(&self) -> usize {
-        self.consumer.heap_bytes()
+impl Packed for Delivery {
+    fn pack(&self, writer: &mut Writer) {
+        self.consumer.pack(writer);
+        writer.number(self.time_ms);
+        writer.number(self.count);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Delivery {
+        Delivery { consumer: reader.read(), time_ms: reader.number(), count: reader.number() }
     }
 }
 
-impl HeapSize for Consumer {
-    fn heap_bytes(&self) -> usize {
-        self.pending.heap_bytes()
+impl Packed for Consumer {
+    fn pack(&self, writer: &mut Writer) {
+        writer.fixed(self.seen_ms);
+        self.pending.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Consumer {
+        Consumer { seen_ms: reader.fixed(), pending: reader.read() }
     }
 }
 
-impl HeapSize for Group {
-    fn heap_bytes(&self) -> usize {
-        self.pending.heap_bytes() + self.consumers.heap_bytes()
+/// A cursor has a fixed length, so that it can move in a full database.
+impl Packed for Cursor {
+    fn pack(&self, writer: &mut Writer) {
+        writer.fixed(self.last_id.ms);
+        writer.fixed(self.last_id.sequence);
+        self.entries_read.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Cursor {
+        Cursor { last_id: StreamId { ms: reader.fixed(), sequence: reader.fixed() }, entries_read: reader.read() }
     }
 }
 
-impl HeapSize for Stream {
-    fn heap_bytes(&self) -> usize {
-        size_of::<Stream>() + self.entries.heap_bytes() + self.groups.heap_bytes()
+impl Packed for Group {
+    fn pack(&self, writer: &mut Writer) {
+        self.cursor.pack(writer);
+        self.pending.pack(writer);
+        self.consumers.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Group {
+        Group { cursor: reader.read(), pending: reader.read(), consumers: reader.read() }
+    }
+}
+
+impl Packed for Stream {
+    fn pack(&self, writer: &mut Writer) {
+        self.history.last_id.pack(writer);
+        self.history.max_deleted_id.pack(writer);
+        writer.fixed(self.history.entries_added);
+        self.entries.pack(writer);
+        self.groups.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Stream {
+        let history = History { last_id: reader.read(), max_deleted_id: reader.read(), entries_added: reader.fixed() };
+        Stream { history, entries: reader.read(), groups: reader.read() }
     }
 }

@@ -2,13 +2,13 @@
 
 use super::effect::{KeyChange, Mismatch};
 use super::hold::{End, Popped};
-use super::map::Members;
+use super::members::Members;
+use super::sorted_set::SortedSet;
 use super::stream::Stream;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
-use crate::sequence::{HeapSize, Sequence};
-use crate::vclock::sorted::{Ranking, Score, Scored};
+use crate::sequence::Sequence;
+use crate::vclock::sorted::Score;
 use bytes::Bytes;
-use std::sync::Arc;
 
 pub(crate) type List = Sequence<Bytes>;
 
@@ -20,16 +20,37 @@ pub(crate) enum Value {
     Set(Members<()>),
     SortedSet(SortedSet),
     List(List),
-    Stream(Arc<Stream>),
+    Stream(Stream),
 }
 
-#[derive(Clone, PartialEq, Default, Debug)]
-pub(crate) struct SortedSet {
-    pub scores: Members<Score>,
-    pub ranking: Ranking,
+/// The type of a value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    String,
+    Hash,
+    Set,
+    SortedSet,
+    List,
+    Stream,
+}
+
+impl Kind {
+    /// In the order of their declaration.
+    pub(super) const ALL: [Kind; 6] = [Kind::String, Kind::Hash, Kind::Set, Kind::SortedSet, Kind::List, Kind::Stream];
 }
 
 impl Value {
+    pub fn kind(&self) -> Kind {
+        match self {
+            Value::String(_) => Kind::String,
+            Value::Hash(_) => Kind::Hash,
+            Value::Set(_) => Kind::Set,
+            Value::SortedSet(_) => Kind::SortedSet,
+            Value::List(_) => Kind::List,
+            Value::Stream(_) => Kind::Stream,
+        }
+    }
+
     /// The reply of TYPE.
     pub fn type_name(&self) -> &'static str {
         match self {
@@ -78,7 +99,7 @@ impl Value {
             KeyChange::AddMembers(_) => Value::Set(Members::default()),
             KeyChange::SetScores(_) => Value::SortedSet(SortedSet::default()),
             KeyChange::Insert { .. } => Value::List(List::default()),
-            KeyChange::Stream(_) => Value::Stream(Arc::default()),
+            KeyChange::Stream(_) => Value::Stream(Stream::default()),
             _ => return Err(Mismatch),
         })
     }
@@ -100,15 +121,9 @@ impl Value {
             (value, KeyChange::Put(bytes)) => *value = Value::String(stored(bytes)),
             (Value::String(string), KeyChange::Patch { offset, bytes }) => patch(string, *offset, bytes)?,
             (Value::Hash(hash), KeyChange::SetFields(fields)) => {
-                for (name, value) in fields {
-                    hash.insert(stored(name), stored(value));
-                }
+                hash.insert_all(fields.iter().map(|(name, value)| (stored(name), stored(value))));
             }
-            (Value::Set(set), KeyChange::AddMembers(names)) => {
-                for name in names {
-                    set.insert(stored(name), ());
-                }
-            }
+            (Value::Set(set), KeyChange::AddMembers(names)) => set.insert_all(names.iter().map(|name| (stored(name), ()))),
             (Value::SortedSet(set), KeyChange::SetScores(members)) => {
                 for member in members {
                     set.insert(stored(&member.name), member.score);
@@ -120,16 +135,12 @@ impl Value {
                 }
             }
             (Value::List(list), KeyChange::Insert { index, elements }) if *index <= list.len() => {
-                for (offset, element) in elements.iter().enumerate() {
-                    list.insert(index + offset, stored(element));
-                }
+                list.insert_all(*index, elements.iter().map(stored));
             }
             (Value::List(list), KeyChange::Remove { index, count }) if index.saturating_add(*count) <= list.len() => {
-                for _ in 0..*count {
-                    list.remove(*index);
-                }
+                list.remove(*index..index + count);
             }
-            (Value::Stream(stream), KeyChange::Stream(change)) => Arc::make_mut(stream).apply(change).ok_or(Mismatch)?,
+            (Value::Stream(stream), KeyChange::Stream(change)) => stream.apply(change).ok_or(Mismatch)?,
             _ => return Err(Mismatch),
         }
         Ok(())
@@ -140,15 +151,13 @@ impl Value {
         match self {
             Value::List(list) => {
                 let first = end.index(list.len().checked_sub(count)?);
-                Some(Popped::Elements(end, (0..count).map(|_| list.remove(first)).collect()))
+                let elements = list.range(first..first + count).collect();
+                list.remove(first..first + count);
+                Some(Popped::Elements(end, elements))
             }
             Value::SortedSet(set) => {
                 let first = end.index(set.ranking.len().checked_sub(count)?);
-                let members = Vec::from_iter(set.ranking.starting_at(first).take(count).cloned());
-                for member in &members {
-                    set.remove(&member.name);
-                }
-                Some(Popped::Members(members))
+                Some(Popped::Members(set.remove_ranks(first..first + count)))
             }
             _ => None,
         }
@@ -177,34 +186,4 @@ fn patch(string: &mut Bytes, offset: usize, bytes: &[u8]) -> Result<(), Mismatch
     patched[offset..end].copy_from_slice(bytes);
     *string = patched.into();
     Ok(())
-}
-
-impl SortedSet {
-    fn insert(&mut self, name: Bytes, score: Score) {
-        self.remove(&name);
-        self.scores.insert(name.clone(), score);
-        self.ranking.insert(Scored { score, name });
-    }
-
-    fn remove(&mut self, name: &Bytes) -> Option<()> {
-        let score = self.scores.remove(name)?;
-        self.ranking.remove(&Scored { score, name: name.clone() });
-        Some(())
-    }
-}
-
-impl HeapSize for Score {}
-
-impl HeapSize for Value {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Value::String(bytes) => bytes.heap_bytes(),
-            Value::Hash(fields) => fields.heap_bytes(),
-            Value::Set(members) => members.heap_bytes(),
-            // The ranking shares the names.
-            Value::SortedSet(set) => set.scores.heap_bytes() + set.ranking.len() * size_of::<Scored>() * 3 / 2,
-            Value::List(list) => list.heap_bytes(),
-            Value::Stream(stream) => stream.heap_bytes(),
-        }
-    }
 }

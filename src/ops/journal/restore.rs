@@ -31,7 +31,7 @@ impl<B: Backend> Journal<'_, B> {
         let mut bytes = 0;
         let mut results = Vec::new();
         for (key, item) in source.keys().range(first..source.keys().len()) {
-            let result = compare(copy.dataset.get(key), item, mode, wall_ms);
+            let result = compare(copy.dataset.get(&key).as_ref(), &item, mode, wall_ms);
             results.push(result);
 
             if matches!(result, Restored::Created | Restored::Replaced) {
@@ -59,7 +59,8 @@ impl<B: Backend> Journal<'_, B> {
         self.catch_up(copy, &mut |_, _| {}).await?;
 
         let keys = source.keys().range(first..first + results.len());
-        let is_current = keys.map(|(key, item)| compare(copy.dataset.get(key), item, mode, wall_ms)).eq(results.iter().copied());
+        let is_current =
+            keys.map(|(key, item)| compare(copy.dataset.get(&key).as_ref(), &item, mode, wall_ms)).eq(results.iter().copied());
         if is_current && self.append(copy.head, &fragments).await?.is_some() { Ok(results) } else { Err(self.interference()) }
     }
 

@@ -6,12 +6,10 @@
 mod buckets;
 mod chunks;
 mod policy;
-mod recency;
 mod search;
 mod sizing;
 
 pub use policy::EvictionPolicy;
-pub(super) use recency::RecentReads;
 
 use super::cluster::Cluster;
 use super::cluster::health::Health;
@@ -22,6 +20,7 @@ use crate::cold_sort;
 use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::lock::{LockNeed, LockedCall};
 use crate::message::{KeyStep, StepWrite, TransactionRequest, heartbeat};
+use crate::recency::RecentReads;
 use crate::ring::PartitionId;
 use crate::storage::{Excess, Store};
 use crate::vclock::CheckedTime;

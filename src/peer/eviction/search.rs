@@ -2,9 +2,10 @@
 //!
 //! Keys that have been read lately come last, so only a search that finds too few others returns any.
 
+use super::EvictionPolicy;
 use super::buckets::KnownBuckets;
-use super::{EvictionPolicy, RecentReads};
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::recency::RecentReads;
 use crate::ring::PartitionId;
 use crate::storage::{KeyWalk, Store};
 use crate::vclock::{CheckedTime, ExpiresAt};

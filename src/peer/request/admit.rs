@@ -247,7 +247,7 @@ impl Requests {
         if matches!(params.mode, ReadMode::Snapshot { .. }) {
             cx.stats.count_backup_read();
         } else {
-            self.recent_reads.on_read(&params.key, &self.eviction_policy);
+            self.recent_reads.on_read(&params.key, |key| self.eviction_policy.covers(key));
         }
 
         if is_local && let Some(locked) = locked {

@@ -37,13 +37,14 @@ mod write;
 
 use super::Now;
 use super::env::Cx;
-use super::eviction::{EvictionPolicy, RecentReads};
+use super::eviction::EvictionPolicy;
 use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::hedging::Budget;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
 use crate::message::{OperationId, TransactionRequest};
 use crate::prefetch::{prefetch, prefetch_bytes};
+use crate::recency::RecentReads;
 use crate::storage::DedupEntry;
 use batched_read::{BatchedReads, PartitionHashes};
 use bytes::Bytes;

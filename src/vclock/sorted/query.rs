@@ -90,7 +90,7 @@ impl RankQuery {
             Span::Between(lower, upper) => directed(lower.rank_in(ranking)..upper.rank_in(ranking)),
             Span::Member(name) => {
                 let Some(score) = score_of(name) else { return Ranked::default() };
-                let rank = ranking.rank(|other| (other.score, &other.name) < (score, name));
+                let rank = ranking.rank_of(score, name);
                 directed(rank..rank + 1)
             }
         };
@@ -99,7 +99,7 @@ impl RankQuery {
         let count = (span.len() - skipped).min(self.limit as usize);
         let returned = directed(span.start + skipped..span.start + skipped + count);
 
-        let mut members = Vec::from_iter(ranking.starting_at(returned.start).take(count).cloned());
+        let mut members = Vec::from_iter(ranking.range(returned));
         if self.is_reversed {
             members.reverse();
         }
@@ -109,13 +109,13 @@ impl RankQuery {
 
 impl Boundary {
     fn rank_in(&self, ranking: &Ranking) -> usize {
-        ranking.rank(|member| match self {
-            Boundary::Start => false,
-            Boundary::BeforeScore(score) => member.score < *score,
-            Boundary::AfterScore(score) => member.score <= *score,
-            Boundary::BeforeName(name) => member.name < *name,
-            Boundary::AfterName(name) => member.name <= *name,
-            Boundary::End => true,
-        })
+        match self {
+            Boundary::Start => 0,
+            Boundary::BeforeScore(limit) => ranking.count_before(Some(*limit), &|score, _| score < *limit),
+            Boundary::AfterScore(limit) => ranking.count_before(Some(*limit), &|score, _| score <= *limit),
+            Boundary::BeforeName(limit) => ranking.count_before(None, &|_, name| name < &limit[..]),
+            Boundary::AfterName(limit) => ranking.count_before(None, &|_, name| name <= &limit[..]),
+            Boundary::End => ranking.len(),
+        }
     }
 }

@@ -1,9 +1,10 @@
 //! The members of a sorted set in order.
 
 use super::Score;
-use crate::sequence::{Element, HeapSize, Sequence};
+use crate::sequence::{Packed, Reader, Sequence, Writer};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::{Deref, Range};
 
 /// A member. Those of equal score are in the order of their names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -12,14 +13,7 @@ pub(crate) struct Scored {
     pub name: Bytes,
 }
 
-impl HeapSize for Scored {
-    fn heap_bytes(&self) -> usize {
-        self.name.heap_bytes()
-    }
-}
-
-impl Element for Scored {}
-
+/// Dereferences to its members.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct Ranking(Sequence<Scored>);
 
@@ -27,40 +21,93 @@ impl Ranking {
     /// Requires: the names are distinct.
     pub fn new(mut members: Vec<Scored>) -> Ranking {
         members.sort_unstable();
-
-        let mut sequence = Sequence::default();
-        for member in members {
-            sequence.insert(sequence.len(), member);
-        }
-        Ranking(sequence)
-    }
-
-    pub fn len(&self) -> usize {
-        self.0.len()
+        Ranking(Sequence::from_iter(members))
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.0.heap_bytes()
+        self.size().memory_bytes
     }
 
     /// Requires: no member has its name.
     pub fn insert(&mut self, member: Scored) {
-        self.0.insert(self.rank(|other| *other < member), member);
+        self.0.insert(self.rank_of(member.score, &member.name), &member);
     }
 
     /// Requires: it is a member, with this score.
     pub fn remove(&mut self, member: &Scored) {
-        let removed = self.0.remove(self.rank(|other| other < member));
-        debug_assert_eq!(removed, *member);
+        let rank = self.rank_of(member.score, &member.name);
+        debug_assert_eq!(self.at(rank), *member);
+        self.remove_ranks(rank..rank + 1);
     }
 
-    /// The number of leading members for which `is_before` holds.
-    pub(super) fn rank(&self, is_before: impl Fn(&Scored) -> bool) -> usize {
-        self.0.partition_point(is_before)
+    pub fn remove_ranks(&mut self, ranks: Range<usize>) {
+        self.0.remove(ranks);
     }
 
-    /// The members from this rank on.
-    pub fn starting_at(&self, rank: usize) -> impl Iterator<Item = &Scored> {
-        self.0.range(rank..self.len())
+    pub fn into_members(self) -> Sequence<Scored> {
+        self.0
+    }
+
+    /// The number of members before this one.
+    pub(super) fn rank_of(&self, score: Score, name: &[u8]) -> usize {
+        self.count_before(Some(score), &|other_score, other_name| (other_score, other_name) < (score, name))
+    }
+
+    /// The number of leading members for which `is_before` holds. `boundary` is the score at which that ends, if it is known.
+    pub(super) fn count_before(&self, boundary: Option<Score>, is_before: &dyn Fn(Score, &[u8]) -> bool) -> usize {
+        self.rank(boundary.map(ordered_bits), &|mut record| {
+            let name = record.slice();
+            is_before(record.read(), name)
+        })
+    }
+}
+
+/// A number with the order of the score.
+fn ordered_bits(score: Score) -> u64 {
+    if score.get() < 0.0 { !u64::from(score) } else { u64::from(score) | 1 << 63 }
+}
+
+impl Deref for Ranking {
+    type Target = Sequence<Scored>;
+
+    fn deref(&self) -> &Sequence<Scored> {
+        &self.0
+    }
+}
+
+impl Packed for Score {
+    fn pack(&self, writer: &mut Writer) {
+        writer.fixed((*self).into());
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Score {
+        reader.fixed().try_into().expect("a score was written here")
+    }
+}
+
+/// The name comes first, so that a small ranking can be read as a map of names to scores.
+impl Packed for Scored {
+    fn pack(&self, writer: &mut Writer) {
+        writer.name(&self.name);
+        self.score.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Scored {
+        Scored { name: reader.read(), score: reader.read() }
+    }
+
+    fn sort_prefix(mut record: Reader<'_>) -> u64 {
+        record.slice();
+        ordered_bits(record.read())
+    }
+}
+
+impl Packed for Ranking {
+    fn pack(&self, writer: &mut Writer) {
+        self.0.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Ranking {
+        Ranking(reader.read())
     }
 }

@@ -59,8 +59,8 @@ fn convert(entry: Entry, summary: &mut Summary) -> Option<(KeyName, DatabaseId, 
 fn is_same(found: &Value, expected: &Value) -> bool {
     let (Value::Stream(found), Value::Stream(expected)) = (found, expected) else { return found == expected };
     let deliveries = |stream: &Stream| {
-        let owners = |group: &Group| Vec::from_iter(group.pending.iter().map(|(id, delivery)| (*id, delivery.consumer.clone())));
-        Vec::from_iter(stream.groups.iter().map(|(name, group)| (name.clone(), group.cursor.last_id, owners(group))))
+        let owners = |group: &Group| Vec::from_iter(group.pending.iter().map(|(id, delivery)| (id, delivery.consumer)));
+        Vec::from_iter(stream.groups.iter().map(|(name, group)| (name, group.cursor.last_id, owners(&group))))
     };
     found.entries == expected.entries && found.history == expected.history && deliveries(found) == deliveries(expected)
 }

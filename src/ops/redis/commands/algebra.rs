@@ -134,7 +134,7 @@ impl<'a> Query<'a> {
         match operator {
             Operator::Union => {
                 for (name, score) in input.iter() {
-                    result.entry(name.clone()).and_modify(|total| add(total, score)).or_insert(or_zero(weight * score));
+                    result.entry(name).and_modify(|total| add(total, score)).or_insert(or_zero(weight * score));
                 }
             }
             Operator::Intersection => result.retain(|name, total| input.get(name).map(|score| add(total, score)).is_some()),

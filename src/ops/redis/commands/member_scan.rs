@@ -8,7 +8,7 @@ use crate::ops::redis::execution::collection::Collection;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::sequence::HeapSize;
+use crate::serial::MemberValue;
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ impl Options {
 }
 
 /// Runs `HSCAN`, `SSCAN` or `ZSCAN`. `text_of` gives the text of a member's value, if it has one.
-pub(super) async fn scan<V: Clone + HeapSize>(
+pub(super) async fn scan<V: MemberValue>(
     db: &Database<impl RedisBackend>,
     args: &[Bytes],
     collection: &Collection<V>,

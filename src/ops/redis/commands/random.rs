@@ -10,7 +10,7 @@ use crate::ops::redis::execution::random::Draw;
 use crate::ops::redis::execution::sets::SET;
 use crate::ops::redis::execution::sorted_sets::SCORES;
 use crate::ops::redis::response::{CommandResult, Response, bounded, response_too_large, syntax_error};
-use crate::sequence::HeapSize;
+use crate::serial::MemberValue;
 use bytes::Bytes;
 
 /// The option that adds the members' values to a reply, and their form there.
@@ -32,7 +32,7 @@ pub(crate) async fn zrandmember(db: &Database<impl RedisBackend>, args: &[Bytes]
 }
 
 /// With a negative count, members may repeat.
-async fn random_members<V: Clone + HeapSize>(
+async fn random_members<V: MemberValue>(
     db: &Database<impl RedisBackend>,
     args: &[Bytes],
     collection: &Collection<V>,

@@ -4,8 +4,7 @@ use super::database::Database;
 use crate::message::Found;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
-use crate::sequence::HeapSize;
-use crate::serial::{Members, Value};
+use crate::serial::{MemberValue, Members, Value};
 use crate::vclock::{Cardinality, PageRequest};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -14,14 +13,14 @@ use std::collections::BTreeMap;
 pub(crate) type Entries<V> = BTreeMap<Bytes, V>;
 
 /// A type of collection, whose members have values of type `V`.
-pub(crate) struct Collection<V> {
+pub(crate) struct Collection<V: MemberValue> {
     /// Checks the type of a replicated value, and lists its members.
     pub parse: fn(Option<Found>) -> Result<Entries<V>, Response>,
     /// Checks the type of a serial value.
     pub view: fn(&Value) -> Option<&Members<V>>,
 }
 
-impl<V: Clone + HeapSize> Collection<V> {
+impl<V: MemberValue> Collection<V> {
     pub(crate) async fn all(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Entries<V>, Response> {
         if let Some(mut workspace) = db.workspace() {
             return Ok(collect(workspace.get(key, self.view)?.into_iter().flat_map(Members::iter)));
@@ -38,7 +37,7 @@ impl<V: Clone + HeapSize> Collection<V> {
     ) -> Result<Entries<V>, Response> {
         if let Some(mut workspace) = db.workspace() {
             let members = workspace.get(key, self.view)?;
-            return Ok(collect(names.iter().filter_map(|name| Some((name, members?.get(name)?)))));
+            return Ok(collect(names.iter().filter_map(|name| Some((name.clone(), members?.get(name)?)))));
         }
         (self.parse)(db.sample(key, names).await?)
     }
@@ -52,9 +51,9 @@ impl<V: Clone + HeapSize> Collection<V> {
     ) -> Result<(Entries<V>, Option<Cardinality>), Response> {
         if let Some(mut workspace) = db.workspace() {
             let Some(members) = workspace.get(key, self.view)? else { return Ok((Entries::new(), None)) };
-            let (indexes, page_end) = members.page(page);
+            let (entries, page_end) = members.page(page);
             let cardinality = Cardinality { members: members.len() as u32, has_only_strings: true, page_end };
-            return Ok((collect(members.range(indexes)), Some(cardinality)));
+            return Ok((Entries::from_iter(entries), Some(cardinality)));
         }
 
         let (found, cardinality) = db.cardinality(key, page).await?;
@@ -62,13 +61,16 @@ impl<V: Clone + HeapSize> Collection<V> {
     }
 
     pub(crate) async fn count(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<usize, Response> {
+        if let Some(mut workspace) = db.workspace() {
+            return Ok(workspace.get(key, self.view)?.map_or(0, Members::len));
+        }
         let (entries, cardinality) = self.page(db, key, PageRequest::default()).await?;
         Ok(cardinality.map_or(entries.len(), |cardinality| cardinality.members as usize))
     }
 }
 
-fn collect<'a, V: Clone + 'a>(members: impl Iterator<Item = (&'a Bytes, &'a V)>) -> Entries<V> {
+fn collect<V>(members: impl Iterator<Item = (Bytes, V)>) -> Entries<V> {
     // A map is built by sorting a vector, with code that is compiled for each type of iterator. So all callers pass the same type.
-    let entries: Vec<(Bytes, V)> = members.map(|(name, value)| (name.clone(), value.clone())).collect();
+    let entries: Vec<(Bytes, V)> = members.collect();
     Entries::from_iter(entries)
 }

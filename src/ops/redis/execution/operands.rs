@@ -50,11 +50,11 @@ impl Operand {
         }
     }
 
-    pub(crate) fn iter(&self) -> Box<dyn Iterator<Item = (&Bytes, f64)> + '_> {
+    pub(crate) fn iter(&self) -> Box<dyn Iterator<Item = (Bytes, f64)> + '_> {
         match self {
             Operand::Set(members) => Box::new(members.iter().map(|(name, ())| (name, SET_SCORE))),
             Operand::SortedSet(scores) => Box::new(scores.iter().map(|(name, score)| (name, score.get()))),
-            Operand::Read(scores) => Box::new(scores.iter().map(|(name, score)| (name, *score))),
+            Operand::Read(scores) => Box::new(scores.iter().map(|(name, score)| (name.clone(), *score))),
         }
     }
 

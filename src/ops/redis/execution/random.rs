@@ -5,7 +5,7 @@ use super::database::Database;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Runtime};
-use crate::sequence::HeapSize;
+use crate::serial::MemberValue;
 use crate::vclock::{POSITION_BITS, PageRequest, member_position};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub(crate) fn random_index(runtime: &impl Runtime, len: usize) -> usize {
     ((runtime.random_fraction() * len as f64) as usize).min(len.saturating_sub(1))
 }
 
-impl<V: Clone + HeapSize> Collection<V> {
+impl<V: MemberValue> Collection<V> {
     pub(crate) async fn random(
         &self,
         db: &Database<impl RedisBackend>,
@@ -63,7 +63,7 @@ impl<V: Clone + HeapSize> Collection<V> {
         if let Some(mut workspace) = db.workspace() {
             let Some(members) = workspace.get(key, self.view)? else { return Ok(Vec::new()) };
             let chosen = draw.indexes(members.len(), db.runtime()).into_iter().flat_map(|index| members.range(index..index + 1));
-            return Ok(chosen.map(|(name, value)| (name.clone(), value.clone())).collect());
+            return Ok(chosen.collect());
         }
 
         let wanted = draw.count().saturating_mul(WINDOW_MEMBERS_PER_CHOICE).max(WINDOW_MEMBERS_MIN);

@@ -69,9 +69,9 @@ impl<B: RedisBackend> Database<B> {
     pub(crate) async fn count_keys(&self) -> Result<usize, Response> {
         if let Some(mut workspace) = self.workspace() {
             workspace.sweep();
-            let keys = workspace.dataset().keys();
+            let all = workspace.dataset().headers(0..workspace.dataset().keys().len());
             let may_read = |name: &[u8]| self.backend.may(Action::Read(&self.selected.key(name)));
-            return Ok(if may_read(b"") { keys.len() } else { keys.iter().filter(|(name, _)| may_read(name)).count() });
+            return Ok(if may_read(b"") { all.len() } else { all.filter(|(name, _)| may_read(name)).count() });
         }
 
         let mut count = 0;
@@ -96,7 +96,7 @@ impl<B: RedisBackend> Database<B> {
             let mut names = keys.range(start..keys.len()).chain(keys.range(0..start)).map(|(name, _)| name);
             let found =
                 names.find(|name| self.backend.may(Action::Read(&self.selected.key(name))) && workspace.item(name).is_some());
-            return Ok(found.cloned());
+            return Ok(found);
         }
 
         // This peer's replicas give a fair place to start. A scan then finds the live keys after it, whichever peers have them.

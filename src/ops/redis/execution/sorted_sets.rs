@@ -82,7 +82,7 @@ impl Workspace {
 
     fn read_ranks(&mut self, key: &Bytes, query: &RankQuery) -> Result<Ranked, Response> {
         let set = self.get(key, serial::Value::as_sorted_set)?;
-        Ok(set.map(|set| query.evaluate(&set.ranking, |name| set.scores.get(name).copied())).unwrap_or_default())
+        Ok(set.map(|set| query.evaluate(&set.ranking, |name| set.scores.get(name))).unwrap_or_default())
     }
 }
 

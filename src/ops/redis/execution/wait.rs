@@ -28,7 +28,7 @@ pub(crate) enum Awaited {
 
 impl Awaited {
     pub fn holds(&self, dataset: &Dataset, name: &[u8]) -> bool {
-        match (self, dataset.get(name).map(|item| &item.value)) {
+        match (self, dataset.get(name).map(|item| item.value)) {
             (Awaited::List, Some(Value::List(_))) | (Awaited::SortedSet, Some(Value::SortedSet(_))) => true,
             (Awaited::EntryAfter(id), Some(Value::Stream(stream))) => stream.newest_entry() > Some(*id),
             (Awaited::EntryForGroup(group), Some(Value::Stream(stream))) => {

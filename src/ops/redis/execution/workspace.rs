@@ -9,25 +9,32 @@ use crate::message::channel::Published;
 use crate::message::key_name;
 use crate::message::operation::{Operation, OperationError};
 use crate::ops::redis::response::{CommandResult, Response};
-use crate::sequence::HeapSize;
-use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, KeyChange, Popped, Record, Value};
+use crate::sequence::Size;
+use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, ItemHeader, KeyChange, Popped, Record, Value};
 use crate::vclock::{CheckedTime, PageRequest};
 use bytes::Bytes;
 
 /// The expired keys that one batch deletes without being asked for them.
 const SWEPT_KEYS_MAX: usize = 1_000;
+/// The reads that one batch notes for eviction. A script may make millions.
+const HITS_MAX: usize = 4_096;
 /// The copy of a smaller hold costs less than the clone of the dataset that would avoid it.
 const LARGE_HOLD_BYTES: usize = 16 << 10;
 
 /// A serial database while a batch runs on it. The methods take keys with or without the prefix of their database.
 pub(crate) struct Workspace {
     dataset: Dataset,
+    /// The item that was last looked up. Commands only borrow it, so none can hold on to a value that it then changes.
+    decoded: Option<Item>,
+    decoded_name: Vec<u8>,
     effects: Vec<Effect>,
     effect_bytes: usize,
     /// Earlier states, each with its number of effects. The first has none.
     checkpoints: Vec<(Dataset, usize)>,
     /// If set, the next pop is held under this id.
     pub next_hold: Option<HoldId>,
+    /// If set, the keys that commands have read are added, so that eviction can spare them.
+    pub hits: Option<Vec<(Bytes, ItemHeader)>>,
     outputs: Outputs,
     /// The usual event of the running command.
     event: Event,
@@ -59,7 +66,7 @@ pub(crate) struct Lookups {
 pub(crate) struct Savepoint {
     pub effects: usize,
     pub effect_bytes: usize,
-    pub memory_bytes: usize,
+    pub size: Size,
     messages: usize,
 }
 
@@ -70,10 +77,13 @@ impl Workspace {
         let checkpoints = vec![(dataset.clone(), 0)];
         Workspace {
             dataset,
+            decoded: None,
+            decoded_name: Vec::new(),
             effects: Vec::new(),
             effect_bytes: 0,
             checkpoints,
             next_hold: None,
+            hits: None,
             outputs: Outputs::default(),
             event: Event::DELETED,
             notified: None,
@@ -87,6 +97,11 @@ impl Workspace {
     /// The current contents, which may include expired keys.
     pub(crate) fn dataset(&self) -> &Dataset {
         &self.dataset
+    }
+
+    /// The contents before the batch.
+    pub(crate) fn committed(&self) -> &Dataset {
+        &self.checkpoints[0].0
     }
 
     pub(crate) fn effects(&self) -> &[Effect] {
@@ -105,11 +120,22 @@ impl Workspace {
     /// Deletes the key first if it has expired. Even a read then commits, or a peer with a slower clock would show the key again.
     pub(crate) fn item(&mut self, key: &Bytes) -> Option<&Item> {
         let time_ms = self.time_ms();
-        if self.dataset.has_expired_keys(time_ms) && self.dataset.get(key_name(key))?.has_expired(time_ms) {
+        if self.look_up(key_name(key))?.has_expired(time_ms) {
             self.expire(key.slice_ref(key_name(key)));
             mutant!(ExpiryUnlogged, self.effects.pop());
         }
-        self.dataset.get(key_name(key))
+        self.look_up(key_name(key))
+    }
+
+    fn look_up(&mut self, name: &[u8]) -> Option<&Item> {
+        if self.decoded_name != name {
+            self.decoded = None;
+            name.clone_into(&mut self.decoded_name);
+        }
+        if self.decoded.is_none() {
+            self.decoded = self.dataset.get(name);
+        }
+        self.decoded.as_ref()
     }
 
     /// Fails unless the key is missing or has the type that `view` accepts.
@@ -119,23 +145,31 @@ impl Workspace {
 
     /// Records a keyspace hit or miss. A batch may run several times, so the statistics get it only with the request's reply.
     pub(crate) fn count_lookup(&mut self, key: &[u8]) {
-        match self.dataset.get(key_name(key)) {
-            Some(item) if !item.has_expired(self.dataset.time_ms) => self.outputs.lookups.hits += 1,
-            _ => self.outputs.lookups.misses += 1,
+        let time_ms = self.time_ms();
+        let Some(header) = self.look_up(key_name(key)).map(Item::header).filter(|header| !header.has_expired(time_ms)) else {
+            self.outputs.lookups.misses += 1;
+            return;
+        };
+
+        self.outputs.lookups.hits += 1;
+        if let Some(hits) = &mut self.hits
+            && hits.len() < HITS_MAX
+        {
+            hits.push((Bytes::copy_from_slice(key_name(key)), header));
         }
     }
 
     /// The names in a page of the keys that start with `prefix`, and the last position of that page.
     pub(crate) fn page(&mut self, page: PageRequest, prefix: &[u8]) -> (Vec<Bytes>, u64) {
-        let keys = self.dataset.keys().clone();
-        let (indexes, last) = keys.page(page);
+        let dataset = self.dataset.clone();
+        let (keys, last) = dataset.page(page);
 
         let mut names = Vec::new();
-        for (name, item) in keys.range(indexes).filter(|(name, _)| name.starts_with(prefix)) {
-            if item.has_expired(self.time_ms()) {
-                self.expire(name.clone());
+        for (name, header) in keys.filter(|(name, _)| name.starts_with(prefix)) {
+            if header.has_expired(self.time_ms()) {
+                self.expire(name);
             } else {
-                names.push(name.clone());
+                names.push(name);
             }
         }
         (names, last)
@@ -179,7 +213,7 @@ impl Workspace {
     /// Requires: the change fits the key, as [`Workspace::item`] has returned it.
     pub(crate) fn change(&mut self, key: &Bytes, change: KeyChange) {
         let name = key.slice_ref(key_name(key));
-        if matches!(change, KeyChange::Delete) && self.dataset.get(&name).is_none() && self.dataset.holds_of(&name).is_empty() {
+        if matches!(change, KeyChange::Delete) && self.look_up(&name).is_none() && self.dataset.holds_of(&name).is_empty() {
             return;
         }
 
@@ -191,13 +225,14 @@ impl Workspace {
     }
 
     fn change_and_notify(&mut self, name: Bytes, change: KeyChange) {
-        let before = self.dataset.get(&name).map(|item| &item.value);
+        let usual_event = self.event;
+        let before = self.look_up(&name).map(|item| &item.value);
         let existed = before.is_some();
-        let event = self.event.of_change(&change, before);
+        let event = usual_event.of_change(&change, before);
         let target = if let KeyChange::Rename(target) = &change { Some(target.clone()) } else { None };
         self.apply(Effect::Key(name.clone(), change));
 
-        let exists = self.dataset.get(&name).is_some();
+        let exists = self.dataset.keys().contains(&name);
         if let Some(created) = target.as_ref().or((exists && !existed).then_some(&name)) {
             self.notify(Event::NEW, created);
         }
@@ -234,6 +269,16 @@ impl Workspace {
         self.notify(Event::EXPIRED, &name);
     }
 
+    /// Deletes a key to free its memory. The event of one that has expired already says so.
+    pub(crate) fn evict(&mut self, name: Bytes) {
+        let time_ms = self.time_ms();
+        if self.dataset.has_expired_keys(time_ms) && self.look_up(&name).is_some_and(|item| item.has_expired(time_ms)) {
+            return self.expire(name);
+        }
+        self.apply(Effect::Key(name.clone(), KeyChange::Delete));
+        self.notify(Event::EVICTED, &name);
+    }
+
     fn notify(&mut self, event: Event, name: &Bytes) {
         let notifications = self.dataset.notifications;
         if !notifications.is_enabled() || !notifications.has(event.class) {
@@ -250,10 +295,11 @@ impl Workspace {
     pub(crate) fn apply(&mut self, effect: Effect) {
         if let Effect::Key(key, KeyChange::Patch { offset, bytes }) = &effect {
             // A short patch at a large offset makes every peer fill the gap.
-            let length = self.dataset.get(key).and_then(|item| item.value.as_string()).map_or(0, Bytes::len);
+            let length = self.look_up(key).and_then(|item| item.value.as_string()).map_or(0, Bytes::len);
             self.effect_bytes += (offset + bytes.len()).saturating_sub(length);
         }
 
+        self.decoded = None;
         self.dataset.apply(&effect).expect("the effect was computed on this dataset");
         self.effect_bytes += effect.bytes();
         self.effects.push(effect);
@@ -265,9 +311,9 @@ impl Workspace {
         }
     }
 
-    /// Deletes the keys that have been expired for longest.
+    /// Deletes some of the expired keys.
     pub(crate) fn sweep(&mut self) {
-        for key in Vec::from_iter(self.dataset.expired_keys(self.time_ms()).take(SWEPT_KEYS_MAX).cloned()) {
+        for key in self.dataset.expired_keys(self.time_ms(), SWEPT_KEYS_MAX) {
             self.expire(key);
         }
     }
@@ -295,7 +341,7 @@ impl Workspace {
 
     /// Puts the elements of a hold back, with the event of a command that would.
     pub(crate) fn return_popped(&mut self, hold: &Hold) {
-        let before = (hold.heap_bytes() >= LARGE_HOLD_BYTES).then(|| self.dataset.clone());
+        let before = (hold.bytes() >= LARGE_HOLD_BYTES).then(|| self.dataset.clone());
         self.begin_command(Event::of_return(&hold.popped));
         for change in hold.undo(&self.dataset) {
             self.change(&hold.key, change);
@@ -333,7 +379,7 @@ impl Workspace {
         Savepoint {
             effects: self.effects.len(),
             effect_bytes: self.effect_bytes,
-            memory_bytes: self.dataset.memory_bytes(),
+            size: self.dataset.size(),
             messages: self.outputs.messages.len(),
         }
     }
@@ -347,6 +393,7 @@ impl Workspace {
 
         let (checkpoint, applied) = self.checkpoints.last().expect("the first checkpoint precedes every savepoint");
         self.dataset = checkpoint.clone();
+        self.decoded = None;
         for effect in &self.effects[*applied..] {
             self.dataset.apply(effect).expect("it has been applied before");
         }

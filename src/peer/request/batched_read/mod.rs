@@ -94,7 +94,7 @@ impl Requests {
         self.batched_reads.unsent.reads.reserve(keys.len());
 
         for (to, key) in parts.zip(keys) {
-            self.recent_reads.on_read(&key, &self.eviction_policy);
+            self.recent_reads.on_read(&key, |key| self.eviction_policy.covers(key));
             if let Ok(partition) = self.admit_key(cx.cluster, replica, &key, LookupHint::default())
                 && let Some(source) = self.source_of_value(cx, replica, partition)
                 && let Some(targets) = self.choose_targets(cx, partition, &key, source, majority(cx, partition))

@@ -1,6 +1,6 @@
 //! The commands that add, replace and delete elements.
 
-use super::{checked_index, clamped_range, indexes_from, length};
+use super::{checked_index, clamped_range, length, occurrences};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
@@ -50,7 +50,7 @@ pub fn linsert(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
         _ => return Err(syntax_error()),
     };
     let Some(list) = workspace.get(&args[1], Value::as_list)? else { return Ok(Response::Integer(0)) };
-    let Some(pivot) = list.iter().position(|element| *element == args[3]) else { return Ok(Response::Integer(-1)) };
+    let Some(pivot) = list.iter().position(|element| element == args[3]) else { return Ok(Response::Integer(-1)) };
 
     workspace.change(&args[1], KeyChange::Insert { index: pivot + offset, elements: vec![args[4].clone()] });
     length(workspace, &args[1]).map(Response::count)
@@ -74,7 +74,7 @@ pub fn lrem(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 
     let end = if count < 0 { End::Right } else { End::Left };
     let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-    let mut matches = Vec::from_iter(indexes_from(end, list.len()).filter(|index| *list.at(*index) == args[3]).take(limit));
+    let mut matches = Vec::from_iter(occurrences(list, &args[3], end, usize::MAX).take(limit));
 
     // From the right, so that the other indexes stay valid.
     matches.sort_unstable();

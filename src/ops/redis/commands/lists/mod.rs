@@ -34,7 +34,9 @@ fn clamped_range(first: i64, last: i64, len: usize) -> Range<usize> {
     start as usize..end as usize
 }
 
-/// All indexes, beginning at one end.
-fn indexes_from(end: End, len: usize) -> impl Iterator<Item = usize> {
-    (0..len).map(move |distance| if end == End::Left { distance } else { len - 1 - distance })
+/// The indexes at which a list has an element, among the `compared_max` that are nearest to one end.
+fn occurrences<'a>(list: &'a List, wanted: &'a [u8], end: End, compared_max: usize) -> impl Iterator<Item = usize> + 'a {
+    let mut elements = list.iter().enumerate();
+    let from_end = std::iter::from_fn(move || if end == End::Left { elements.next() } else { elements.next_back() });
+    from_end.take(compared_max).filter(move |(_, element)| element == wanted).map(|(index, _)| index)
 }

@@ -22,7 +22,7 @@ fn take(workspace: &mut Workspace, key: &Bytes, end: End, count: usize) -> Resul
     let count = count.min(list.len());
     let index = end.index(list.len() - count);
 
-    let mut replies = Vec::from_iter(list.range(index..index + count).cloned().map(Response::Bulk));
+    let mut replies = Vec::from_iter(list.range(index..index + count).map(Response::Bulk));
     if end == End::Right {
         replies.reverse();
     }
@@ -56,7 +56,7 @@ fn pop_first(workspace: &mut Workspace, pop: MultiPop<'_, End>, reply: fn(Vec<Re
 fn move_element(workspace: &mut Workspace, source: &Bytes, target: &Bytes, from: End, to: End) -> CommandResult {
     let Some(list) = workspace.get(source, Value::as_list)? else { return Ok(Response::Null) };
     let index = from.index(list.len() - 1);
-    let element = list.at(index).clone();
+    let element = list.at(index);
 
     // It is inserted first, so that the rotation of a single element keeps the key's expiry.
     let target_index = to.index(length(workspace, target)?);

@@ -1,6 +1,6 @@
 //! The commands that read a list.
 
-use super::{checked_index, clamped_range, indexes_from, length};
+use super::{checked_index, clamped_range, length, occurrences};
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
@@ -16,7 +16,7 @@ pub fn llen(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 pub fn lindex(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let Some(list) = workspace.get(&args[1], Value::as_list)? else { return Ok(Response::Null) };
     let index = checked_index(parse_integer(&args[2])?, list.len());
-    Ok(index.map_or(Response::Null, |index| Response::Bulk(list.at(index).clone())))
+    Ok(index.map_or(Response::Null, |index| Response::Bulk(list.at(index))))
 }
 
 /// `LRANGE key start stop`.
@@ -26,7 +26,7 @@ pub fn lrange(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 
     let list = workspace.get(&args[1], Value::as_list)?;
     let elements = list.into_iter().flat_map(|list| list.range(clamped_range(first, last, list.len())));
-    Ok(Response::Array(elements.cloned().map(Response::Bulk).collect()))
+    Ok(Response::Array(elements.map(Response::Bulk).collect()))
 }
 
 /// The options of LPOS.
@@ -63,9 +63,8 @@ pub fn lpos(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let Search { rank, count, compared_max } = Search::parse(&args[3..])?;
     let list = workspace.get(&args[1], Value::as_list)?.cloned().unwrap_or_default();
 
-    let compared = indexes_from(if rank < 0 { End::Right } else { End::Left }, list.len()).take(compared_max);
-    let mut matches =
-        compared.filter(|index| *list.at(*index) == args[2]).skip(rank.unsigned_abs() as usize - 1).map(Response::count);
+    let end = if rank < 0 { End::Right } else { End::Left };
+    let mut matches = occurrences(&list, &args[2], end, compared_max).skip(rank.unsigned_abs() as usize - 1).map(Response::count);
     Ok(match count {
         Some(count) => Response::Array(matches.take(count).collect()),
         None => matches.next().unwrap_or(Response::Null),

@@ -49,7 +49,7 @@ impl<'a> Claim<'a> {
         let (stream, group) = self.group.find(workspace)?;
         let fields = stream.entries.get(&id);
 
-        let earlier_count = match (group.pending.get(&id), fields) {
+        let earlier_count = match (group.pending.get(&id), &fields) {
             (Some(earlier), Some(_)) if workspace.time_ms().saturating_sub(earlier.time_ms) >= self.idle_ms_min => earlier.count,
             (None, Some(_)) if self.is_forced => 1,
             (Some(_), None) => {
@@ -131,7 +131,7 @@ pub fn xautoclaim(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     }
 
     let (_, group) = claim.group.find(workspace)?;
-    let mut pending = group.pending.between(first, StreamId::MAX).map(|(id, _)| *id);
+    let mut pending = group.pending.between(first, StreamId::MAX).map(|(id, _)| id);
     for id in pending.by_ref().take(count.saturating_mul(AUTOCLAIM_ATTEMPTS)) {
         claim.try_entry(workspace, id)?;
         if claim.claimed.len() + claim.deleted.len() == count {

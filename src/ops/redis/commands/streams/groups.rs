@@ -109,7 +109,7 @@ pub fn xack(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let stream = workspace.get(&args[1], Value::as_stream)?;
     let Some(group) = stream.and_then(|stream| stream.groups.get(&args[2])) else { return Ok(Response::Integer(0)) };
     let mut ids: BTreeSet<StreamId> = args[3..].iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
-    ids.retain(|id| group.pending.get(id).is_some());
+    ids.retain(|id| group.pending.contains(id));
 
     for id in &ids {
         change(workspace, &args[1], StreamChange::RemovePending { group: args[2].clone(), id: *id });
@@ -138,18 +138,18 @@ pub fn xpending(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
             .then(|| Response::Array(vec![id_reply(id), consumer, number_reply(idle_ms), number_reply(delivery.count)]))
     };
     Ok(Response::Array(match range.get(3) {
-        Some(consumer) => group.pending_of(consumer, first, last).filter_map(|(id, it)| describe(id, it)).take(count).collect(),
-        None => group.pending.between(first, last).filter_map(|(id, it)| describe(*id, it)).take(count).collect(),
+        Some(consumer) => group.pending_of(consumer, first, last).filter_map(|(id, it)| describe(id, &it)).take(count).collect(),
+        None => group.pending.between(first, last).filter_map(|(id, it)| describe(id, &it)).take(count).collect(),
     }))
 }
 
 fn pending_summary(Group { pending, consumers, .. }: &Group) -> Response {
-    let Some(((first, _), (last, _))) = pending.iter().next().zip(pending.iter().next_back()) else {
+    let Some((first, last)) = pending.keys().next().zip(pending.last_key()) else {
         return Response::Array(vec![Response::Integer(0), Response::Null, Response::Null, Response::NullArray]);
     };
 
     let counts = consumers.iter().filter(|(_, consumer)| !consumer.pending.is_empty()).map(|(name, consumer)| {
         Response::Array(vec![Response::Bulk(name.clone()), Response::Bulk(consumer.pending.len().to_string().into())])
     });
-    Response::Array(vec![Response::count(pending.len()), id_reply(*first), id_reply(*last), Response::Array(counts.collect())])
+    Response::Array(vec![Response::count(pending.len()), id_reply(first), id_reply(last), Response::Array(counts.collect())])
 }

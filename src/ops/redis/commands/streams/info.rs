@@ -59,7 +59,7 @@ fn progress(stream: &Stream, Group { cursor, .. }: &Group) -> [Property; 3] {
 }
 
 fn summary(stream: &Stream) -> Response {
-    let reply = |entry: Option<&(StreamId, Fields)>| entry.map_or(Response::Null, |(id, fields)| entry_reply(*id, Some(fields)));
+    let reply = |entry: Option<(StreamId, Fields)>| entry.map_or(Response::Null, |(id, fields)| entry_reply(id, Some(fields)));
     let contents = [
         ("groups", Response::count(stream.groups.len())),
         ("first-entry", reply(stream.entries.iter().next())),
@@ -75,7 +75,7 @@ fn groups(stream: &Stream) -> Response {
             ("consumers", Response::count(group.consumers.len())),
             ("pending", Response::count(group.pending.len())),
         ];
-        map(&[&counts, &progress(stream, group)])
+        map(&[&counts, &progress(stream, &group)])
     });
     Response::Array(groups.collect())
 }
@@ -94,7 +94,7 @@ fn consumers(group: &Group, time_ms: u64) -> Response {
 fn full(stream: &Stream, count: usize) -> Response {
     let entries = entry_replies(stream.entries.iter().take(count));
     let groups = stream.groups.iter().map(|(name, group)| {
-        map(&[&[("name", Response::Bulk(name.clone()))], &progress(stream, group), &deliveries(group, count)])
+        map(&[&[("name", Response::Bulk(name.clone()))], &progress(stream, &group), &deliveries(&group, count)])
     });
     map(&[&totals(stream), &[("entries", Response::Array(entries)), ("groups", Response::Array(groups.collect()))]])
 }
@@ -102,11 +102,11 @@ fn full(stream: &Stream, count: usize) -> Response {
 fn deliveries(group: &Group, count: usize) -> [Property; 3] {
     let pending = group.pending.iter().take(count).map(|(id, delivery)| {
         let consumer = Response::Bulk(delivery.consumer.clone());
-        Response::Array(vec![id_reply(*id), consumer, number_reply(delivery.time_ms), number_reply(delivery.count)])
+        Response::Array(vec![id_reply(id), consumer, number_reply(delivery.time_ms), number_reply(delivery.count)])
     });
 
     let consumers = group.consumers.iter().map(|(name, consumer)| {
-        let own = group.pending_of(name, StreamId::MIN, StreamId::MAX).take(count).map(|(id, delivery)| {
+        let own = group.pending_of(&name, StreamId::MIN, StreamId::MAX).take(count).map(|(id, delivery)| {
             Response::Array(vec![id_reply(id), number_reply(delivery.time_ms), number_reply(delivery.count)])
         });
         map(&[&[

@@ -4,7 +4,7 @@ use crate::serial::stream::{Cursor, Stream, StreamId};
 
 impl Stream {
     pub(super) fn first_id(&self) -> StreamId {
-        self.entries.iter().next().map_or(StreamId::MIN, |(id, _)| *id)
+        self.entries.keys().next().unwrap_or(StreamId::MIN)
     }
 
     /// The cursor of a group once it has read the next entry.

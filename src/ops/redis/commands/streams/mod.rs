@@ -37,7 +37,7 @@ impl GroupName<'_> {
     /// Returns clones, so that the caller can write while it reads them.
     fn find(self, workspace: &mut Workspace) -> Result<(Stream, Group), Response> {
         let stream = workspace.get(self.key, Value::as_stream)?;
-        stream.and_then(|stream| Some((stream.clone(), stream.groups.get(self.name)?.clone()))).ok_or_else(|| {
+        stream.and_then(|stream| Some((stream.clone(), stream.groups.get(self.name)?))).ok_or_else(|| {
             ErrorCode::NoGroup.reply(format!(
                 "No such key '{}' or consumer group '{}'",
                 excerpt(key_name(self.key)),
@@ -78,13 +78,13 @@ fn number_reply(number: u64) -> Response {
 }
 
 /// An entry that has been deleted has no fields.
-fn entry_reply(id: StreamId, fields: Option<&Fields>) -> Response {
-    let fields = fields.map_or(Response::NullArray, |fields| Response::Array(fields.iter().cloned().map(Response::Bulk).collect()));
+fn entry_reply(id: StreamId, fields: Option<Fields>) -> Response {
+    let fields = fields.map_or(Response::NullArray, |fields| Response::Array(fields.into_iter().map(Response::Bulk).collect()));
     Response::Array(vec![id_reply(id), fields])
 }
 
-fn entry_replies<'a>(entries: impl Iterator<Item = &'a (StreamId, Fields)>) -> Vec<Response> {
-    entries.map(|(id, fields)| entry_reply(*id, Some(fields))).collect()
+fn entry_replies(entries: impl Iterator<Item = (StreamId, Fields)>) -> Vec<Response> {
+    entries.map(|(id, fields)| entry_reply(id, Some(fields))).collect()
 }
 
 /// Limits the length of a name, since every pending entry copies its consumer's name, and every change its group's.

@@ -107,7 +107,7 @@ pub fn has_block_option(args: &[Bytes]) -> bool {
     ReadOptions::parse(args).is_ok_and(|options| options.wait.is_some())
 }
 
-fn entries_after(stream: &Stream, id: StreamId) -> impl Iterator<Item = &(StreamId, Fields)> {
+fn entries_after(stream: &Stream, id: StreamId) -> impl Iterator<Item = (StreamId, Fields)> {
     stream.entries.between(id, StreamId::MAX).skip_while(move |(other, _)| *other == id)
 }
 

@@ -83,7 +83,7 @@ impl Options {
         let excess = match self.threshold {
             None => 0,
             Some(Threshold::Length(length)) => entries.len().saturating_sub(length),
-            Some(Threshold::FirstId(first)) => entries.partition_point(|(id, _)| *id < first),
+            Some(Threshold::FirstId(first)) => entries.count_below(&first),
         };
         if !self.is_approximate {
             return excess;
@@ -160,7 +160,7 @@ pub fn xtrim(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 pub fn xdel(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let Some(stream) = workspace.get(&args[1], Value::as_stream)? else { return Ok(Response::Integer(0)) };
     let mut ids: BTreeSet<StreamId> = args[2..].iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
-    ids.retain(|id| stream.entries.get(id).is_some());
+    ids.retain(|id| stream.entries.contains(id));
 
     for id in &ids {
         change(workspace, &args[1], StreamChange::Remove(*id));
@@ -196,7 +196,7 @@ pub fn xsetid(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     if last_id < stream.history.max_deleted_id {
         return Err(Response::invalid("The ID specified in XSETID is smaller than current max_deleted_entry_id"));
     }
-    if stream.entries.iter().next_back().is_some_and(|(top, _)| last_id < *top) {
+    if stream.newest_entry().is_some_and(|top| last_id < top) {
         return Err(Response::invalid("The ID specified in XSETID is smaller than the target stream top item"));
     }
     if history.entries_added < stream.entries.len() as u64 {

@@ -1,9 +1,8 @@
 //! A bounded record of the keys that clients have read lately, at any member. Eviction takes those last.
 //!
-//! Any owner may evict a key, but only the peer that receives a read sees it. So each peer samples its reads, and sends their hashes
-//! to all members. An error in either direction only changes which key is evicted.
+//! Several peers may evict a key, but only the one that receives a read sees it. So each peer samples its reads, and sends their
+//! hashes to all members. An error in either direction only changes which key is evicted.
 
-use super::EvictionPolicy;
 use crate::broken::mutant;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
@@ -31,7 +30,7 @@ const KEYS_PER_WORD: usize = 8;
 
 /// Times are monotonic milliseconds. The default is the record of a peer without a cache, which stays empty.
 #[derive(Default, Debug)]
-pub(in crate::peer) struct RecentReads {
+pub(crate) struct RecentReads {
     /// How many more keys may be sampled, as of `refilled_ms`.
     allowance: usize,
     refilled_ms: u64,
@@ -47,6 +46,7 @@ pub(in crate::peer) struct RecentReads {
     previous: Filter,
     rotated_ms: u64,
     generation_keys: usize,
+    generation_keys_min: usize,
     /// The largest size of a filter.
     words_max: usize,
 }
@@ -69,27 +69,37 @@ impl RecentReads {
             previous: Filter { words: vec![0; words], keys: 0 },
             rotated_ms: now_ms,
             generation_keys: GENERATION_KEYS_MIN,
+            generation_keys_min: GENERATION_KEYS_MIN,
             words_max: words,
             ..RecentReads::default()
         }
     }
 
-    /// Notes a client's read.
+    pub fn with_generation_keys_min(self, generation_keys_min: usize) -> RecentReads {
+        RecentReads { generation_keys_min, ..self }
+    }
+
+    /// Notes the use of a key that every peer sees for itself.
+    pub fn on_write(&mut self, key: &[u8], now_ms: u64) {
+        self.insert(&(XxHash3_64::oneshot(key) as u32).to_be_bytes(), now_ms);
+    }
+
+    /// Notes a client's read, if `is_cached` holds for its key.
     #[inline]
-    pub fn on_read(&mut self, key: &[u8], policy: &EvictionPolicy) {
+    pub fn on_read(&mut self, key: &[u8], is_cached: impl FnOnce(&[u8]) -> bool) {
         if self.allowance > 0 {
-            self.sample(key, policy);
+            self.sample(key, is_cached);
         }
     }
 
-    fn sample(&mut self, key: &[u8], policy: &EvictionPolicy) {
+    fn sample(&mut self, key: &[u8], is_cached: impl FnOnce(&[u8]) -> bool) {
         let hash = XxHash3_64::oneshot(key);
         // The time varies the mapping, or one key could hide another for good.
         let bit = (hash.wrapping_mul(2 * self.cleared_ms + 1) >> (64 - SAMPLED_BITS_LOG2)) as usize;
         let word = &mut self.sampled[bit / 64];
         let mask = 1 << (bit % 64);
 
-        if *word & mask == 0 && policy.covers(key) {
+        if *word & mask == 0 && is_cached(key) {
             *word |= mask;
             self.allowance -= 1;
             self.unannounced.extend_from_slice(&(hash as u32).to_be_bytes());
@@ -116,7 +126,7 @@ impl RecentReads {
         }
         if now_ms >= self.cleared_ms + REPEAT_MS {
             let capacity = self.words_max * KEYS_PER_WORD;
-            self.generation_keys = (cache_keys() / CACHE_SHARE).min(capacity).max(GENERATION_KEYS_MIN);
+            self.generation_keys = (cache_keys() / CACHE_SHARE).min(capacity).max(self.generation_keys_min);
             self.sample_again(now_ms);
         }
         if now_ms >= self.rotated_ms + GENERATION_MS {
@@ -134,7 +144,7 @@ impl RecentReads {
     pub fn insert(&mut self, hashes: &[u8], now_ms: u64) {
         for hash in hashes.as_chunks().0 {
             // The cache may have outgrown the filter.
-            let capacity = (self.current.words.len() * KEYS_PER_WORD).max(GENERATION_KEYS_MIN);
+            let capacity = (self.current.words.len() * KEYS_PER_WORD).max(self.generation_keys_min);
             if self.current.keys >= self.generation_keys.min(capacity) {
                 self.rotate(now_ms);
             }
@@ -193,13 +203,12 @@ mod tests {
 
     #[test]
     fn a_key_in_use_outlasts_any_number_of_keys_that_are_read_once() {
-        let policy = EvictionPolicy { prefixes: vec!["".into()], ..EvictionPolicy::default() };
         let mut reader = RecentReads::new(128 << 20, 0);
         let mut owner = RecentReads::new(128 << 20, 0);
 
         for now_ms in 1_000..6_000 {
-            reader.on_read(b"hot", &policy);
-            (0..10).for_each(|number| reader.on_read(format!("{now_ms}:{number}").as_bytes(), &policy));
+            reader.on_read(b"hot", |_| true);
+            (0..10).for_each(|number| reader.on_read(format!("{now_ms}:{number}").as_bytes(), |_| true));
             if let Some(hashes) = reader.advance(now_ms, || 8_000) {
                 owner.insert(&hashes, now_ms);
             }

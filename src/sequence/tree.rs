@@ -1,0 +1,338 @@
+//! The B-tree of a sequence. All leaves have the same depth, and only the root may be empty.
+
+use super::leaf::{Leaf, WEIGHT_MAX};
+use super::memory::{Size, allocation_bytes};
+use super::reclaim;
+use super::record::{External, Reader, Writer};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A branch with more children is split. Tests use narrow branches, so that a few leaves make a deep tree.
+const CHILDREN_MAX: usize = if cfg!(test) { 8 } else { 32 };
+/// The estimate of unshared memory tests this many evenly spaced bytes.
+const SAMPLES_MAX: usize = 1_024;
+
+/// The `Packed::sort_prefix` of the items.
+pub(super) type PrefixOf = fn(Reader<'_>) -> u64;
+
+#[derive(Clone)]
+pub(super) struct Tree(Subtree);
+
+#[derive(Clone)]
+pub(super) struct Subtree {
+    summary: Summary,
+    pub node: Arc<Node>,
+}
+
+/// The facts that a parent keeps of each child.
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    pub len: usize,
+    pub size: Size,
+    /// `u64::MAX` if no item expires.
+    pub earliest_expiry_ms: u64,
+    /// The sort prefix of the first item. That of the root is not used.
+    first_prefix: u64,
+}
+
+#[derive(Clone)]
+pub(super) enum Node {
+    Leaf(Leaf),
+    Branch(Vec<Subtree>),
+}
+
+/// Where an edit adds to the sequence. A queue or a load grows at one end, and should leave full leaves behind.
+#[derive(Clone, Copy)]
+pub(super) enum Growth {
+    AtStart,
+    Inside,
+    AtEnd,
+}
+
+impl Tree {
+    pub fn of(leaf: Leaf) -> Tree {
+        Tree(Subtree::of(Node::Leaf(leaf), |_| 0))
+    }
+
+    #[inline]
+    pub fn summary(&self) -> &Summary {
+        &self.0.summary
+    }
+
+    #[inline]
+    pub fn as_leaf(&self) -> Option<&Leaf> {
+        if let Node::Leaf(leaf) = &*self.0.node { Some(leaf) } else { None }
+    }
+
+    pub fn into_root(self) -> Subtree {
+        self.0.clone()
+    }
+
+    /// The leaf that has an index, and the index within it.
+    pub fn leaf_at(&self, index: usize) -> (&Leaf, usize) {
+        self.0.leaf_at(index)
+    }
+
+    /// The last leaf whose first record satisfies `is_before`, or else the first leaf, and the number of records before it.
+    pub fn search(&self, prefix: Option<u64>, is_before: &dyn Fn(Reader<'_>) -> bool) -> (usize, &Leaf) {
+        let starts_before = |child: &Subtree| match prefix {
+            Some(prefix) if prefix != child.summary.first_prefix => child.summary.first_prefix < prefix,
+            _ => is_before(child.leaf_at(0).0.record(0)),
+        };
+
+        let mut skipped = 0;
+        let mut subtree = &self.0;
+        loop {
+            match &*subtree.node {
+                Node::Leaf(leaf) => return (skipped, leaf),
+                Node::Branch(children) => {
+                    let child = children[1..].partition_point(starts_before);
+                    skipped += children[..child].iter().map(|child| child.summary.len).sum::<usize>();
+                    subtree = &children[child];
+                }
+            }
+        }
+    }
+
+    pub fn expired(&self, time_ms: u64, count_max: usize) -> Vec<Reader<'_>> {
+        let has_expired = |record: &Reader<'_>| record.expiry_ms().is_some_and(|expiry_ms| expiry_ms <= time_ms);
+        let mut found = Vec::new();
+        let mut unvisited = vec![&self.0];
+        while found.len() < count_max
+            && let Some(subtree) = unvisited.pop()
+        {
+            if subtree.summary.earliest_expiry_ms > time_ms {
+                continue;
+            }
+            match &*subtree.node {
+                Node::Leaf(leaf) => found.extend(leaf.records().filter(has_expired).take(count_max - found.len())),
+                Node::Branch(children) => unvisited.extend(children.iter().rev()),
+            }
+        }
+        found
+    }
+
+    pub fn unshared_bytes(&self) -> usize {
+        let total = self.summary().size.memory_bytes;
+        let samples = total.div_ceil(WEIGHT_MAX).min(SAMPLES_MAX);
+        let stride = total / samples;
+        stride * (0..samples).filter(|sample| self.0.is_unshared_at(sample * stride + stride / 2)).count()
+    }
+
+    pub fn insert(&mut self, index: usize, mut records: Writer, prefix_of: PrefixOf) {
+        let growth = match index {
+            _ if index == self.summary().len => Growth::AtEnd,
+            0 => Growth::AtStart,
+            _ => Growth::Inside,
+        };
+        self.edit(index, growth, prefix_of, &mut |leaf, offset| leaf.insert(offset, &mut records));
+    }
+
+    pub fn remove(&mut self, indexes: Range<usize>, prefix_of: PrefixOf) {
+        assert!(indexes.end <= self.summary().len, "the range is within the sequence");
+        let mut remaining = indexes.len();
+        while remaining > 0 {
+            self.edit(indexes.start, Growth::Inside, prefix_of, &mut |leaf, offset| {
+                let count = remaining.min(leaf.len() - offset);
+                leaf.remove(offset..offset + count);
+                remaining -= count;
+            });
+        }
+    }
+
+    /// Changes the leaf that has an index, and rebalances the tree. `change` also gets the index within that leaf.
+    pub fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf, usize)) {
+        self.0.edit(index, growth, prefix_of, change);
+
+        while self.0.node.is_overfull() {
+            let mut children = vec![self.0.clone()];
+            split_if_overfull(&mut children, 0, growth, prefix_of);
+            self.0 = Subtree::of(Node::Branch(children), prefix_of);
+        }
+        while let Node::Branch(children) = &*self.0.node
+            && let [only] = &children[..]
+        {
+            self.0 = only.clone();
+        }
+    }
+}
+
+impl Drop for Tree {
+    fn drop(&mut self) {
+        if self.summary().size.memory_bytes >= reclaim::TREE_BYTES_MIN
+            && let Some(Node::Branch(children)) = Arc::get_mut(&mut self.0.node)
+        {
+            reclaim::free(std::mem::take(children));
+        }
+    }
+}
+
+impl Subtree {
+    fn of(node: Node, prefix_of: PrefixOf) -> Subtree {
+        Subtree { summary: node.summarize(prefix_of), node: Arc::new(node) }
+    }
+
+    fn leaf_at(&self, index: usize) -> (&Leaf, usize) {
+        match &*self.node {
+            Node::Leaf(leaf) => (leaf, index),
+            Node::Branch(children) => {
+                let (child, offset) = locate(children, index);
+                children[child].leaf_at(offset)
+            }
+        }
+    }
+
+    /// True if no other tree has the byte at this offset in the subtree's memory.
+    fn is_unshared_at(&self, mut offset: usize) -> bool {
+        if Arc::strong_count(&self.node) > 1 {
+            return false;
+        }
+
+        let mut covers_offset = |size: Size| {
+            let is_inside = offset < size.memory_bytes;
+            if !is_inside {
+                offset -= size.memory_bytes;
+            }
+            is_inside
+        };
+        match &*self.node {
+            Node::Branch(children) => {
+                children.iter().find(|child| covers_offset(child.summary.size)).is_none_or(|child| child.is_unshared_at(offset))
+            }
+            Node::Leaf(leaf) => match leaf.externals.iter().find(|external| covers_offset(external.size())) {
+                Some(External::String(string) | External::Alias(string)) => string.is_unique(),
+                Some(External::Tree(tree)) => tree.0.is_unshared_at(offset),
+                None => true,
+            },
+        }
+    }
+
+    /// Changes the node, which is copied first if it is shared.
+    fn modify<R>(&mut self, prefix_of: PrefixOf, change: impl FnOnce(&mut Node) -> R) -> R {
+        let result = change(Arc::make_mut(&mut self.node));
+        self.summary = self.node.summarize(prefix_of);
+        result
+    }
+
+    fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf, usize)) {
+        self.modify(prefix_of, |node| match node {
+            Node::Leaf(leaf) => change(leaf, index),
+            Node::Branch(children) => {
+                let (child, offset) = locate(children, index);
+                let old_weight = children[child].node.weight();
+                children[child].edit(offset, growth, prefix_of, change);
+
+                if children[child].node.weight() < old_weight {
+                    merge_if_sparse(children, child, prefix_of);
+                } else {
+                    split_if_overfull(children, child, growth, prefix_of);
+                }
+            }
+        });
+    }
+}
+
+impl Node {
+    fn summarize(&self, prefix_of: PrefixOf) -> Summary {
+        // An `Arc` has two reference counts.
+        let node_bytes = allocation_bytes(2 * size_of::<usize>() + size_of::<Node>());
+        match self {
+            Node::Leaf(leaf) => {
+                let (size, earliest_expiry_ms) = leaf.summarize();
+                let first_prefix = leaf.records().next().map_or(0, prefix_of);
+                Summary { len: leaf.len(), size: size + Size::overhead(node_bytes), earliest_expiry_ms, first_prefix }
+            }
+            Node::Branch(children) => {
+                let size = Size::overhead(node_bytes + allocation_bytes(size_of_val(&children[..])));
+                let first_prefix = children.first().map_or(0, |child| child.summary.first_prefix);
+                let mut total = Summary { len: 0, size, earliest_expiry_ms: u64::MAX, first_prefix };
+                for Subtree { summary, .. } in children {
+                    total.len += summary.len;
+                    total.size = total.size + summary.size;
+                    total.earliest_expiry_ms = total.earliest_expiry_ms.min(summary.earliest_expiry_ms);
+                }
+                total
+            }
+        }
+    }
+
+    /// How full the node is, out of [`WEIGHT_MAX`].
+    fn weight(&self) -> usize {
+        match self {
+            Node::Leaf(leaf) => leaf.weight(),
+            Node::Branch(children) => children.len() * (WEIGHT_MAX / CHILDREN_MAX),
+        }
+    }
+
+    fn is_overfull(&self) -> bool {
+        self.weight() > WEIGHT_MAX && !matches!(self, Node::Leaf(leaf) if leaf.len() == 1)
+    }
+
+    /// Removes and returns the upper part.
+    fn split(&mut self, growth: Growth) -> Node {
+        match self {
+            Node::Leaf(leaf) => {
+                let index = match growth {
+                    Growth::AtStart => leaf.len() - leaf.count_trailing(WEIGHT_MAX),
+                    Growth::Inside => leaf.count_leading(leaf.weight() / 2),
+                    Growth::AtEnd => leaf.count_leading(WEIGHT_MAX),
+                };
+                Node::Leaf(leaf.split_off(index.clamp(1, leaf.len() - 1)))
+            }
+            Node::Branch(children) => {
+                let upper = children.split_off(children.len() / 2);
+                children.shrink_to_fit();
+                Node::Branch(upper)
+            }
+        }
+    }
+
+    fn append(&mut self, sibling: Node) {
+        match (self, sibling) {
+            (Node::Leaf(leaf), Node::Leaf(next)) => leaf.append(next),
+            (Node::Branch(children), Node::Branch(more)) => {
+                children.reserve_exact(more.len());
+                children.extend(more);
+            }
+            _ => unreachable!("siblings have the same height"),
+        }
+    }
+}
+
+/// The child that has an index, and the index within it. The end belongs to the last child.
+fn locate(children: &[Subtree], mut index: usize) -> (usize, usize) {
+    let mut child = 0;
+    while child + 1 < children.len() && index >= children[child].summary.len {
+        index -= children[child].summary.len;
+        child += 1;
+    }
+    (child, index)
+}
+
+fn split_if_overfull(children: &mut Vec<Subtree>, child: usize, growth: Growth, prefix_of: PrefixOf) {
+    while children[child].node.is_overfull() {
+        let upper = children[child].modify(prefix_of, |node| node.split(growth));
+        children.reserve_exact(1);
+        children.insert(child + 1, Subtree::of(upper, prefix_of));
+        split_if_overfull(children, child + 1, growth, prefix_of);
+    }
+}
+
+/// Each node has a fixed cost, so one that is less than half full joins a neighbour that has room to spare.
+fn merge_if_sparse(children: &mut Vec<Subtree>, child: usize, prefix_of: PrefixOf) {
+    if children[child].summary.len == 0 {
+        children.remove(child);
+        return;
+    }
+    if children[child].node.weight() >= WEIGHT_MAX / 2 {
+        return;
+    }
+
+    let fits_with_next = |left: &usize| {
+        children.get(left + 1).is_some_and(|right| children[*left].node.weight() + right.node.weight() <= WEIGHT_MAX / 8 * 7)
+    };
+    if let Some(left) = (child.saturating_sub(1)..=child).find(fits_with_next) {
+        let right = Arc::unwrap_or_clone(children.remove(left + 1).node);
+        children[left].modify(prefix_of, |node| node.append(right));
+    }
+}

@@ -1,0 +1,190 @@
+//! A persistent map in the order of the hashes of its names, so that a hash can serve as the cursor of a scan.
+
+use crate::sequence::{INLINE_NAME_BYTES_MAX, Iter, Packed, Reader, Sequence, Writer};
+use crate::vclock::sorted::{Ranking, Score};
+use crate::vclock::{PageRequest, member_position};
+use bytes::Bytes;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The keys of a database, or the members of a hash, set or sorted set.
+///
+/// No read depends on the order within a single leaf, so the ranking of a small sorted set can stand in for its members.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Members<V: MemberValue>(pub(super) Sequence<Member<V>>);
+
+#[derive(PartialEq, Debug)]
+pub(super) struct Member<V> {
+    pub name: Bytes,
+    pub value: V,
+}
+
+pub(crate) trait MemberValue: Packed + Clone {
+    /// True if the members are an index of another sequence, which counts the memory of their long names.
+    const SHARES_NAME: bool = false;
+}
+
+impl MemberValue for () {}
+
+impl MemberValue for Bytes {}
+
+impl MemberValue for Score {
+    const SHARES_NAME: bool = true;
+}
+
+impl<V: MemberValue> Members<V> {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn find(&self, name: &[u8]) -> Option<(usize, Reader<'_>)> {
+        let position = member_position(name);
+        self.0.find(Some(position), &|record| compare(record, position, name).is_le(), |mut record| record.slice() == name)
+    }
+
+    pub fn contains(&self, name: &[u8]) -> bool {
+        self.find(name).is_some()
+    }
+
+    pub fn get(&self, name: &[u8]) -> Option<V> {
+        self.find(name).map(|(_, record)| value_of(record))
+    }
+
+    pub fn range(&self, indexes: Range<usize>) -> Iter<'_, (Bytes, V)> {
+        self.0.range_as(indexes)
+    }
+
+    pub fn iter(&self) -> Iter<'_, (Bytes, V)> {
+        self.range(0..self.len())
+    }
+
+    /// The members of a page, and its last position. Members with the same position share a page.
+    pub fn page(&self, page: PageRequest) -> (Vec<(Bytes, V)>, u64) {
+        let sorted = if self.0.is_one_leaf() { &Members::from_iter(self.iter()) } else { self };
+        let (indexes, last) = sorted.indexes_of(page);
+        (sorted.range(indexes).collect(), last)
+    }
+
+    /// The indexes of a page's members, and its last position. Requires: this is not the view of a ranking.
+    pub(super) fn indexes_of(&self, page: PageRequest) -> (Range<usize>, u64) {
+        let count_below = |position| self.0.rank(Some(position), &|record| position_of(record) < position);
+        let start = count_below(page.from);
+        let end = start + page.members.max(1) as usize;
+        if end >= self.len() {
+            return (start..self.len(), u64::MAX);
+        }
+
+        let last = member_position(&self.0.at(end - 1).name);
+        (start..count_below(last + 1), last)
+    }
+
+    pub(super) fn insert(&mut self, name: Bytes, value: V) {
+        match self.find(&name) {
+            Some((index, _)) => self.0.update(index, |member| *member = Member { name, value }),
+            None => self.insert_new(name, value),
+        }
+    }
+
+    /// Requires: the name is missing.
+    pub(super) fn insert_new(&mut self, name: Bytes, value: V) {
+        let position = member_position(&name);
+        let index = self.0.rank(Some(position), &|record| compare(record, position, &name).is_lt());
+        self.0.insert(index, &Member { name, value });
+    }
+
+    pub(super) fn insert_all(&mut self, members: impl ExactSizeIterator<Item = (Bytes, V)>) {
+        if self.len() == 0 && members.len() > 1 {
+            *self = members.collect();
+        } else {
+            members.for_each(|(name, value)| self.insert(name, value));
+        }
+    }
+
+    /// `None` if the name is missing.
+    pub(super) fn update<R>(&mut self, name: &[u8], change: impl FnOnce(&mut V) -> R) -> Option<R> {
+        let (index, _) = self.find(name)?;
+        Some(self.0.update(index, |member| change(&mut member.value)))
+    }
+
+    pub(super) fn remove(&mut self, name: &[u8]) -> Option<V> {
+        let (index, record) = self.find(name)?;
+        let value = value_of(record);
+        self.0.remove(index..index + 1);
+        Some(value)
+    }
+}
+
+impl Members<Score> {
+    /// A view that must not be changed. Requires: the ranking is one leaf.
+    pub(super) fn view_of(ranking: &Ranking) -> Members<Score> {
+        Members(ranking.view_as())
+    }
+}
+
+fn position_of(mut record: Reader<'_>) -> u64 {
+    let name = record.slice();
+    if name.len() > INLINE_NAME_BYTES_MAX { record.last_fixed() } else { member_position(name) }
+}
+
+fn compare(mut record: Reader<'_>, position: u64, name: &[u8]) -> Ordering {
+    position_of(record).cmp(&position).then_with(|| record.slice().cmp(name))
+}
+
+fn value_of<V: Packed>(mut record: Reader<'_>) -> V {
+    record.slice();
+    record.read()
+}
+
+/// The record of a long name ends with its position, so that a search need not hash it.
+impl<V: MemberValue> Packed for Member<V> {
+    fn pack(&self, writer: &mut Writer) {
+        if V::SHARES_NAME {
+            writer.alias(&self.name);
+        } else {
+            writer.name(&self.name);
+        }
+
+        self.value.pack(writer);
+        if self.name.len() > INLINE_NAME_BYTES_MAX {
+            writer.fixed(member_position(&self.name));
+        }
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Member<V> {
+        Member { name: reader.read(), value: reader.read() }
+    }
+
+    fn expiry_ms(&self) -> Option<u64> {
+        self.value.expiry_ms()
+    }
+
+    fn sort_prefix(record: Reader<'_>) -> u64 {
+        position_of(record)
+    }
+}
+
+impl<V: MemberValue> Packed for Members<V> {
+    fn pack(&self, writer: &mut Writer) {
+        self.0.pack(writer);
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Members<V> {
+        Members(reader.read())
+    }
+}
+
+/// The last value of each name is kept.
+impl<V: MemberValue> FromIterator<(Bytes, V)> for Members<V> {
+    fn from_iter<I: IntoIterator<Item = (Bytes, V)>>(members: I) -> Members<V> {
+        let mut sorted = BTreeMap::new();
+        sorted.extend(members.into_iter().map(|(name, value)| ((member_position(&name), name), value)));
+        Members(sorted.into_iter().map(|((_, name), value)| Member { name, value }).collect())
+    }
+}
+
+impl<V: MemberValue> Default for Members<V> {
+    fn default() -> Members<V> {
+        Members(Sequence::default())
+    }
+}
