@@ -817,6 +817,18 @@ rules! {
     ConfirmationPassesRecord("confirmation_passes_record", "ops", Gate),
     /// A delivered pop returns to its queue while its confirmation waits.
     WaitingHoldTimesOut("waiting_hold_times_out", "ops", Gate),
+    /// A writer fills the serial databases beyond the limit of a smaller peer.
+    SmallerPeerIgnored("smaller_peer_ignored", "ops", Gate),
+    /// A serial key is evicted for what it was before its batch, although that has removed its TTL.
+    VictimTestedBeforeBatch("victim_tested_before_batch", "ops", Gate),
+    /// A serial key is evicted with its held pop.
+    HeldKeyEvicted("held_key_evicted", "ops", Gate),
+    /// A serial key with a short TTL is evicted from a scope without a prefix.
+    JobLockEvicted("job_lock_evicted", "ops", Gate),
+    /// A serial write gets `-OOM` although eviction could make room for it.
+    RefusedBeforeEviction("refused_before_eviction", "ops", Gate),
+    /// The peer that evicts serial keys does not learn of the reads at the others.
+    SerialReadsUnannounced("serial_reads_unannounced", "ops", Gate),
     /// A peer that is behind replaces a journal's snapshot with its own.
     OlderSnapshotAdopted("older_snapshot_adopted", "ops", Gate),
     /// Entries are deleted before the snapshot that replaces them is complete.

@@ -6,6 +6,7 @@ use crate::message::DatabaseId;
 use crate::message::channel::{ChannelCall, Topic};
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::ops::redis::{self, Policy, Quorums, RedisBackend, SerialDatabases, notice_channel};
+use crate::sequence::reclaim::Reclaimer;
 use crate::server::{Ability, LocalClient, Obstacle};
 use futures_util::future::{join, join_all};
 use std::convert::Infallible;
@@ -42,6 +43,7 @@ pub(super) async fn serve(
                 () = run_sequencers(&served, &backend, &shared) => {}
                 never = receive_notices(&served, &backend) => match never {},
                 never = load(&served, &backend) => match never {},
+                never = free_large_values() => match never {},
                 () = running.closed() => {}
             }
         });
@@ -55,7 +57,7 @@ pub(super) async fn serve(
     };
     let (_guard, ()) = tokio::select! {
         ended = join(stopping, connections) => ended,
-        never = databases.renew_holds(&client) => match never {},
+        never = databases.send_reports(&client) => match never {},
     };
     databases.stop();
     _ = ended.await;
@@ -70,6 +72,15 @@ async fn run_sequencers(databases: &Arc<SerialDatabases>, client: &LocalClient, 
         spawn_local(async move { databases.serve_with_clock(database, client, shared, Rc::new(ThreadClock::new(None))).await })
     });
     join_all(tasks).await;
+}
+
+/// Frees deleted keys and flushed databases between the steps of the sequencers.
+async fn free_large_values() -> Infallible {
+    let reclaimer = Reclaimer::for_this_thread();
+    loop {
+        poll_fn(|context| reclaimer.poll_step(context)).await;
+        tokio::task::yield_now().await;
+    }
 }
 
 /// Loads the databases as soon as the peer reaches its cluster, so that no client waits for that.

@@ -31,15 +31,19 @@ pub(crate) struct Compactor {
     unchanged_since: Duration,
     /// The floor that each snapshot allows, and the monotonic time from which it does.
     trims: VecDeque<(Duration, Floor)>,
+    /// The greatest size of the dataset since this peer last wrote a snapshot, in bytes.
+    peak_bytes: Option<u64>,
 }
 
 impl Compactor {
     /// Does the work that is due. `copy` must have only committed entries. `damaged` is a snapshot that another peer cannot use.
+    /// `on_part` is that of [`Journal::upload`].
     pub async fn step(
         &mut self,
         journal: &Journal<'_, impl Backend>,
         copy: Replay,
         damaged: Option<Snapshot>,
+        on_part: impl AsyncFnMut(usize),
     ) -> Result<(), RequestError> {
         let runtime = journal.backend.runtime();
 
@@ -51,9 +55,14 @@ impl Compactor {
             self.trims.pop_front();
         }
 
+        // A snapshot repeats a key in each of its changes, so even a new one can be several times as large as its dataset.
+        let memory_bytes = memory_bytes_of(&copy.dataset);
+        self.peak_bytes = self.peak_bytes.map(|peak_bytes| peak_bytes.max(memory_bytes));
+        let may_have_shrunk = self.peak_bytes.is_none_or(|peak_bytes| peak_bytes > 2 * memory_bytes);
+
         let is_due = |current: &Snapshot| {
             let can_rescue = copy.position() >= current.head.position && !copy.is_inside_record();
-            journal.needs_snapshot(current, &copy) || (damaged.as_ref() == Some(current) && can_rescue)
+            journal.needs_snapshot(current, &copy, may_have_shrunk) || (damaged.as_ref() == Some(current) && can_rescue)
         };
 
         // The known catalog may be older than the damaged snapshot.
@@ -71,10 +80,11 @@ impl Compactor {
         }
 
         mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
-        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset).await? else { return Ok(()) };
+        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, on_part).await? else { return Ok(()) };
         let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None, ..catalog };
         if journal.commit([journal.swap(JournalKey::Catalog, &catalog, &adopted)]).await? {
             self.record(journal, &adopted);
+            self.peak_bytes = Some(memory_bytes);
         }
         Ok(())
     }
@@ -94,9 +104,13 @@ impl Compactor {
     }
 }
 
+fn memory_bytes_of(dataset: &Dataset) -> u64 {
+    (dataset.memory_bytes() + dataset.held_bytes()) as u64
+}
+
 impl<B: Backend> Journal<'_, B> {
-    /// True if the entries since a snapshot outweigh the dataset, or the dataset has shrunk to a fraction of it.
-    fn needs_snapshot(&self, current: &Snapshot, copy: &Replay) -> bool {
+    /// True if the entries since a snapshot outweigh both it and the dataset, or the dataset has shrunk to a fraction of it.
+    fn needs_snapshot(&self, current: &Snapshot, copy: &Replay, may_have_shrunk: bool) -> bool {
         mutant!(
             OlderSnapshotAdopted,
             if copy.position() < current.head.position {
@@ -107,24 +121,27 @@ impl<B: Backend> Journal<'_, B> {
             return false;
         }
 
-        let memory_bytes = (copy.dataset.memory_bytes() + copy.dataset.held_bytes()) as u64;
+        let memory_bytes = memory_bytes_of(&copy.dataset);
         let bytes_min = self.settings.snapshot_bytes_min;
-        copy.head.weight.saturating_sub(current.head.weight) >= bytes_min.max(memory_bytes)
-            || current.bytes > 2 * memory_bytes + bytes_min
+        copy.head.weight.saturating_sub(current.head.weight) >= bytes_min.max(memory_bytes).max(current.bytes)
+            || (may_have_shrunk && current.bytes > 2 * memory_bytes + bytes_min)
     }
 
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
-    /// `None` if another upload has taken over.
-    pub(super) async fn upload(&self, catalog: &mut Catalog, dataset: Dataset) -> Result<Option<Snapshot>, RequestError> {
+    /// `None` if another upload has taken over. `on_part` gets the memory that the rest of the snapshot pins, in bytes.
+    pub(super) async fn upload(
+        &self,
+        catalog: &mut Catalog,
+        dataset: Dataset,
+        mut on_part: impl AsyncFnMut(usize),
+    ) -> Result<Option<Snapshot>, RequestError> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
         let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };
 
-        // The dataset would keep every value in memory that is replaced during the upload.
-        let parts = dataset.to_parts(self.settings.fragment_bytes);
-        drop(dataset);
-
-        for part in parts {
+        let mut parts = dataset.into_parts(self.settings.fragment_bytes);
+        while let Some(part) = parts.next() {
+            on_part(parts.pinned_bytes()).await;
             snapshot.bytes += part.len() as u64;
             let part_end = snapshot.parts.end.saturating_add(1);
             let next = Catalog {

@@ -67,7 +67,7 @@ impl<B: Backend> Journal<'_, B> {
         mutant!(EarlierCopyDropped, further = None);
         let dataset = further.unwrap_or(copy).dataset;
 
-        let Some(snapshot) = self.upload(&mut current, dataset).await? else { return Ok(()) };
+        let Some(snapshot) = self.upload(&mut current, dataset, async |_| {}).await? else { return Ok(()) };
         let result = self.restart_from(snapshot, head, current).await;
         if damage.is_some() && matches!(result, Ok(()) | Err(RequestError { kind: FailureKind::Unknown, .. })) {
             report_loss();

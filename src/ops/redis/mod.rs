@@ -50,7 +50,7 @@ pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};
 pub use session::script;
 pub(crate) use session::serial::{DatabaseUsage, Import, ImportedEntry, SerialUsage};
-pub use session::serial::{SerialDatabases, SerialSettings, notice_channel};
+pub use session::serial::{MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel};
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;
 pub(crate) use session::turn::Turn;

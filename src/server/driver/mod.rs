@@ -239,16 +239,18 @@ impl Driver {
             port.set_forwards_reads(self.peer.forwards_reads());
         }
         self.frontends.completions.flush();
-        self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys());
 
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
         let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
+        let room_given = |reserved| self.peer.store().memory_available_to(reserved);
         let serial =
-            self.frontends.serial_usage().map_or(0, |usage| usage.reserve(|used| self.peer.store().memory_available_to(used)));
-        self.peer.set_memory_overhead_with_buffers(limits::MEMORY_BYTES_BASELINE + eviction + connections + serial, buffers);
+            self.frontends.serial_usage().map(|usage| usage.reserve(self.peer.cluster_protocol(), room_given)).unwrap_or_default();
+        let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections + serial.lasting;
+        self.peer.set_memory_overhead_with_buffers(overhead, buffers + serial.overflow);
+        self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys() + serial.unused);
 
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;

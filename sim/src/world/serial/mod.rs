@@ -101,7 +101,8 @@ impl World {
         let journal = JournalSettings { fragment_bytes: 512, snapshot_bytes_min: 12 << 10, retention };
         let hold_timeout = Duration::from_micros(HOLD_TIMEOUT);
         let memory_bytes_max = self.plan.serial.memory_bytes_max.unwrap_or(1 << 30);
-        let databases = SerialDatabases::new(SerialSettings { memory_bytes_max, hold_timeout, journal });
+        let databases =
+            SerialDatabases::new(SerialSettings { hold_timeout, journal, ..SerialSettings::with_memory(memory_bytes_max) });
 
         let index = self.serial.ports.len();
         self.serial.ports.push(Port { node, incarnation: self.nodes[node].incarnation, databases: databases.clone() });
@@ -113,7 +114,7 @@ impl World {
             tokio::select! {
                 biased;
                 () = databases.serve(DatabaseId::DEFAULT, Frontend::new(task), shared) => {}
-                never = databases.renew_holds(&frontend) => match never {},
+                never = databases.send_reports(&frontend) => match never {},
             }
         };
         self.spawn_service(node, serve, move |world| {

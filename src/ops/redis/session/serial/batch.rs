@@ -1,12 +1,13 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
+use super::eviction::EvictionResult;
 use super::holds::{self, RETURNED_BYTES_MAX};
 use super::job_records::recorded_holds;
 use super::new_entries::NewEntries;
 use super::program::Runner;
 use super::reply_room::NoRoom;
 use super::request::{Program, Reply, Request};
-use super::room::{Purpose, Room, Shortage};
+use super::room::{Excess, Purpose, Room};
 use super::sequencer::Sequencer;
 use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
@@ -38,7 +39,7 @@ const TIME_MAX: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy)]
 pub(super) enum Scope<'a> {
     Requests,
-    /// Besides running requests, the batch deletes expired keys and ends holds.
+    /// Besides running requests, the batch deletes expired keys, ends holds and evicts.
     WithUpkeep,
     /// A request that would write gets this error, and blocked commands keep waiting.
     ReadsOnly(&'a RequestError),
@@ -67,6 +68,7 @@ pub(super) struct Results {
     /// The batch's position, if the next request of the queue has more jobs to return before it can be refused.
     pub deferred_refusal: Option<u64>,
     pub has_upkeep_left: bool,
+    pub eviction: EvictionResult,
 }
 
 /// The result of one request.
@@ -77,7 +79,13 @@ pub(super) struct RequestResult {
     pub hold: Option<HoldId>,
     pub has_effects: bool,
     pub lookups: Lookups,
-    /// The pops whose jobs the request would have recorded, had there been memory.
+    refusal: Option<Refusal>,
+}
+
+/// The details of a request whose data has no memory.
+struct Refusal {
+    excess: Excess,
+    /// The pops whose jobs the request would have recorded.
     unrecorded: Vec<HoldId>,
 }
 
@@ -95,7 +103,7 @@ impl RequestResult {
             hold: None,
             has_effects: false,
             lookups: Lookups::default(),
-            unrecorded: Vec::new(),
+            refusal: None,
         }
     }
 }
@@ -120,6 +128,7 @@ struct Builder<'a, B> {
 impl<B: RedisBackend> Sequencer<'_, B> {
     pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
         let mut workspace = Workspace::new(self.copy.dataset.clone(), time);
+        workspace.hits = self.evictor.has_cache().then(Vec::new);
         let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
         if let Scope::WithUpkeep = scope {
             workspace.sweep();
@@ -150,6 +159,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             if builder.is_full() {
                 break;
             }
+        }
+
+        self.record_use(&builder.workspace.borrow());
+        if let Scope::WithUpkeep = scope {
+            self.evict(&mut builder.workspace.borrow_mut(), &mut builder.results.eviction);
         }
 
         builder.make_record_unique();
@@ -213,11 +227,18 @@ impl<B: RedisBackend> Builder<'_, B> {
         let outcome = self.run(request).await.map_err(|no_room| request.reply_room.ask(no_room)).ok()?;
         let mut workspace = self.workspace.borrow_mut();
 
-        // The worker will confirm its pop after the refusal, so the job must have returned by then.
-        self.results.returned_pops += holds::undo(&mut workspace, &outcome.unrecorded);
-        if outcome.unrecorded.iter().any(|id| workspace.dataset().holds().get(id).is_some()) {
-            self.results.deferred_refusal = Some(self.next_hold.position);
-            return None;
+        if let Some(Refusal { excess, unrecorded }) = &outcome.refusal {
+            if excess.fits_at.is_some() && self.sequencer.may_await_eviction() {
+                self.results.eviction.awaited_total = excess.fits_at;
+                return None;
+            }
+
+            // The worker will confirm its pop after the refusal, so the job must have returned by then.
+            self.results.returned_pops += holds::undo(&mut workspace, unrecorded);
+            if unrecorded.iter().any(|id| workspace.dataset().holds().contains(id)) {
+                self.results.deferred_refusal = Some(self.next_hold.position);
+                return None;
+            }
         }
 
         mutant!(BatchHidesEntries, return Some(outcome));
@@ -302,9 +323,10 @@ impl<B: RedisBackend> Builder<'_, B> {
         };
 
         let purpose = self.purpose_of(request, &workspace, start);
-        if let Err((shortage, unrecorded)) = self.check_room(request, purpose, &workspace, start) {
+        if let Err(refusal) = self.check_room(request, purpose, &workspace, start) {
             workspace.roll_back(start);
-            return Ok(RequestResult { unrecorded, ..RequestResult::undone(ErrorCode::OutOfMemory.reply(shortage.advice())) });
+            let error = ErrorCode::OutOfMemory.reply(self.room.limit.shortage.advice());
+            return Ok(RequestResult { refusal: Some(refusal), ..RequestResult::undone(error) });
         }
 
         let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
@@ -322,21 +344,15 @@ impl<B: RedisBackend> Builder<'_, B> {
             request.reply_room.give_back();
         }
         self.next_hold.number += u64::from(hold.is_some());
-        Ok(RequestResult { reply: Reply { response, messages, charge }, wait, hold, has_effects, lookups, unrecorded: Vec::new() })
+        Ok(RequestResult { reply: Reply { response, messages, charge }, wait, hold, has_effects, lookups, refusal: None })
     }
 
-    /// Checks the memory of a request that has run since `start`. A refusal comes with the pops whose record the request is.
-    fn check_room(
-        &self,
-        request: &Request,
-        purpose: Purpose,
-        workspace: &Workspace,
-        start: Savepoint,
-    ) -> Result<(), (Shortage, Vec<HoldId>)> {
+    /// Checks the memory of a request that has run since `start`.
+    fn check_room(&self, request: &Request, purpose: Purpose, workspace: &Workspace, start: Savepoint) -> Result<(), Refusal> {
         let effects = &workspace.effects()[start.effects..];
         let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
-        let check = |purpose| room.check(purpose, start.memory_bytes, workspace.dataset().memory_bytes());
-        let Err(shortage) = check(purpose) else { return Ok(()) };
+        let check = |purpose| room.check(purpose, start.size, workspace.dataset().size());
+        let Err(excess) = check(purpose) else { return Ok(()) };
 
         // A single command with a job's id usually stores its result.
         let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());
@@ -345,13 +361,13 @@ impl<B: RedisBackend> Builder<'_, B> {
 
         // A push may also come from a producer that sends one job to several queues.
         let as_record = if effects.iter().any(Effect::enqueues) { Purpose::BesideHeldJobs } else { Purpose::TakesJob };
-        if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err((shortage, recorded)) }
+        if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err(Refusal { excess, unrecorded: recorded }) }
     }
 
     /// The purpose of a request that has run since `start`.
     fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
         let holds = workspace.dataset().holds();
-        let follows_own_pop = request.sender.last_hold().is_some_and(|id| holds.get(&id).is_some());
+        let follows_own_pop = request.sender.last_hold().is_some_and(|id| holds.contains(&id));
         let is_compound = request.is_compound();
         let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
         let may_record_job = is_compound && (!holds.is_empty() || expects_record());

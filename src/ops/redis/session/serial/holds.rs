@@ -43,14 +43,14 @@ impl Holds {
 
     /// Forgets the holds that have ended. One whose entry the copy may yet get is kept.
     pub fn prune(&mut self, copy: &Replay) {
-        self.fates.retain(|id, _| id.position >= copy.position() || copy.dataset.holds().get(id).is_some());
+        self.fates.retain(|id, _| id.position >= copy.position() || copy.dataset.holds().contains(id));
     }
 
     /// Gives up on the holds that have been unconfirmed for too long. Returns true if any hold has lasted since the last call, and
     /// can be ended. Younger ones are likely to end with some peer's next write.
     pub fn review(&mut self, dataset: &Dataset, now: Duration, timeout: Duration) -> bool {
         let earlier = std::mem::take(&mut self.first_seen);
-        self.first_seen = dataset.holds().iter().map(|(id, _)| (*id, earlier.get(id).copied().unwrap_or(now))).collect();
+        self.first_seen = dataset.holds().keys().map(|id| (id, earlier.get(&id).copied().unwrap_or(now))).collect();
 
         for (id, _) in self.first_seen.iter().filter(|(_, since)| now >= **since + timeout) {
             self.fates.entry(*id).or_insert(Fate::Undelivered);
@@ -75,14 +75,14 @@ impl Holds {
                     continue;
                 }
                 returned += 1;
-                workspace.return_popped(&hold.clone());
+                workspace.return_popped(&hold);
                 mutant!(ReturnKeepsHold, continue);
             }
 
             mutant!(
                 ConfirmsEarlierHolds,
-                for (earlier, _) in workspace.dataset().holds().clone().iter().filter(|(earlier, _)| earlier < id) {
-                    workspace.apply(Effect::Release(*earlier));
+                for earlier in workspace.dataset().holds().clone().keys().filter(|earlier| earlier < id) {
+                    workspace.apply(Effect::Release(earlier));
                 }
             );
             workspace.apply(Effect::Release(*id));

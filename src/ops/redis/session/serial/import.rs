@@ -10,10 +10,14 @@ use crate::message::journal_key::JournalKey;
 use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
+use crate::sequence::Size;
 use crate::serial::{self, Dataset, Head, Record};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::sync::Arc;
+
+/// The effects that create a value, each of which repeats its key, may take this many times its memory.
+const ENCODED_SIZE_FACTOR: usize = 2;
 
 /// An entry that a transaction appends to a journal.
 pub(crate) struct ImportedEntry {
@@ -102,14 +106,14 @@ impl Import {
 impl ImportedRecord {
     /// Fails unless the database has room for the record. This takes as long as applying the record does.
     pub fn check(mut self) -> Result<(), RequestError> {
-        let before = self.dataset.memory_bytes();
+        let before = self.dataset.size();
         let invalid = |error| RequestError::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
         let outdated = |_| RequestError::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
 
         let (_, effects) = Record::read(&self.encoded).map_err(invalid)?;
         for effect in effects {
             self.dataset.apply(&effect.map_err(invalid)?).map_err(outdated)?;
-            check_size(self.room, before, self.dataset.memory_bytes())?;
+            check_size(self.room, before, self.dataset.size())?;
         }
         Ok(())
     }
@@ -125,19 +129,24 @@ impl ImportedRecord {
         }
 
         // Every peer keeps the entries of an unfinished record in memory. At best, the record replaces the whole database.
-        check_size(self.room, self.dataset.memory_bytes(), self.encoded.len())?;
+        let encoded =
+            Size { memory_bytes: self.encoded.len() / ENCODED_SIZE_FACTOR, data_bytes: self.encoded.len() / ENCODED_SIZE_FACTOR };
+        check_size(self.room, self.dataset.size(), encoded)?;
         self.latest = (entry.position, self.encoded.len());
         self.encoded.extend_from_slice(entry.fragment.get(1..).unwrap_or_default());
         Ok(())
     }
 }
 
-fn check_size(room: Room, before: usize, after: usize) -> Result<(), RequestError> {
-    let Err(shortage) = room.check(Purpose::StoresData, before, after) else { return Ok(()) };
-    let mebibytes = room.available >> 20;
-    let message = match shortage {
+fn check_size(room: Room, before: Size, after: Size) -> Result<(), RequestError> {
+    if room.check(Purpose::StoresData, before, after).is_ok() {
+        return Ok(());
+    }
+
+    let mebibytes = room.limit.bytes >> 20;
+    let message = match room.limit.shortage {
         Shortage::SerialMemory => format!("the keys exceed the --serial-memory of {mebibytes}MiB: raise it, or delete keys"),
-        Shortage::PeerMemory => format!("the keys exceed the {mebibytes}MiB that the sharded port leaves: raise --memory"),
+        other => format!("the keys exceed the {mebibytes}MiB that the serial databases may take: {}", other.remedy()),
     };
 
     // After `OutOfMemory` the client would ask another peer, although every peer has to hold the keys.

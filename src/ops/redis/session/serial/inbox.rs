@@ -6,6 +6,7 @@ use super::request::Request;
 use crate::broken::mutant;
 use crate::ops::redis::receipt::Receipt;
 use crate::serial::HoldId;
+use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::task::AtomicWaker;
 use std::collections::BTreeSet;
@@ -33,6 +34,9 @@ pub(super) struct Mail {
     pub renewed: BTreeSet<HoldId>,
     /// The pops whose replies will never be written to their sockets.
     pub undelivered: Vec<HoldId>,
+    /// The hashes of cache keys that other peers have announced.
+    pub reads: Vec<Bytes>,
+    pub wants_eviction: bool,
     pub wants_refresh: bool,
     /// A refresh is answered once the copy has caught up or is found unreadable, and dropped if the journal does not respond.
     pub refreshes: Vec<oneshot::Sender<()>>,
@@ -67,6 +71,9 @@ impl Inbox {
         self.update(|mail| {
             if let Some(Report::Renewed(ids)) = notice.report {
                 mail.renewed.extend(ids);
+            } else if let Some(Report::Read(hashes)) = notice.report {
+                mail.reads.push(hashes);
+                mail.reads.truncate(NOTICES_MAX);
             } else if let Some(last) = mail.notices.get_mut(NOTICES_MAX - 1) {
                 // The journal may not have these yet.
                 last.delivered.extend(notice.delivered);

@@ -32,10 +32,9 @@ pub(super) fn recorded_holds(dataset: &Dataset, effects: &[Effect], accepts_id: 
 
     // A write to the queue itself adds a new job, which may be equal to a held one.
     let written_keys = BTreeSet::from_iter(effects.iter().flat_map(Effect::keys));
-    let holds_with = |matches: &dyn Fn(&Bytes) -> bool| {
-        let holds = dataset.holds().iter().filter(|(_, hold)| !written_keys.contains(&hold.key));
-        Vec::from_iter(holds.filter(|(_, hold)| has_job(&hold.popped, matches)))
-    };
+    let holds = Vec::from_iter(dataset.holds().iter().filter(|(_, hold)| !written_keys.contains(&hold.key)));
+    let holds_with =
+        |matches: &dyn Fn(&Bytes) -> bool| Vec::from_iter(holds.iter().filter(|(_, hold)| has_job(&hold.popped, matches)));
 
     let mut recorded = holds_with(&|job| is_stored_whole(job) || is_name(job));
     if accepts_id {

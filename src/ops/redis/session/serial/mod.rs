@@ -4,11 +4,15 @@
 //! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
 //! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`). Its `notifier` passes the
 //! journal's keyspace events to subscribers. `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
+//! The `budget` sets the memory limit, `room` applies it to each write, and `eviction` keeps caches below it.
 
 mod batch;
+mod budget;
 pub(super) mod client;
+mod compaction;
 mod condition;
 mod confirmations;
+mod eviction;
 mod holds;
 mod import;
 mod inbox;
@@ -19,8 +23,8 @@ mod notifier;
 mod outage;
 mod program;
 mod recovery;
-mod renewal;
 mod reply_room;
+mod reports;
 mod request;
 mod room;
 mod round;
@@ -30,6 +34,7 @@ mod usage;
 mod waiters;
 pub(super) mod watches;
 
+pub use eviction::{MaxmemoryPolicy, SerialEviction};
 pub(crate) use import::{Import, ImportedEntry};
 pub use notice::notice_channel;
 pub(crate) use usage::{DatabaseUsage, SerialUsage};
@@ -45,7 +50,7 @@ use crate::serial;
 use futures_channel::oneshot;
 use futures_util::future::join_all;
 use inbox::Inbox;
-use notice::Notice;
+use notice::{Notice, Report};
 use sequencer::Sequencer;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,10 +58,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The settings of one peer's serial databases.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct SerialSettings {
     /// For all databases together, in bytes.
     pub memory_bytes_max: usize,
+    /// The peer's memory in bytes, if the databases share it with the sharded port. In a cluster of protocol 8 they may then take
+    /// what is free, and `memory_bytes_max` does not apply.
+    pub shared_peer_bytes: Option<usize>,
+    /// The keys that may be evicted.
+    pub eviction: SerialEviction,
     /// Popped elements return to their key once they have been seen unconfirmed for this long.
     pub hold_timeout: Duration,
     /// The settings of the databases' journals.
@@ -68,6 +78,8 @@ impl SerialSettings {
     pub fn with_memory(memory_bytes_max: usize) -> SerialSettings {
         SerialSettings {
             memory_bytes_max,
+            shared_peer_bytes: None,
+            eviction: SerialEviction::default(),
             hold_timeout: Duration::from_millis(SERIAL_HOLD_MS),
             journal: JournalSettings::default(),
         }
@@ -76,7 +88,7 @@ impl SerialSettings {
 
 /// The serial databases of one peer, as all its threads see them.
 pub struct SerialDatabases {
-    settings: SerialSettings,
+    pub(crate) settings: SerialSettings,
     inboxes: [Arc<Inbox>; DatabaseId::COUNT],
     pub(crate) usage: Arc<SerialUsage>,
     is_peer_stopping: AtomicBool,
@@ -93,7 +105,7 @@ impl std::fmt::Debug for SerialDatabases {
 impl SerialDatabases {
     /// Creates the databases. Each answers requests while [`SerialDatabases::serve`] runs for it.
     pub fn new(settings: SerialSettings) -> Arc<SerialDatabases> {
-        let usage = Arc::new(SerialUsage::new(settings.memory_bytes_max));
+        let usage = Arc::new(SerialUsage::new(&settings));
         Arc::new(SerialDatabases {
             settings,
             inboxes: Default::default(),
@@ -120,9 +132,10 @@ impl SerialDatabases {
 
     /// Handles a message of the [`notice_channel`]. One of an unknown format is ignored, since notices only save time.
     pub fn on_notice(&self, payload: &[u8]) {
-        if let Ok(notice) = serial::decode::<Notice>(payload)
-            && let Some(inbox) = self.inboxes.get(notice.database)
-        {
+        let Ok(notice) = serial::decode::<Notice>(payload) else { return };
+        if let Some(Report::Limit(report)) = notice.report {
+            self.usage.on_limit_report(report);
+        } else if let Some(inbox) = self.inboxes.get(notice.database) {
             inbox.push_notice(notice);
         }
     }

@@ -32,12 +32,30 @@ pub(super) enum Report {
     Damaged(Snapshot),
     /// The pops whose confirmations wait at the sender. Their timeouts start again.
     Renewed(Vec<HoldId>),
+    /// The hashes of cache keys that clients have read at the sender.
+    Read(Bytes),
+    Limit(LimitReport),
+}
+
+/// The memory that all serial databases may take at one peer.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct LimitReport {
+    /// A random id of the peer's process.
+    pub sender: u64,
+    pub bytes: usize,
+    /// The further bytes that workers may use.
+    pub overdraft: usize,
 }
 
 impl Notice {
     /// A notice that only gives the head of the sender's copy.
     pub fn new(database: DatabaseId, head: Head) -> Notice {
         Notice { database: database.index(), head, entry: None, delivered: Vec::new(), report: None }
+    }
+
+    /// A notice that has only a report.
+    pub fn of_report(database: DatabaseId, report: Report) -> Notice {
+        Notice { report: Some(report), ..Notice::new(database, Head::default()) }
     }
 }
 
@@ -51,7 +69,7 @@ pub fn notice_channel() -> Bytes {
 pub(super) struct Outbox<'a>(Vec<LocalBoxFuture<'a, ()>>);
 
 impl<'a> Outbox<'a> {
-    const NOTICES_MAX: usize = 16;
+    const NOTICES_MAX: usize = DatabaseId::COUNT + 1;
 
     /// Submits a notice at once, so that it precedes the release of the lock. It is dropped if publishers are held up.
     pub fn send(&mut self, backend: &'a impl RedisBackend, notice: &Notice) {
@@ -79,6 +97,8 @@ mod tests {
             (None, "01940093010203c090"),
             (Some(Report::Damaged(snapshot)), "01950093010203c09081a744616d61676564939301020392040506"),
             (Some(Report::Renewed(vec![HoldId { position: 4, number: 5 }])), "01950093010203c09081a752656e6577656491920405"),
+            (Some(Report::Read("abcd".into())), "01950093010203c09081a452656164c40461626364"),
+            (Some(Report::Limit(LimitReport { sender: 4, bytes: 5, overdraft: 6 })), "01950093010203c09081a54c696d697493040506"),
         ];
         for (report, golden) in cases {
             let encoded = serial::encode(&Notice { report: report.clone(), ..Notice::new(DatabaseId::DEFAULT, head) });

@@ -1,15 +1,29 @@
 //! The memory limit of the serial databases. Every write passes [`Room::check`]: those of clients in their batch, and those of a
 //! restore or a load as an `import`.
 
+use crate::sequence::Size;
 use crate::serial::{Effect, KeyChange};
+
+/// The memory that all databases may take together.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limit {
+    pub bytes: usize,
+    /// The further bytes that workers may use.
+    pub overdraft: usize,
+    pub shortage: Shortage,
+}
+
+/// A write that does not fit.
+#[derive(Clone, Copy)]
+pub(super) struct Excess {
+    /// The size to which all databases would first have to shrink, in bytes. `None` if the write is too large even for empty ones.
+    pub fits_at: Option<usize>,
+}
 
 /// The memory that one database may take, in bytes.
 #[derive(Clone, Copy)]
 pub(super) struct Room {
-    /// The `--serial-memory` of all databases.
-    pub bytes_max: usize,
-    /// The part of `bytes_max` that the keys of the sharded port leave.
-    pub available: usize,
+    pub limit: Limit,
     /// The size of the other databases.
     pub elsewhere: usize,
     /// The size of the database's unconfirmed pops, which may still return.
@@ -36,6 +50,9 @@ pub(super) enum Purpose {
 pub(super) enum Shortage {
     SerialMemory,
     PeerMemory,
+    /// The databases have a quarter of the peer's memory until all peers report their limits.
+    OlderProtocol,
+    OtherPeer,
 }
 
 impl Purpose {
@@ -61,41 +78,50 @@ impl Purpose {
 
 impl Room {
     /// Checks a write that changes the size of the database from `before` to `after`. A write that adds nothing always passes.
-    pub fn check(self, purpose: Purpose, before: usize, after: usize) -> Result<(), Shortage> {
+    pub fn check(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
+        if after.data_bytes <= before.data_bytes {
+            return Ok(());
+        }
+
+        let Limit { bytes, overdraft, .. } = self.limit;
         let total_max = match purpose {
-            Purpose::AddsJob => self.available.min(self.bytes_max / 10 * 9),
-            Purpose::StoresData => self.available,
-            Purpose::FollowsJob | Purpose::BesideHeldJobs => self.available.saturating_add(self.bytes_max / 8),
-            Purpose::TakesJob => self.available.saturating_add(self.bytes_max / 4),
+            Purpose::AddsJob => bytes / 10 * 9,
+            Purpose::StoresData => bytes,
+            Purpose::FollowsJob | Purpose::BesideHeldJobs => bytes.saturating_add(overdraft / 2),
+            Purpose::TakesJob => bytes.saturating_add(overdraft),
         };
 
         // A worker must be able to record the job that it holds, whatever other workers hold.
+        let growth = after.memory_bytes.saturating_sub(before.memory_bytes);
         let held = match purpose {
             Purpose::AddsJob | Purpose::StoresData => self.held,
-            Purpose::BesideHeldJobs => self.held.saturating_sub(after.saturating_sub(before)),
+            Purpose::BesideHeldJobs => self.held.saturating_sub(growth),
             Purpose::FollowsJob | Purpose::TakesJob => 0,
         };
 
-        if after <= before || self.elsewhere + held + after <= total_max {
-            Ok(())
-        } else if self.available < self.bytes_max {
-            Err(Shortage::PeerMemory)
-        } else {
-            Err(Shortage::SerialMemory)
+        if self.elsewhere + held + after.memory_bytes <= total_max {
+            return Ok(());
         }
+        Err(Excess { fits_at: total_max.checked_sub(held + growth) })
     }
 }
 
 impl Shortage {
-    /// The message for a client whose request has been refused.
-    pub fn advice(self) -> &'static str {
+    /// How to raise the limit.
+    pub fn remedy(self) -> &'static str {
         match self {
-            Shortage::SerialMemory => {
-                "the serial databases are full: remove jobs or keys, or raise --serial-memory; nothing was written"
-            }
-            Shortage::PeerMemory => {
-                "this peer's memory is full: remove keys at either port, or raise --memory; nothing was written"
-            }
+            Shortage::SerialMemory => "raise --serial-memory",
+            Shortage::PeerMemory => "raise --memory, which both ports share",
+            Shortage::OlderProtocol => "raise --serial-memory, which is a quarter of --memory until `henge cluster upgrade`",
+            Shortage::OtherPeer => "raise --memory or --serial-memory at the peer that has the least",
         }
+    }
+
+    /// The message for a client whose request has been refused.
+    pub fn advice(self) -> String {
+        let remedy = self.remedy();
+        format!(
+            "the serial databases are full: remove jobs or keys, name a cache with --serial-evict, or {remedy}; nothing was written"
+        )
     }
 }

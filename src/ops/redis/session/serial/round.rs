@@ -40,6 +40,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     /// After an error, nothing has been written for the requests that are still queued.
     pub(super) async fn run_round(&mut self) -> Result<(), RequestError> {
         self.await_checked_time().await;
+        self.await_eviction().await;
 
         // A long load must not keep the other peers from writing.
         if self.is_behind {
@@ -215,6 +216,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let request = self.waiters.remove(id);
             self.deliver(request, outcome);
         }
+        let has_advanced = !results.queued.is_empty();
         for (request, outcome) in Vec::from_iter(self.queue.drain(..results.queued.len())).into_iter().zip(results.queued) {
             self.deliver(request, outcome);
         }
@@ -226,6 +228,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.waiters.changed = results.unserved_keys;
         self.waiters.observe(&self.copy, &record.effects);
         self.needs_upkeep = results.has_upkeep_left || self.copy.dataset.has_expired_keys(record.time_ms);
+        self.finish_eviction(results.eviction, has_advanced);
         Attempt::Done
     }
 

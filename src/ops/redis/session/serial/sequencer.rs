@@ -1,5 +1,7 @@
 //! The task that serves one database at one peer. It keeps its copy up to date, and runs a `round` whenever there is work.
 
+use super::compaction::{Offers, compact};
+use super::eviction::Evictor;
 use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
 use super::notice::{Notice, Outbox, Report};
@@ -13,7 +15,7 @@ use crate::broken::mutant;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::Runtime;
-use crate::ops::journal::{CatchUpError, Compactor, Journal};
+use crate::ops::journal::{CatchUpError, Journal};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Clock;
@@ -22,7 +24,7 @@ use crate::serial::{Catalog, Effect, Head, HoldId, Replay, Snapshot};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::select;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
@@ -33,21 +35,6 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(250);
 /// The interval of reads otherwise.
 const IDLE_POLL: Duration = Duration::from_secs(5);
-
-/// The input of the compactor.
-#[derive(Default)]
-struct Offer {
-    copy: Replay,
-    damaged_snapshot: Option<Snapshot>,
-}
-
-/// The sequencer's way to its compactor.
-#[derive(Default)]
-struct Offers {
-    inbox: Inbox<Offer>,
-    /// A busy compactor gets no offer, since that would keep replaced values in memory while it waits.
-    is_busy: Cell<bool>,
-}
 
 pub(super) struct Sequencer<'a, B> {
     pub databases: &'a SerialDatabases,
@@ -70,6 +57,7 @@ pub(super) struct Sequencer<'a, B> {
     pub waiters: Waiters,
     pub watches: Watches,
     pub holds: Holds,
+    pub evictor: Evictor,
     pub notifier: Notifier,
     pub outbox: Outbox<'a>,
     /// The callers that wait for the copy to catch up.
@@ -110,6 +98,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             waiters: Waiters::default(),
             watches: Watches::default(),
             holds: Holds::default(),
+            evictor: Evictor::new(&databases.settings, database, backend.runtime().monotonic()),
             notifier: Notifier::new(backend.runtime().wall_ms()),
             outbox: Outbox::default(),
             refreshes: Vec::new(),
@@ -138,7 +127,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         let journal = self.journal;
         let copies = Offers::default();
         let backlog = self.notifier.backlog.clone();
-        let compaction = pin!(compact(journal, &copies));
+        let shared = self.shared.clone();
+        let compaction = pin!(compact(journal, &self.databases.usage, &shared, &copies));
         let notification = pin!(notifier::deliver(journal.backend, journal.database, &backlog));
         select(pin!(self.serve(&copies)), select(compaction, notification)).await;
     }
@@ -153,6 +143,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
                 next_tick = now + TICK;
                 self.tick(now, compactor);
             }
+            self.announce_reads(now);
             self.report_usage();
 
             match self.work().await {
@@ -160,7 +151,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
                 Some(Err(failure)) => self.fail(failure).await,
                 None if self.is_stopping => {}
                 None => {
-                    self.sleep(self.waiters.next_deadline().map_or(next_tick, |it| it.min(next_tick)).saturating_sub(now)).await
+                    let deadlines = self.waiters.next_deadline().into_iter().chain(self.evictor.next_announcement());
+                    self.sleep(deadlines.fold(next_tick, Duration::min).saturating_sub(now)).await
                 }
             }
         }
@@ -234,6 +226,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         self.needs_upkeep |= self.holds.review(&self.copy.dataset, now, self.databases.settings.hold_timeout);
         self.needs_upkeep |= self.has_expired_keys();
+        self.review_eviction();
 
         if self.copy.position() > 0 && !self.is_behind && !compactor.is_busy.get() {
             compactor.inbox.update(|offer| {
@@ -256,13 +249,21 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub fn read_mail(&mut self) {
-        let Mail { requests, notices, renewed, undelivered, wants_refresh, refreshes, wants_stop } = self.inbox().take();
+        let Mail { requests, notices, renewed, undelivered, reads, wants_eviction, wants_refresh, refreshes, wants_stop } =
+            self.inbox().take();
         self.enqueue(requests);
         self.is_behind |= wants_refresh || !refreshes.is_empty();
         self.refreshes.extend(refreshes);
         self.is_stopping |= wants_stop;
         for notice in notices {
             self.on_notice(notice);
+        }
+
+        for hashes in reads {
+            self.evictor.on_announced_reads(&hashes, self.runtime().monotonic());
+        }
+        if wants_eviction {
+            self.request_eviction(self.journal.database);
         }
 
         self.waiters.resume_postponed(&self.copy.dataset);
@@ -323,6 +324,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         });
         observe(&mut self.waiters, &mut self.watches, &self.copy, &effects);
         self.notifier.observe(&self.copy, &effects);
+        self.evictor.on_writes(&effects, self.runtime());
     }
 
     pub fn announce(&mut self, entry: Option<Bytes>, delivered: Vec<HoldId>) {
@@ -356,6 +358,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         let mut observer = |copy: &Replay, effects: &[Effect]| {
             observe(&mut waiters.borrow_mut(), &mut self.watches, copy, effects);
             self.notifier.observe(copy, effects);
+            self.evictor.on_writes(effects, self.journal.backend.runtime());
         };
         let catching_up = self.journal.catch_up_keeping(&mut self.copy, &mut self.earlier_copy, &mut observer);
         with_timeouts(&waiters, self.journal.backend.runtime(), catching_up).await?;
@@ -373,6 +376,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             keys: dataset.keys().len(),
             expiring_keys: dataset.expiring_keys(),
             memory_bytes: dataset.memory_bytes(),
+            held_bytes: dataset.held_bytes(),
+            evictable_bytes: if self.damage.is_some() { 0 } else { self.evictor.evictable_bytes(dataset) },
+            awaited_total: self.evictor.awaited_total(),
+            evicted_keys: self.evictor.evicted_keys,
             blocked_clients: self.waiters.len(),
             held_pops: dataset.holds().len(),
             returned_pops: self.returned_pops,
@@ -389,19 +396,5 @@ fn observe(waiters: &mut Waiters, watches: &mut Watches, copy: &Replay, effects:
     for effect in effects {
         mutant!(WatchMissesOtherPeers, continue);
         watches.observe(effect);
-    }
-}
-
-async fn compact(journal: Journal<'_, impl RedisBackend>, copies: &Offers) {
-    let mut compactor = Compactor::default();
-    loop {
-        copies.is_busy.set(false);
-        copies.inbox.wait().await;
-        copies.is_busy.set(true);
-
-        let Offer { copy, damaged_snapshot } = copies.inbox.take();
-        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot).await {
-            tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
-        }
     }
 }

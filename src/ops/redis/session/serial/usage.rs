@@ -1,12 +1,19 @@
 //! The size and the activity of a peer's copies, for the memory limit, INFO and metrics.
 
+use super::SerialSettings;
+use super::budget::{Budget, Demand, Reservation};
 use super::condition::Condition;
+use super::notice::LimitReport;
 use super::room::Room;
 use crate::activity::{KeyName, Largest};
 use crate::message::DatabaseId;
 use crate::serial::Dataset;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// The share of the limit from which a peer raises an alarm, unless it can evict.
+const ALARM_PERCENT: usize = 80;
+/// The share of the limit that eviction keeps to. New jobs are refused only above it.
+const EVICTION_PERCENT: usize = 85;
 
 /// One database, as of its sequencer's last step.
 #[derive(Clone, Copy, Default, Debug)]
@@ -14,6 +21,13 @@ pub(crate) struct DatabaseUsage {
     pub keys: usize,
     pub expiring_keys: usize,
     pub memory_bytes: usize,
+    pub held_bytes: usize,
+    /// An estimate, which is zero only if nothing can be evicted.
+    pub evictable_bytes: usize,
+    /// The size to which all databases must shrink for a request that waits in this one.
+    pub awaited_total: Option<usize>,
+    /// The keys that this process has evicted.
+    pub evicted_keys: u64,
     pub blocked_clients: usize,
     pub held_pops: usize,
     /// The pops that this process has undone.
@@ -23,18 +37,20 @@ pub(crate) struct DatabaseUsage {
 
 #[derive(Debug)]
 pub(crate) struct SerialUsage {
-    pub memory_bytes_max: usize,
-    /// The sum over `databases`, which the core's thread reads in every step.
-    memory_bytes: AtomicUsize,
-    is_in_use: AtomicBool,
-    /// True once the peer keeps all of `memory_bytes_max` for the databases.
-    is_set_aside: AtomicBool,
-    /// The part of `memory_bytes_max` that the keys of the sharded port leave to the databases.
-    available_bytes: AtomicUsize,
-    databases: Mutex<[DatabaseUsage; DatabaseId::COUNT]>,
+    state: Mutex<State>,
     /// Where the databases put their copies, while somebody waits for them.
     wanted_copies: Mutex<Vec<Weak<Copies>>>,
     pub condition: Condition,
+}
+
+#[derive(Debug)]
+struct State {
+    databases: [DatabaseUsage; DatabaseId::COUNT],
+    /// The memory that only the running snapshot of each database keeps.
+    pinned_bytes: [usize; DatabaseId::COUNT],
+    /// The sums over the databases, which the core's thread reads in every step.
+    demand: Demand,
+    budget: Budget,
 }
 
 /// Copies of the databases. They share their memory with the originals, until those change.
@@ -54,9 +70,9 @@ impl Copies {
 
         for (database, copy) in DatabaseId::all().zip(&copies) {
             for (name, item) in copy.iter().flat_map(|copy| copy.keys().iter()) {
-                let bytes = item.memory_bytes(name) as u64;
+                let bytes = item.memory_bytes(&name) as u64;
                 if largest.admits(bytes) {
-                    largest.offer(KeyName::new(database, name, true), bytes);
+                    largest.offer(KeyName::new(database, &name, true), bytes);
                 }
             }
         }
@@ -64,69 +80,90 @@ impl Copies {
     }
 }
 
+impl State {
+    fn update_demand(&mut self) {
+        self.demand = Demand {
+            keys: self.databases.iter().map(|usage| usage.memory_bytes).sum(),
+            temporary: self.databases.iter().map(|usage| usage.held_bytes).chain(self.pinned_bytes).sum(),
+            is_in_use: self.databases.iter().any(|usage| usage.position > 0),
+        };
+    }
+}
+
 impl SerialUsage {
-    pub(super) fn new(memory_bytes_max: usize) -> SerialUsage {
-        SerialUsage {
-            memory_bytes_max,
-            memory_bytes: AtomicUsize::new(0),
-            is_in_use: AtomicBool::new(false),
-            is_set_aside: AtomicBool::new(false),
-            available_bytes: AtomicUsize::new(memory_bytes_max),
-            databases: Mutex::default(),
-            wanted_copies: Mutex::default(),
-            condition: Condition::default(),
-        }
+    pub(super) fn new(settings: &SerialSettings) -> SerialUsage {
+        let state = State {
+            databases: Default::default(),
+            pinned_bytes: Default::default(),
+            demand: Demand::default(),
+            budget: Budget::new(settings),
+        };
+        SerialUsage { state: Mutex::new(state), wanted_copies: Mutex::default(), condition: Condition::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn databases(&self) -> [DatabaseUsage; DatabaseId::COUNT] {
-        *self.databases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state().databases
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.memory_bytes.load(Ordering::Relaxed)
+        self.state().demand.keys
     }
 
-    /// Returns the part of `--memory` that the keys of the sharded port must leave to the databases. `available_to` tells how
-    /// large the peer could let them be, given their current size.
-    ///
-    /// The whole limit is set aside only if that leaves room for such keys. Until then, both ports draw on what is free.
-    pub fn reserve(&self, available_to: impl FnOnce(usize) -> usize) -> usize {
-        let used = self.memory_bytes();
-        if self.is_set_aside.load(Ordering::Relaxed) {
-            return used.max(self.memory_bytes_max);
-        }
+    /// The current limit of all databases together, which is the lowest of the live peers.
+    pub fn memory_bytes_max(&self) -> usize {
+        self.state().budget.limit().bytes
+    }
 
-        let available = available_to(used);
-        self.available_bytes.store(available.min(self.memory_bytes_max), Ordering::Relaxed);
-
-        let leaves_room = available.saturating_sub(self.memory_bytes_max) >= self.memory_bytes_max / 8;
-        self.is_set_aside.store(leaves_room && self.is_in_use.load(Ordering::Relaxed), Ordering::Relaxed);
-        used
+    /// See [`Budget::reserve`].
+    pub fn reserve(&self, protocol: Option<u16>, room_given: impl FnOnce(usize) -> usize) -> Reservation {
+        let State { budget, demand, .. } = &mut *self.state();
+        budget.reserve(*demand, protocol, room_given)
     }
 
     /// The limits of one database, given the latest reports of the others.
     pub(super) fn room_of(&self, database: DatabaseId) -> Room {
-        let sizes = self.databases().map(|usage| usage.memory_bytes);
-        Room {
-            bytes_max: self.memory_bytes_max,
-            available: self.available_bytes.load(Ordering::Relaxed),
-            elsewhere: sizes.iter().sum::<usize>() - sizes[database.index()],
-            held: 0,
-        }
+        let state = self.state();
+        Room { limit: state.budget.limit(), elsewhere: state.demand.keys - state.databases[database.index()].memory_bytes, held: 0 }
     }
 
-    /// True from 80% of the available memory, which is before writes are refused.
-    fn is_nearly_full(&self) -> bool {
-        self.memory_bytes() > self.available_bytes.load(Ordering::Relaxed) / 10 * 8
+    /// True if held pops and snapshots have used up the memory that the keys leave.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        let state = self.state();
+        state.budget.is_overdrawn(state.demand)
+    }
+
+    pub(super) fn can_evict(&self) -> bool {
+        self.state().databases.iter().any(|usage| usage.evictable_bytes > 0)
+    }
+
+    /// The size of all databases above which keys are evicted.
+    pub(super) fn eviction_target(&self) -> usize {
+        let usual = self.memory_bytes_max() / 100 * EVICTION_PERCENT;
+        self.state().databases.iter().filter_map(|usage| usage.awaited_total).fold(usual, usize::min)
     }
 
     pub fn alarm(&self) -> Option<String> {
-        if !self.is_nearly_full() {
+        let limit = self.state().budget.limit();
+        if self.memory_bytes() <= limit.bytes / 100 * ALARM_PERCENT || self.can_evict() {
             return None;
         }
-        let flag =
-            if self.available_bytes.load(Ordering::Relaxed) < self.memory_bytes_max { "--memory" } else { "--serial-memory" };
-        Some(format!("the serial databases are full or nearly so: let the workers drain them, delete keys, or raise {flag}"))
+        let remedy = limit.shortage.remedy();
+        Some(format!("the serial databases are full or nearly so: let the workers drain them, delete keys, or {remedy}"))
+    }
+
+    /// Call this once in each interval of reports.
+    pub(super) fn next_limit_report(&self, id: u64) -> LimitReport {
+        let budget = &mut self.state().budget;
+        budget.age_reports();
+        budget.report(id)
+    }
+
+    pub(super) fn on_limit_report(&self, report: LimitReport) {
+        self.state().budget.on_report(report);
     }
 
     /// Each database that is in use adds its copy with its next report.
@@ -145,9 +182,14 @@ impl SerialUsage {
     }
 
     pub(super) fn report(&self, database: DatabaseId, usage: DatabaseUsage) {
-        let mut databases = self.databases.lock().unwrap_or_else(PoisonError::into_inner);
-        databases[database.index()] = usage;
-        self.is_in_use.fetch_or(usage.position > 0, Ordering::Relaxed);
-        self.memory_bytes.store(databases.iter().map(|usage| usage.memory_bytes).sum(), Ordering::Relaxed);
+        let mut state = self.state();
+        state.databases[database.index()] = usage;
+        state.update_demand();
+    }
+
+    pub(super) fn report_pinned(&self, database: DatabaseId, bytes: usize) {
+        let mut state = self.state();
+        state.pinned_bytes[database.index()] = bytes;
+        state.update_demand();
     }
 }

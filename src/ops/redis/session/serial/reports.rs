@@ -1,7 +1,7 @@
-//! Keeps the holds of delivered pops from timing out while their confirmations wait.
+//! The notices that a peer sends every second, even while its sequencers are busy: its memory limit, and the renewal of holds.
 //!
 //! A sequencer reads no mail during a long script in any database, nor while it waits for the lock of another peer's script. The
-//! other peers would meanwhile return its pops to their queues, and the jobs would run twice.
+//! other peers would meanwhile return its delivered pops to their queues, and the jobs would run twice.
 
 use super::SerialDatabases;
 use super::notice::{Notice, Outbox, PROTOCOL_REPORTS, Report};
@@ -9,7 +9,6 @@ use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
-use crate::serial::Head;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -17,19 +16,24 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl SerialDatabases {
-    /// Renews holds forever. This must run on another thread than the databases. `backend` must have all rights.
-    pub async fn renew_holds(&self, backend: &impl RedisBackend) -> Infallible {
+    /// Sends reports forever. This must run on another thread than the databases. `backend` must have all rights.
+    pub async fn send_reports(&self, backend: &impl RedisBackend) -> Infallible {
+        let id = backend.runtime().random_fraction().to_bits();
         let mut outbox = Outbox::default();
         loop {
             backend.runtime().sleep(INTERVAL).await;
             outbox.poll();
+            if backend.cluster_protocol() < Some(PROTOCOL_REPORTS) {
+                continue;
+            }
 
+            let mut send = |database, report| outbox.send(backend, &Notice::of_report(database, report));
+            send(DatabaseId::DEFAULT, Report::Limit(self.usage.next_limit_report(id)));
             for (database, inbox) in DatabaseId::all().zip(&self.inboxes) {
                 mutant!(WaitingHoldTimesOut, continue);
                 let waiting = inbox.confirmations().waiting();
-                if !waiting.is_empty() && backend.cluster_protocol() >= Some(PROTOCOL_REPORTS) {
-                    let report = Some(Report::Renewed(waiting));
-                    outbox.send(backend, &Notice { report, ..Notice::new(database, Head::default()) });
+                if !waiting.is_empty() {
+                    send(database, Report::Renewed(waiting));
                 }
             }
         }

@@ -1,0 +1,74 @@
+//! Runs the compactor of a database beside its sequencer, and keeps its snapshots within the peer's memory.
+
+use super::SerialUsage;
+use super::inbox::Inbox;
+use crate::message::journal_key::JournalKey;
+use crate::message::lock::LockMode;
+use crate::ops::Runtime;
+use crate::ops::journal::{Compactor, Journal};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::lock::Locked;
+use crate::ops::redis::session::shared::Shared;
+use crate::serial::{Replay, Snapshot};
+use std::cell::Cell;
+use std::time::Duration;
+
+/// A snapshot that is short of memory lets the waiting writers go on at least this often.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The input of the compactor.
+#[derive(Default)]
+pub(super) struct Offer {
+    pub copy: Replay,
+    pub damaged_snapshot: Option<Snapshot>,
+}
+
+/// The sequencer's way to its compactor.
+#[derive(Default)]
+pub(super) struct Offers {
+    pub inbox: Inbox<Offer>,
+    /// A busy compactor gets no offer, since that would keep replaced values in memory while it waits.
+    pub is_busy: Cell<bool>,
+}
+
+/// Holds up the writers at all peers while the values that they have replaced take too much memory.
+struct Throttle<'a, B: RedisBackend> {
+    journal: Journal<'a, B>,
+    usage: &'a SerialUsage,
+    shared: &'a Shared,
+    /// The lock of the head, and the monotonic time at which to release it.
+    pause: Option<(Locked<B>, Duration)>,
+}
+
+pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, shared: &Shared, copies: &Offers) {
+    let mut compactor = Compactor::default();
+    loop {
+        copies.is_busy.set(false);
+        copies.inbox.wait().await;
+        copies.is_busy.set(true);
+
+        let Offer { copy, damaged_snapshot } = copies.inbox.take();
+        let mut throttle = Throttle { journal, usage, shared, pause: None };
+        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, async |bytes| throttle.on_part(bytes).await).await {
+            tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
+        }
+        usage.report_pinned(journal.database, 0);
+    }
+}
+
+impl<B: RedisBackend> Throttle<'_, B> {
+    async fn on_part(&mut self, pinned_bytes: usize) {
+        let Journal { backend, database, .. } = self.journal;
+        self.usage.report_pinned(database, pinned_bytes);
+        let is_short = pinned_bytes > self.journal.settings.fragment_bytes && self.usage.is_overdrawn();
+
+        self.pause.take_if(|(_, end)| !is_short || backend.runtime().monotonic() >= *end);
+        if is_short && self.pause.is_none() {
+            let db = Database::new(backend.clone(), self.shared.listener.clone());
+            let mut lock = db.lock([JournalKey::Head.of(database)], LockMode::Exclusive).await;
+            lock.count_commands(0);
+            self.pause = Some((lock, backend.runtime().monotonic() + PAUSE_MAX));
+        }
+    }
+}
