@@ -123,7 +123,7 @@ impl<B: RedisBackend> Session<B> {
     }
 
     /// Reports that the socket has taken the replies of all pops so far.
-    pub(crate) fn on_pops_sent(&self) {
+    pub fn on_pops_sent(&self) {
         if let Some(serial) = &self.env.serial {
             serial.on_pops_sent();
         }

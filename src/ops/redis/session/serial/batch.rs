@@ -373,7 +373,7 @@ impl<B: RedisBackend> Builder<'_, B> {
         let may_record_job = is_compound && (!holds.is_empty() || expects_record());
         let purpose = Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, may_record_job);
 
-        let is_pop_unsent = follows_own_pop && request.sender.has_unsent_pop.load(Ordering::Relaxed);
+        let is_pop_unsent = follows_own_pop && !request.sender.has_received_pop.load(Ordering::Relaxed);
         if purpose == Purpose::FollowsJob && is_pop_unsent { Purpose::BesideHeldJobs } else { purpose }
     }
 
@@ -383,7 +383,6 @@ impl<B: RedisBackend> Builder<'_, B> {
         self.sequencer.holds.expects_record_until.set(until);
         if hold.is_some() {
             *request.sender.last_hold() = hold;
-            request.sender.has_unsent_pop.store(true, Ordering::Relaxed);
         }
     }
 

@@ -49,7 +49,7 @@ impl SerialClient {
     }
 
     pub fn on_pops_sent(&self) {
-        self.sender.has_unsent_pop.store(false, Ordering::Relaxed);
+        self.sender.has_received_pop.store(true, Ordering::Relaxed);
     }
 
     pub fn release_replies(&self, bytes: usize) {

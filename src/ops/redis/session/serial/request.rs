@@ -41,8 +41,8 @@ pub(super) struct Sender {
     pub reply_bytes: AtomicUsize,
     /// The index of the database of its running requests.
     pub database: AtomicUsize,
-    /// True until the socket has taken the reply of the latest pop.
-    pub has_unsent_pop: AtomicBool,
+    /// True once the socket has taken the reply of any pop. Until then the client has no job to record.
+    pub has_received_pop: AtomicBool,
     last_hold: Mutex<Option<HoldId>>,
 }
 

@@ -41,7 +41,7 @@ pub(super) enum Purpose {
     /// The write may be a worker's, since it closely follows a pop. That is a guess, so it gets only half of their margin.
     FollowsJob,
     /// Like [`Purpose::FollowsJob`], but held jobs count too, or they could pile up: the write is a push, or its client has yet to
-    /// receive the pop.
+    /// receive any pop.
     BesideHeldJobs,
 }
 
