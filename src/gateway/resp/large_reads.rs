@@ -20,6 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const SMALL_REPLY_BYTES_MAX: usize = 128 << 10;
 
 /// The purpose of a reservation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -164,8 +165,9 @@ impl LargeReads {
         if is_ordinary && acquire(&self.shared.value_overdraft, bytes, &mut overdraft.values) {
             return true;
         }
-        let is_ordinary_reply = is_ordinary && need == Need::Measured;
-        if is_sized && !is_ordinary_reply && acquire(&self.shared.block_overdraft, bytes, &mut overdraft.sized) {
+        // Medium replies would fill both overdrafts. A small one may use either, so that slow readers cannot starve a worker.
+        let is_medium_reply = is_ordinary && need == Need::Measured && bytes > SMALL_REPLY_BYTES_MAX && overdraft.sized.is_empty();
+        if is_sized && !is_medium_reply && acquire(&self.shared.block_overdraft, bytes, &mut overdraft.sized) {
             return true;
         }
 
