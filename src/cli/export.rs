@@ -195,7 +195,7 @@ async fn copy_serial(source: &SerialSource<'_>, databases: &[DatabaseId], sink: 
         sink.write(&commands::select(*database))?;
 
         for (name, item) in dataset.keys().iter() {
-            commands::of_item(name, item).try_for_each(|command| sink.write(&command))?;
+            commands::of_item(&name, &item).try_for_each(|command| sink.write(&command))?;
             sink.summary.keys += 1;
         }
     }

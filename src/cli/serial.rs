@@ -97,7 +97,7 @@ impl<'a> SerialTarget<'a> {
                 Ok(results) => {
                     backoff = self.patience.backoff();
                     for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {
-                        report(name, result);
+                        report(&name, result);
                         done += 1;
                     }
                 }

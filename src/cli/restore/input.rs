@@ -228,7 +228,7 @@ impl Batcher {
                         self.send_serial(database, filter.extract(dataset.clone()))?;
                     }
                     for (database, dataset) in reader.serial_databases() {
-                        if dataset.keys().iter().any(|(name, _)| filter.misses_only_database(database, name)) {
+                        if dataset.keys().iter().any(|(name, _)| filter.misses_only_database(database, &name)) {
                             other_databases.insert(database);
                         }
                     }
@@ -252,7 +252,7 @@ impl Batcher {
         if self.compatibility.may_have_serial_databases() {
             return self.send(Item::Serial(database, dataset));
         }
-        dataset.keys().iter().try_for_each(|(name, _)| self.send(Item::Skipped(database.key(name), Err(needs_upgrade().into()))))
+        dataset.keys().iter().try_for_each(|(name, _)| self.send(Item::Skipped(database.key(&name), Err(needs_upgrade().into()))))
     }
 
     fn add(&mut self, key: Bytes, packed: Bytes) -> io::Result<()> {

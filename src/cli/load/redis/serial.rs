@@ -136,7 +136,7 @@ impl SerialPort {
         for first in (0..keys.len()).step_by(SCAN_PAGE_KEYS_MAX) {
             let now_ms = clock.latest_ms();
             let page = keys.range(first..keys.len()).take(SCAN_PAGE_KEYS_MAX);
-            visit(page.filter(|(_, item)| !item.has_expired(now_ms)).map(|(name, _)| name.clone()).collect()).await?;
+            visit(page.filter(|(_, item)| !item.has_expired(now_ms)).map(|(name, _)| name).collect()).await?;
         }
         Ok(true)
     }
