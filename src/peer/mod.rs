@@ -406,12 +406,12 @@ impl Peer {
 
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
     pub fn set_memory_overhead(&mut self, bytes: usize) {
-        self.set_memory_overhead_with_buffers(bytes, 0);
+        self.set_memory_overhead_with_buffers(bytes, 0, 0);
     }
 
-    /// `buffer_bytes` is further memory, for data in transit.
-    pub(crate) fn set_memory_overhead_with_buffers(&mut self, bytes: usize, buffer_bytes: usize) {
-        self.replica.set_overhead(bytes, buffer_bytes, self.requests.dedup_table().bytes());
+    /// `buffer_bytes` is further memory, for data in transit. `unused_bytes` is the part of `bytes` that is only set aside.
+    pub(crate) fn set_memory_overhead_with_buffers(&mut self, bytes: usize, buffer_bytes: usize, unused_bytes: usize) {
+        self.replica.set_overhead(bytes, buffer_bytes, unused_bytes, self.requests.dedup_table().bytes());
     }
 
     /// Reports the resident set size of the process (bytes). The cache shrinks if it is too large.

@@ -67,7 +67,7 @@ impl Peer {
             log_bytes: store.log_bytes(),
             trie_bytes: store.trie_bytes() as u64,
             memory_bytes_max: memory.bytes_max as u64,
-            memory_held_bytes: memory.held as u64,
+            memory_held_bytes: self.held_memory_in_use() as u64,
             memory_cache_bytes: memory.cached as u64,
             in_flight: (self.requests.in_flight() + self.transactions.in_flight()) as u32,
             requests: self.env.stats.counts(),
@@ -112,6 +112,11 @@ impl Peer {
             comparisons: self.exchange_status(now),
             gossip: self.env.cluster.gossip_status(now),
         }
+    }
+
+    /// The memory in use apart from the record cache, in bytes.
+    pub(crate) fn held_memory_in_use(&self) -> usize {
+        self.replica.held_memory_in_use()
     }
 
     /// Alarms for current disk and memory shortages.

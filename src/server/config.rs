@@ -19,6 +19,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// The shared option that a peer reports only while its serial databases have a fixed limit.
+pub(crate) const SERIAL_MEMORY_OPTION: &str = "serial-memory";
+
 /// Server configuration.
 #[derive(Clone)]
 pub struct Config {

@@ -12,7 +12,7 @@ use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
 use crate::limits;
 use crate::membership::PROTOCOL;
-use crate::ops::redis::SerialUsage;
+use crate::ops::redis::{PROTOCOL_SHARED_MEMORY, SerialUsage};
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -90,6 +90,12 @@ impl Frontends {
 
     pub(super) fn serial_usage(&self) -> Option<&Arc<SerialUsage>> {
         self.template.serial_usage()
+    }
+
+    /// True if there are serial databases, and they take the memory that is free instead of a fixed part.
+    pub(super) fn is_serial_memory_shared(&self, cluster_protocol: Option<u16>) -> bool {
+        let Some(databases) = self.template.serial_databases() else { return false };
+        databases.settings.shared_peer_bytes.is_some() && cluster_protocol >= Some(PROTOCOL_SHARED_MEMORY)
     }
 
     /// The memory of the commands, replies, messages and scripts that the frontends hold.

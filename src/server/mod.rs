@@ -59,6 +59,7 @@ pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
+pub(crate) use config::SERIAL_MEMORY_OPTION;
 #[cfg(feature = "cli")]
 pub(crate) use config::Tuning;
 pub use config::{Config, Replacement, ServeError, ServeOptions};

@@ -236,6 +236,18 @@ tests:
         exp_samples: []
       - { expr: *HengeMemoryHigh, eval_time: 40m, exp_samples: [{ labels: '{job="henge", instance="a"}', value: 1 }] }
 
+  # Peer a has set much memory aside, and peer b holds a serial cache.
+  - interval: 1m
+    input_series:
+      - { series: 'henge_memory_max_bytes{job="henge", instance="a"}', values: 100x60 }
+      - { series: 'henge_memory_held_bytes{job="henge", instance="a"}', values: 30x60 }
+      - { series: 'henge_memory_committed_bytes{job="henge", instance="a"}', values: 76x60 }
+      - { series: 'henge_memory_max_bytes{job="henge", instance="b"}', values: 100x60 }
+      - { series: 'henge_memory_held_bytes{job="henge", instance="b"}', values: 76x60 }
+      - { series: 'henge_memory_committed_bytes{job="henge", instance="b"}', values: 30x60 }
+    promql_expr_test:
+      - { expr: *HengeMemoryHigh, eval_time: 40m, exp_samples: [{ labels: '{job="henge", instance="a"}', value: 1 }] }
+
   - interval: 1m
     input_series:
       - { series: 'henge_tls_certificate_expiry_timestamp_seconds{job="henge", instance="a", certificate="peer"}', values: 1213200x140 }

@@ -104,7 +104,7 @@ fn serial_json(usage: &SerialUsage) -> Value {
             "blocked_clients": it.blocked_clients, "held_pops": it.held_pops,
         })
     });
-    json!({ "memory_bytes_max": usage.memory_bytes_max, "databases": Vec::from_iter(databases) })
+    json!({ "memory_bytes_max": usage.memory_bytes_max(), "databases": Vec::from_iter(databases) })
 }
 
 /// The participants, the members that are being removed and this peer, in natural order: peer-2 before peer-10.

@@ -47,8 +47,15 @@ impl Report<'_> {
     }
 }
 
-/// `INFO [section …]`, on a connection with these quorums and this server mode.
-pub(super) async fn info(client: LocalClient, thread: Rc<PerThread>, quorums: Quorums, mode: &str, args: Args) -> CommandResult {
+/// `INFO [section …]`, on a connection with this database, these quorums and this server mode.
+pub(super) async fn info(
+    client: LocalClient,
+    thread: Rc<PerThread>,
+    selected: DatabaseId,
+    quorums: Quorums,
+    mode: &str,
+    args: Args,
+) -> CommandResult {
     let shared = &thread.shared;
     let mut report = Report { wanted: &args[1..], text: String::new(), is_section_wanted: false };
 
@@ -64,14 +71,15 @@ pub(super) async fn info(client: LocalClient, thread: Rc<PerThread>, quorums: Qu
         return Err(stopping());
     };
     if let Some(serial) = &shared.serial {
-        usage.evicted_keys = None;
-        for (size, database) in usage.databases.iter_mut().zip(serial.usage.databases()) {
+        let databases = serial.usage.databases();
+        usage.evicted_keys = Some(databases.iter().map(|database| database.evicted_keys).sum());
+        for (size, database) in usage.databases.iter_mut().zip(databases) {
             size.keys = database.keys as u64;
             size.expiring_keys = database.expiring_keys as u64;
         }
     }
 
-    describe_process(&mut report, shared, mode, &status.member, &usage);
+    describe_process(&mut report, shared, selected, mode, &status.member, &usage);
     describe_activity(&mut report, shared, &usage);
 
     report.section("Replication");
@@ -91,7 +99,14 @@ pub(super) async fn info(client: LocalClient, thread: Rc<PerThread>, quorums: Qu
     Ok(Response::Text(report.text))
 }
 
-fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member: &MemberStatus, usage: &Usage) {
+fn describe_process(
+    report: &mut Report<'_>,
+    shared: &Shared,
+    selected: DatabaseId,
+    mode: &str,
+    member: &MemberStatus,
+    usage: &Usage,
+) {
     let serial = shared.serial.as_ref().map(|serial| &serial.usage);
     let used_bytes = serial.map_or(usage.resident_bytes, |serial| serial.memory_bytes() as u64);
 
@@ -117,8 +132,8 @@ fn describe_process(report: &mut Report<'_>, shared: &Shared, mode: &str, member
     report.line("used_memory", used_bytes);
     report.line("used_memory_human", format!("{:.2}M", used_bytes as f64 / f64::from(1 << 20)));
     report.line("used_memory_rss", usage.resident_bytes);
-    report.line("maxmemory", serial.map_or(member.memory_bytes_max, |serial| serial.memory_bytes_max as u64));
-    report.line("maxmemory_policy", eviction_policy(shared, usage));
+    report.line("maxmemory", serial.map_or(member.memory_bytes_max, |serial| serial.memory_bytes_max() as u64));
+    report.line("maxmemory_policy", eviction_policy(shared, usage, selected));
     report.line("used_memory_buffers", shared.buffered_bytes());
     report.line("used_memory_keys", member.trie_bytes);
 

@@ -58,9 +58,13 @@ pub(super) fn stopping() -> Response {
     ErrorCode::Unavailable.reply("this peer is stopping; try another peer")
 }
 
-/// Redis's name for it.
-pub(super) fn eviction_policy(shared: &Shared, usage: &Usage) -> String {
-    if usage.evicted_keys.is_some() && shared.serial.is_none() { "volatile-ttl" } else { "noeviction" }.into()
+/// The `maxmemory-policy` for a connection that has selected this database.
+pub(super) fn eviction_policy(shared: &Shared, usage: &Usage, selected: DatabaseId) -> &'static str {
+    match &shared.serial {
+        Some(serial) => serial.settings.eviction.policy_name(selected),
+        None if usage.evicted_keys.is_some() => "volatile-ttl",
+        None => "noeviction",
+    }
 }
 
 /// `CONFIG GET pattern …`, and `CONFIG SET` of the one option that clients need.
@@ -68,7 +72,8 @@ pub(super) fn config(session: &redis::Session<LocalClient>, shared: &Arc<Shared>
     match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
         (b"GET", patterns @ [_, ..]) => {
             let notifications = session.configure_notifications(None);
-            let options = get_options(session.backend().clone(), shared.clone(), patterns.to_vec(), notifications);
+            let options =
+                get_options(session.backend().clone(), shared.clone(), session.selected(), patterns.to_vec(), notifications);
             Ok(Step::Async(Box::pin(options), KeyAccess::Nothing))
         }
         (b"SET", [name, value]) if name.eq_ignore_ascii_case(NOTIFICATIONS_OPTION.as_bytes()) => {
@@ -85,6 +90,7 @@ pub(super) fn config(session: &redis::Session<LocalClient>, shared: &Arc<Shared>
 async fn get_options(
     client: LocalClient,
     shared: Arc<Shared>,
+    selected: DatabaseId,
     patterns: Vec<Bytes>,
     notifications: Option<CommandFuture>,
 ) -> CommandResult {
@@ -94,8 +100,8 @@ async fn get_options(
         ("bind", shared.address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
         ("databases", DatabaseId::COUNT.to_string()),
         ("maxclients", shared.connections_max.to_string()),
-        ("maxmemory", shared.serial.as_ref().map_or(0, |serial| serial.usage.memory_bytes_max).to_string()),
-        ("maxmemory-policy", eviction_policy(&shared, &usage)),
+        ("maxmemory", shared.serial.as_ref().map_or(0, |serial| serial.usage.memory_bytes_max()).to_string()),
+        ("maxmemory-policy", eviction_policy(&shared, &usage, selected).into()),
         ("port", shared.address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
         ("proto-max-bulk-len", limits::RESP_COMMAND_BYTES_MAX.to_string()),
         ("save", String::new()),

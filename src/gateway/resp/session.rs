@@ -89,6 +89,7 @@ impl Connection for Session {
                 let info = info::info(
                     self.local_client().clone(),
                     self.thread.clone(),
+                    self.commands.selected(),
                     self.commands.quorums(),
                     self.sentinel.mode(),
                     args,

@@ -18,11 +18,22 @@ pub(super) struct Maintenance {
     buffers: usize,
     /// The sum of `overhead` and `buffers` at the last memory accounting.
     overhead_accounted: usize,
+    /// The part of `overhead` that is set aside, but holds nothing.
+    unused: usize,
+    /// The value of `unused` at the last memory accounting.
+    unused_accounted: usize,
 }
 
 impl Maintenance {
     pub fn new(now: Now) -> Maintenance {
-        Maintenance { stripped_ms: now.monotonic_ms, overhead: 0, buffers: 0, overhead_accounted: 0 }
+        Maintenance {
+            stripped_ms: now.monotonic_ms,
+            overhead: 0,
+            buffers: 0,
+            overhead_accounted: 0,
+            unused: 0,
+            unused_accounted: 0,
+        }
     }
 }
 
@@ -46,18 +57,25 @@ impl Replica {
     }
 
     /// Records the process memory used outside this peer (bytes).
-    pub fn set_overhead(&mut self, bytes: usize, buffer_bytes: usize, dedup_bytes: usize) {
+    pub fn set_overhead(&mut self, bytes: usize, buffer_bytes: usize, unused_bytes: usize, dedup_bytes: usize) {
         self.maintenance.overhead = bytes;
         self.maintenance.buffers = buffer_bytes;
+        self.maintenance.unused = unused_bytes;
         if (bytes + buffer_bytes).abs_diff(self.maintenance.overhead_accounted) > self.store.memory().bytes_max / OVERHEAD_SHARE {
             self.account_memory(dedup_bytes);
         }
     }
 
+    /// The memory that the store counts as held, without the part that is only set aside (bytes).
+    pub fn held_memory_in_use(&self) -> usize {
+        self.store.memory().held.saturating_sub(self.maintenance.unused_accounted)
+    }
+
     /// Recounts memory use, including the dedup table's, and assigns the rest of the budget to the cache.
     pub fn account_memory(&mut self, dedup_bytes: usize) {
-        let Maintenance { overhead, buffers, .. } = self.maintenance;
+        let Maintenance { overhead, buffers, unused, .. } = self.maintenance;
         self.maintenance.overhead_accounted = overhead + buffers;
+        self.maintenance.unused_accounted = unused;
         self.store.account_memory_with_buffers(overhead + dedup_bytes, buffers);
     }
 }

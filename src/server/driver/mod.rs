@@ -249,7 +249,7 @@ impl Driver {
         let serial =
             self.frontends.serial_usage().map(|usage| usage.reserve(self.peer.cluster_protocol(), room_given)).unwrap_or_default();
         let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections + serial.lasting;
-        self.peer.set_memory_overhead_with_buffers(overhead, buffers + serial.overflow);
+        self.peer.set_memory_overhead_with_buffers(overhead, buffers + serial.overflow, eviction + serial.unused);
         self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys() + serial.unused);
 
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
@@ -343,6 +343,7 @@ impl Driver {
             disk_free_bytes: free_bytes(&self.data_dir),
             last_backup_seconds: self.last_backup.unix_seconds,
             serial: self.frontends.serial_usage().map(AsRef::as_ref),
+            is_serial_memory_shared: self.frontends.is_serial_memory_shared(self.peer.cluster_protocol()),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
 
@@ -359,8 +360,8 @@ impl Driver {
 
     pub(super) fn usage(&self) -> Usage {
         let store = self.peer.store();
-        let memory = store.memory();
-        let resident_bytes = metrics::resident_bytes().map_or((memory.held + memory.cached) as u64, |bytes| bytes as u64);
+        let accounted_bytes = self.peer.held_memory_in_use() + store.memory().cached;
+        let resident_bytes = metrics::resident_bytes().map_or(accounted_bytes as u64, |bytes| bytes as u64);
         Usage {
             resident_bytes,
             keys: store.keys(),

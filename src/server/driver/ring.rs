@@ -2,9 +2,10 @@
 
 use super::{Driver, Phase};
 use crate::auth::Action;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_RING_CHANGES, SharedOptions};
 use crate::message::{FailureKind, PlainRequest, RequestError};
 use crate::ring::MemberId;
+use crate::server::SERIAL_MEMORY_OPTION;
 use crate::server::access::Principal;
 use crate::system::wall_ms;
 use crate::wire::printable;
@@ -31,7 +32,7 @@ impl Driver {
     /// Answers the admin requests that concern the process. `None` for those that the peer answers.
     pub(super) fn answer_for_process(&mut self, request: &AdminRequest) -> Option<AdminReply> {
         match request {
-            AdminRequest::Options => Some(AdminReply::Options(self.shared_options.clone())),
+            AdminRequest::Options => Some(AdminReply::Options(self.reported_options())),
             AdminRequest::BackupCompleted => {
                 self.last_backup.record(wall_ms() / 1_000);
                 Some(AdminReply::Recorded)
@@ -41,6 +42,15 @@ impl Driver {
             AdminRequest::Warnings => Some(AdminReply::Warnings(self.warnings())),
             _ => None,
         }
+    }
+
+    /// The shared options that now apply. The default of `--serial-memory` ends once the ports share the peer's memory.
+    pub(in crate::server) fn reported_options(&self) -> SharedOptions {
+        let mut options = self.shared_options.clone();
+        if self.frontends.is_serial_memory_shared(self.peer.cluster_protocol()) {
+            options.remove(SERIAL_MEMORY_OPTION);
+        }
+        options
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -47,6 +47,8 @@ pub(in crate::server) struct Queues<'a> {
     pub steps: &'a StepMetrics,
     /// `None` without a serial port.
     pub serial: Option<&'a SerialUsage>,
+    /// True if the serial databases have no fixed part of the memory.
+    pub is_serial_memory_shared: bool,
 }
 
 type Labelled<M> = Family<Vec<(&'static str, String)>, M>;
@@ -143,6 +145,7 @@ pub(in crate::server) fn render(
     scrape.counter("pubsub_skipped_messages", help, peer.channel_stats().skipped);
 
     serial(&mut scrape, queues.serial);
+    committed_memory(&mut scrape, peer, queues);
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
@@ -292,14 +295,30 @@ fn serial(scrape: &mut Scrape, usage: Option<&SerialUsage>) {
     scrape.bytes("serial_memory", "Memory of this peer's copies of the serial databases", total(|it| it.memory_bytes as u64));
     scrape.bytes(
         "serial_memory_max",
-        "Their limit (--serial-memory); 0 without the port",
-        usage.map_or(0, |it| it.memory_bytes_max),
+        "Their current limit, which is the lowest of the live peers; 0 without the port",
+        usage.map_or(0, SerialUsage::memory_bytes_max),
     );
     scrape.gauge("serial_keys", "Keys in those copies", total(|it| it.keys as u64));
+    scrape.counter("serial_evicted_keys", "Keys that this peer has evicted from the serial databases", total(|it| it.evicted_keys));
     scrape.gauge("serial_entries", "Journal entries that those copies include", total(|it| it.position));
     scrape.gauge("serial_blocked_clients", "This peer's clients that wait for a key", total(|it| it.blocked_clients as u64));
     scrape.gauge("serial_held_pops", "Pops whose delivery has yet to be confirmed", total(|it| it.held_pops as u64));
     scrape.counter("serial_returned_pops", "Pops that this peer has undone for lack of that", total(|it| it.returned_pops));
+}
+
+fn committed_memory(scrape: &mut Scrape, peer: &Peer, queues: &Queues<'_>) {
+    let mut bytes = peer.store().memory().held;
+    // Eviction within a fixed --serial-memory leaves no more room for other keys.
+    if queues.is_serial_memory_shared
+        && let Some(usage) = queues.serial
+    {
+        bytes = bytes.saturating_sub(usage.databases().iter().map(|database| database.evictable_bytes).sum());
+    }
+    scrape.bytes(
+        "memory_committed",
+        "Memory that is held or set aside, except serial caches that would give way to new keys",
+        bytes,
+    );
 }
 
 fn objects(scrape: &mut Scrape, usage: ObjectUsage, queues: &Queues<'_>) {
@@ -327,7 +346,7 @@ fn contents(scrape: &mut Scrape, status: &Status, collections_near_limit: usize)
     scrape.bytes("log", "Size of the log", member.log_bytes);
     scrape.bytes("trie", "Memory used by keys and their versions, without values", member.trie_bytes);
     scrape.bytes("memory_max", "Memory limit of the process (--memory)", member.memory_bytes_max);
-    scrape.bytes("memory_held", "Memory that cannot be evicted, mostly keys and their versions", member.memory_held_bytes);
+    scrape.bytes("memory_held", "Memory in use for the index, the serial databases and buffers", member.memory_held_bytes);
     scrape.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);
 
     scrape.gauge("alarms", "Active alarms; see `henge status`", member.alarms.len() as u64);

@@ -177,7 +177,7 @@ impl Surveyor<'_> {
         statuses.insert(report.me.member, Ok(driver.peer.status(driver.clock.now())));
         readiness.insert(report.me.member, driver.readiness());
         round_trips.insert(report.me.member, driver.peer.round_trips());
-        options.insert(report.me.member, driver.shared_options.clone());
+        options.insert(report.me.member, driver.reported_options());
         counters.insert(report.me.member, driver.counters());
         warnings.insert(report.me.member, driver.warnings());
         activity.extend(wants_activity.then(|| (report.me.member, driver.frontends.monitor().report(SPAN_MS_MAX))));

@@ -243,6 +243,22 @@ fn hints_are_refused_before_new_keys_and_none_is_dropped() {
 }
 
 #[test]
+fn memory_that_is_only_set_aside_keeps_keys_out_but_is_not_in_use() {
+    let mut cluster = TestCluster::new(3);
+    cluster.limit_memory(0, 0);
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
+
+    peer.set_memory_overhead_with_buffers(OVERHEAD_HIGH, 0, OVERHEAD_HIGH);
+    let in_use = peer.held_memory_in_use();
+    assert!(peer.store().is_short_of_memory());
+    assert_eq!(in_use, peer.store().memory().held - OVERHEAD_HIGH);
+
+    // This change is too small to cause an accounting pass.
+    peer.set_memory_overhead_with_buffers(OVERHEAD_HIGH - 1_000, 0, OVERHEAD_HIGH - 1_000);
+    assert_eq!(peer.held_memory_in_use(), in_use);
+}
+
+#[test]
 fn cache_shrinks_under_memory_pressure() {
     let mut cluster = TestCluster::new(3);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));

@@ -38,7 +38,7 @@ const latencies = new Chart(
 const memory = new Chart(
   "Memory",
   [
-    { name: "held", label: "index and buffers", color: FIRST },
+    { name: "held", label: "keys and buffers", color: FIRST },
     { name: "cache", label: "cache", color: SECOND },
   ],
   size,

@@ -34,6 +34,7 @@ mod usage;
 mod waiters;
 pub(super) mod watches;
 
+pub(crate) use budget::bytes_to_reserve;
 pub use eviction::{MaxmemoryPolicy, SerialEviction};
 pub(crate) use import::{Import, ImportedEntry};
 pub use notice::notice_channel;
@@ -56,6 +57,9 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+/// The cluster protocol from which [`SerialSettings::shared_peer_bytes`] applies.
+pub(crate) const PROTOCOL_SHARED_MEMORY: u16 = notice::PROTOCOL_REPORTS;
 
 /// The settings of one peer's serial databases.
 #[derive(Clone, Debug)]
