@@ -131,10 +131,18 @@ pub struct PeerOptions {
     /// Like --resp-advertise, for that listener
     #[arg(long, env = "HENGE_RESP_SERIAL_ADVERTISE", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub resp_serial_advertise: Option<String>,
-    /// The part of --memory that the serial databases may fill, at most half [default: a quarter]
+    /// Set aside this part of --memory for the serial databases, and limit them to it; at most half [default: what is free]
     #[arg(long, env = "HENGE_SERIAL_MEMORY", value_name = "SIZE", value_parser = parse_size, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_size")]
     pub serial_memory: Option<u64>,
+    /// Near the memory limit, evict keys of this serial database: in all of it, or those with a prefix. Repeatable
+    #[arg(long, env = "HENGE_SERIAL_EVICT", value_name = "DB[:PREFIX]", help_heading = "Frontends")]
+    #[serde(deserialize_with = "deserialize_repeated")]
+    pub serial_evict: Option<Vec<String>>,
+    /// What --serial-evict may evict: volatile-lru (strings with a TTL) or allkeys-lru (all but lists and streams) [default:
+    /// volatile-lru]
+    #[arg(long, env = "HENGE_MAXMEMORY_POLICY", value_name = "POLICY", help_heading = "Frontends")]
+    pub maxmemory_policy: Option<String>,
     /// Processor time after which a Lua script or MULTI block is undone; use the same on all peers [default: 5s]
     #[arg(long, env = "HENGE_SCRIPT_TIME", value_name = "DURATION", value_parser = parse_script_time, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_script_time")]
@@ -315,6 +323,7 @@ impl PeerOptions {
         Ok(self.map()?.into_iter().filter(|(name, value)| other[name] != *value).map(|(name, _)| name).collect())
     }
 
+    /// The limit of the serial databases while they do not share the peer's memory.
     pub(super) fn serial_memory_bytes(&self) -> u64 {
         self.serial_memory.unwrap_or(self.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT) / 4)
     }

@@ -1,6 +1,7 @@
 //! `henge serve`: runs one peer.
 
 use super::cluster::{auto_found, auto_join};
+use super::eviction::{parse_scopes, serial_eviction};
 use super::global::{Secrets, read_credential, read_token};
 use super::options::PeerOptions;
 use super::reexec::{Reexec, is_restart};
@@ -12,7 +13,7 @@ use crate::auth::text_file;
 use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
-use crate::message::DatabaseId;
+use crate::ops::redis::SerialSettings;
 use crate::peer::EvictionPolicy;
 use crate::server::{
     Config, FrontendTls, Gateway, S3Credentials, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address,
@@ -190,7 +191,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             exempt: prefixes(&options.resp_linearizable),
             lease_ms: options.object_lease.unwrap_or(limits::OBJECT_LEASE_MS),
         },
-        shared_options: shared_options::of_peer(options),
+        shared_options: shared_options::of_peer(options)?,
         upload_lifetime_ms: options.s3_upload_lifetime,
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
@@ -362,12 +363,17 @@ fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<
 
     let insecure = options.insecure.unwrap_or_default();
     let discovery = discovery(options, "--resp-serial-advertise", options.resp_serial_advertise.as_ref())?;
-    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    let peer_bytes = usize::try_from(memory).unwrap_or(usize::MAX);
+    let settings = SerialSettings {
+        shared_peer_bytes: options.serial_memory.is_none().then_some(peer_bytes),
+        eviction: serial_eviction(options)?,
+        ..SerialSettings::with_memory(usize::try_from(bytes).unwrap_or(usize::MAX))
+    };
     let allowance = allowance(options)?;
     Ok(options
         .resp_serial
         .clone()
-        .map(|listen| resp::serial_gateway(listen, insecure, resp::Options { token }, discovery, bytes, allowance)))
+        .map(|listen| resp::serial_gateway(listen, insecure, resp::Options { token }, discovery, settings, allowance)))
 }
 
 /// `advertise` is the value of `flag`.
@@ -428,12 +434,8 @@ fn prefixes(option: &Option<Vec<String>>) -> Vec<Bytes> {
 
 fn cache_prefixes(options: &PeerOptions) -> Result<Vec<Bytes>, Exit> {
     let mut all = prefixes(&options.evict);
-    // Compose expands an unset variable to an empty value.
-    for text in options.evict_db.iter().flatten().filter(|text| !text.is_empty()) {
-        let (number, name) = text.split_once(':').unwrap_or((text, ""));
-        let database: DatabaseId =
-            number.parse().map_err(|error| Exit::new(Exit::USAGE, format!("--evict-db {text:?}: {error}")))?;
-        all.push(database.key(name.as_bytes()));
+    for (database, prefix) in parse_scopes("--evict-db", options.evict_db.as_deref().unwrap_or_default())? {
+        all.push(database.key(&prefix));
     }
     Ok(all)
 }

@@ -1,28 +1,35 @@
 //! The options that must be equal at all peers, since guarantees depend on them.
 
+use super::Exit;
+use super::eviction::serial_eviction;
 use super::options::{PeerOptions, format_lease};
-use super::size::{format_size, parse_size};
+use super::size::format_size;
 use crate::client::{Admin, Client};
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, SharedOptions};
-use futures_util::future::join_all;
+use crate::server::SERIAL_MEMORY_OPTION;
 use std::collections::BTreeSet;
 
-const SERIAL_MEMORY: &str = "serial-memory";
+/// A peer reports this option whenever it opens the serial port.
+pub(super) const SERIAL_EVICT_OPTION: &str = "serial-evict";
 
 /// The shared options that apply to a peer. Values that mean the same have the same text.
-pub(super) fn of_peer(options: &PeerOptions) -> SharedOptions {
+pub(super) fn of_peer(options: &PeerOptions) -> Result<SharedOptions, Exit> {
     let has_resp = options.resp.is_some();
+    let has_serial = options.resp_serial.is_some();
+    let eviction = serial_eviction(options)?;
     let values = [
         ("evict", Some(prefixes(&options.evict))),
         ("evict-db", Some(databases(&options.evict_db))),
+        ("maxmemory-policy", (!eviction.scopes.is_empty()).then(|| eviction.policy.name().to_string())),
         ("object-lease", options.object_lease.map(format_lease)),
         ("resp-allow", has_resp.then(|| names(&options.resp_allow))),
         ("resp-linearizable", has_resp.then(|| prefixes(&options.resp_linearizable))),
         ("s3-upload-lifetime", options.s3_upload_lifetime.map(format_lease)),
-        (SERIAL_MEMORY, options.resp_serial.as_ref().map(|_| format_size(options.serial_memory_bytes()))),
+        (SERIAL_EVICT_OPTION, has_serial.then(|| databases(&options.serial_evict))),
+        (SERIAL_MEMORY_OPTION, has_serial.then(|| format_size(options.serial_memory_bytes()))),
         ("zone-delay", Some(format_lease(options.zone_delay.unwrap_or(0)))),
     ];
-    values.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?))).collect()
+    Ok(values.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?))).collect())
 }
 
 /// Quoted, since the empty prefix covers all keys.
@@ -56,11 +63,4 @@ pub(super) async fn fetch(client: &Client, address: &str) -> SharedOptions {
         Ok(AdminReply::Options(options)) => options,
         _ => SharedOptions::new(),
     }
-}
-
-/// The smallest `--serial-memory` of the members that respond and open the serial port.
-pub(super) async fn serial_memory_bytes(client: &Client) -> Option<u64> {
-    let table = client.ring_table().await.ok()?;
-    let reports = join_all(table.members.iter().map(|member| fetch(client, &member.address))).await;
-    reports.iter().filter_map(|options| parse_size(options.get(SERIAL_MEMORY)?).ok()).min()
 }

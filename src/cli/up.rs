@@ -7,6 +7,7 @@ mod security;
 mod unused_flags;
 mod zones;
 
+use super::eviction::{parse_policy, parse_scopes, policy_without_scope};
 use super::form::parse_partitions;
 use super::layout::plural;
 use super::options::{
@@ -24,6 +25,7 @@ use crate::gateway::resp;
 use crate::gateway::s3::Domain;
 use crate::limits;
 use crate::message::{Quorum, Status, SyncMode};
+use crate::ops::redis::MaxmemoryPolicy;
 use crate::server::{TlsFiles, available_cores, data_dir, default_frontend_threads};
 use clap::ArgMatches;
 use roster::{PEERS_MAX, Roster, peer_name, peer_numbers};
@@ -107,9 +109,16 @@ pub struct Args {
     /// Replicas that a plain Redis write waits for; below a majority, writes are not ordered [default: quorum]
     #[arg(long, value_name = "W", value_parser = parse_quorum, help_heading = "Network")]
     resp_w: Option<Quorum>,
-    /// The part of --memory that the serial databases may fill, at most half [default: a quarter]
+    /// Set aside this part of --memory for the serial databases, and limit them to it; at most half [default: what is free]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Network")]
     serial_memory: Option<u64>,
+    /// Near the memory limit, evict keys of this serial database: in all of it, or those with a prefix. Repeatable
+    #[arg(long, value_name = "DB[:PREFIX]", help_heading = "Network")]
+    serial_evict: Vec<String>,
+    /// What --serial-evict may evict: volatile-lru (strings with a TTL) or allkeys-lru (all but lists and streams) [default:
+    /// volatile-lru]
+    #[arg(long, value_name = "POLICY", value_parser = parse_policy, help_heading = "Network")]
+    maxmemory_policy: Option<MaxmemoryPolicy>,
     /// Processor time after which a Lua script or MULTI block is undone [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = parse_script_time, help_heading = "Network")]
     script_time: Option<u64>,
@@ -152,6 +161,7 @@ pub async fn run(mut args: Args, matches: &ArgMatches, global: &GlobalArgs) -> R
     if global.tls_cert.is_some() || global.tls_key.is_some() {
         return Err(Exit::new(Exit::USAGE, "`henge up --tls` makes its own certificates; omit --tls-cert and --tls-key"));
     }
+    check_serial_eviction(&args)?;
     unused_flags::check_client_flags(matches);
 
     // `--token-file` and `--tls-ca` are ignored: a shell may export them for the other commands, before their files exist.
@@ -181,6 +191,16 @@ pub async fn run(mut args: Args, matches: &ArgMatches, global: &GlobalArgs) -> R
     // After a failed startup, the other peers' exit statuses would only repeat the error.
     stop_all(&mut peers, result.is_ok()).await;
     result
+}
+
+/// Refuses the flags that every peer would refuse, before any has been started.
+fn check_serial_eviction(args: &Args) -> Result<(), Exit> {
+    let scopes = parse_scopes("--serial-evict", &args.serial_evict)?;
+    let lacks_scope = args.maxmemory_policy.is_some() && scopes.is_empty();
+    if lacks_scope && !is_inherited("HENGE_SERIAL_EVICT", |file| file.serial_evict.is_some()) {
+        return Err(policy_without_scope());
+    }
+    Ok(())
 }
 
 /// Each peer's share of the cgroup that they all run in. `None` if the usual default fits, or the peers inherit a setting.
@@ -251,6 +271,10 @@ impl PeerSpec {
         };
         let s3 = open_if_free("--s3", "S3", s3);
         let serial = open_if_free("--resp-serial", "serial databases", serial);
+        if serial.is_some() {
+            arguments.extend(args.serial_evict.iter().map(|scope| format!("--serial-evict={scope}")));
+            arguments.extend(args.maxmemory_policy.map(|policy| format!("--maxmemory-policy={}", policy.name())));
+        }
 
         if let Some(zones) = args.zones {
             arguments.extend(["--zone".to_string(), zones::zone_name(number, zones)]);

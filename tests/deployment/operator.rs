@@ -82,6 +82,45 @@ async fn options_that_differ_are_a_warning_which_does_not_hold_up_a_restart() {
 }
 
 #[tokio::test]
+async fn peers_may_differ_in_memory_but_not_in_their_serial_caches() {
+    let mut cluster = Cluster::new("operator-serial-options", 2).serving(&[Frontend::Serial]);
+    cluster.peers[0].add_flags(&["--memory", "256MiB", "--serial-evict", "0"]);
+    cluster.peers[1].add_flags(&["--memory", "512MiB", "--serial-evict", "0:a", "--maxmemory-policy", "volatile-lru"]);
+    let cluster = cluster.form_with(&["--replicas", "2", "--partitions", "8"]).await;
+
+    let status = super::status_containing(&cluster.peers[0], "--serial-evict must be equal").await;
+    assert!(!status.contains("--serial-memory") && !status.contains("--maxmemory-policy"), "{status}");
+}
+
+#[tokio::test]
+async fn the_serial_port_reports_the_policy_of_the_selected_database() {
+    let cluster = Cluster::new("operator-policy", 1).serving(&[Frontend::Serial]);
+    let cluster = cluster.flags(&["--serial-evict", "0:cache:", "--serial-evict", "2", "--maxmemory-policy", "allkeys-lru"]);
+    let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "8"]).await;
+    let mut redis = Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
+
+    for (database, policy) in ["allkeys-lru", "noeviction", "allkeys-lru"].into_iter().enumerate() {
+        assert_eq!(redis.call(&format!("SELECT {database}")).await, "+OK");
+        assert_contains(&redis.call("CONFIG GET maxmemory-policy").await, &[policy]);
+        assert_contains(&redis.call("INFO memory").await, &[&format!("maxmemory_policy:{policy}")]);
+    }
+}
+
+#[tokio::test]
+async fn memory_that_is_set_aside_is_not_shown_as_held() {
+    let cluster = Cluster::new("operator-memory", 1).serving(&[Frontend::Serial, Frontend::Http]);
+    let cluster = cluster.flags(&["--memory", "1GiB", "--serial-memory", "256MiB", "--evict", "cache:"]);
+    let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "8"]).await;
+    let peer = &cluster.peers[0];
+    assert_eq!(Redis::connect(peer.address_of(Frontend::Serial)).await.call("SET k v").await, "+OK");
+
+    until("the memory is set aside", async || (gauge(peer, "henge_memory_committed_bytes").await > 256 << 20).then_some(())).await;
+    for held in [gauge(peer, "henge_memory_held_bytes").await, peer.status().await.unwrap().member.memory_held_bytes] {
+        assert!(held < 48 << 20, "{held} bytes");
+    }
+}
+
+#[tokio::test]
 async fn a_peer_can_be_stopped_only_if_every_partition_keeps_a_majority() {
     let mut cluster = Cluster::new("operator-can-stop", 3).form_with(&["--partitions", "8"]).await;
     run(&cluster.peers[0], "cluster can-stop nobody", 2).await;

@@ -25,6 +25,11 @@ async fn config_check_agrees_with_serve() {
         ("unused", "http-allowed-hosts = ['http://proxy']", 2, "--http-allowed-hosts"),
         ("unused", "resp-w = 0", 2, "invalid quorum 0: expected one, quorum"),
         ("unused", "resp-allow = 'flush,lua'", 2, "expected batch-multi, flush or scripts"),
+        ("blank", "serial-evict = ''\nmaxmemory-policy = ''", 0, ""),
+        ("unused", "serial-evict = ['0', 'cache:']", 2, "a database is a number from 0 to 15"),
+        ("unused", "serial-evict = '0'", 2, "--serial-evict needs --resp-serial"),
+        ("unused", "maxmemory-policy = 'allkeys-lru'", 2, "--maxmemory-policy needs --serial-evict"),
+        ("unused", "maxmemory-policy = 'noeviction'", 2, "expected volatile-lru or allkeys-lru"),
         ("unused", "log-filter = 'henge=loud'", 2, "--log-filter"),
         ("unused", &format!("name = '{}'", "n".repeat(65)), 2, "--name"),
         ("unused", r#"zone = "a\nb""#, 2, "--zone"),
@@ -41,6 +46,22 @@ async fn config_check_agrees_with_serve() {
         }
     }
     assert!(!folder.path().join("unused").exists());
+}
+
+#[tokio::test]
+async fn up_refuses_invalid_eviction_flags_before_it_starts_a_peer() {
+    let folder = Folder::new("deploy-up-eviction");
+    let cases = [
+        ("--serial-evict=16", "a database is a number from 0 to 15"),
+        ("--maxmemory-policy=allkeys-lru", "needs --serial-evict"),
+        ("--maxmemory-policy=allkeys-lfu", "expected volatile-lru or allkeys-lru"),
+    ];
+    for (flag, message) in cases {
+        let output = run(command(PROGRAM).current_dir(folder.path()).args(["up", flag])).await;
+        assert_eq!(output.code, Some(2), "{flag}: {output:?}");
+        assert_contains(&output.stderr, &[message]);
+    }
+    assert!(!folder.path().join("henge-data").exists());
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Tells how much memory the serial databases of a backup need, if the cluster has too little.
 
-use crate::cli::shared_options;
+use crate::cli::serial_capacity::{SerialCapacity, advised_memory};
 use crate::cli::size::format_size;
 use crate::client::Client;
 use crate::message::{Failure, FailureKind};
@@ -18,11 +18,8 @@ impl SerialMemory {
     /// Counts a database, and returns false if it cannot fit. The peers would refuse it too, but only once a part has filled them.
     pub async fn admit(&mut self, client: &Client, source: &Dataset) -> bool {
         self.needed_bytes += source.memory_bytes() as u64;
-        if self.refusal.is_none()
-            && let Some(bytes_max) = shared_options::serial_memory_bytes(client).await
-            && self.needed_bytes > bytes_max
-        {
-            self.refusal = Some(format!("the keys exceed the --serial-memory of {}", format_size(bytes_max)));
+        if self.refusal.is_none() {
+            self.refusal = SerialCapacity::fetch(client).await.refusal(self.needed_bytes);
         }
         self.refusal.is_none()
     }
@@ -31,9 +28,10 @@ impl SerialMemory {
     pub fn finish(self) -> Result<(), Failure> {
         let Some(refusal) = self.refusal else { return Ok(()) };
         let needed = format_size(self.needed_bytes.next_multiple_of(1 << 20));
+        let memory = format_size(advised_memory(self.needed_bytes));
         let message = format!(
-            "{refusal}; the backup's serial databases need {needed} of --serial-memory beside any other keys, and --memory must \
-             be at least twice that"
+            "{refusal}; the backup's serial databases need {needed} beside any other keys. Alone, they fit a --memory of {memory}, \
+             unless --serial-memory limits them"
         );
         Err(Failure::new(FailureKind::TooLarge, message))
     }

@@ -77,16 +77,15 @@ pub(crate) fn gateway_with_policy(
     Gateway { name: "resp", listen, insecure, serve }
 }
 
-/// The port of the serial databases, which may take this many bytes of memory together.
+/// The port of the serial databases.
 pub(crate) fn serial_gateway(
     listen: String,
     insecure: bool,
     options: Options,
     discovery: Discovery,
-    memory_bytes: usize,
+    mut settings: SerialSettings,
     allowance: Allowance,
 ) -> Gateway {
-    let mut settings = SerialSettings::with_memory(memory_bytes);
     // The reply to a committed pop may have to wait for a script in another database.
     settings.hold_timeout = settings.hold_timeout.max(2 * allowance.time);
 

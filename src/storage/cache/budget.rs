@@ -48,6 +48,15 @@ pub struct Memory {
     pub cached: usize,
 }
 
+impl Memory {
+    /// The limit of a process that begins to reject new keys when it holds this many bytes. The inverse of `Budget::pinned_max`.
+    pub(crate) fn bytes_max_to_hold(held: u64) -> u64 {
+        let whole = UNTRACKED_SHARE * REPAIR_SHARE;
+        let pinned = whole - whole / UNTRACKED_SHARE - whole / REPAIR_SHARE;
+        held.saturating_mul(whole as u64).div_ceil(pinned as u64)
+    }
+}
+
 impl Budget {
     pub fn unbounded(cache_bytes_max: usize) -> Budget {
         Budget { bytes_max: usize::MAX, cache_bytes_max, usage: Usage::default(), cache_bytes_fit: usize::MAX, accounting_at: 0 }

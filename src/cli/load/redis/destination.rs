@@ -10,13 +10,15 @@ use crate::cli::compatibility::Compatibility;
 use crate::cli::layout::plural;
 use crate::cli::load::requests_in_flight;
 use crate::cli::patience::Patience;
-use crate::cli::shared_options;
-use crate::cli::size::format_size;
+use crate::cli::serial_capacity::SerialCapacity;
 use crate::message::journal_key::needs_upgrade;
-use crate::message::{DatabaseId, Failure};
+use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::rdb::Entry;
 use bytes::Bytes;
 use indicatif::ProgressBar;
+
+/// A load that stops has not seen all keys, so it cannot tell their size.
+const MEMORY_ADVICE: &str = "--dry-run shows the memory that all keys need";
 
 pub(super) struct Destination {
     port: Port,
@@ -27,8 +29,8 @@ pub(super) struct Destination {
     pub deletes: bool,
     /// How far an expiry may be from that of the source, in milliseconds.
     expiry_slack_ms: u64,
-    /// The `--serial-memory` of the peers, if this writes to serial databases and a peer has reported it.
-    memory_bytes_max: Option<u64>,
+    /// Unlimited, unless the keys are written to serial databases.
+    capacity: SerialCapacity,
 }
 
 enum Port {
@@ -57,7 +59,7 @@ impl Destination {
         let compatibility = Compatibility::of_cluster(global).await;
         let patience = Patience::new(args.patience, progress);
         let mut summary = Summary::new(args.verify);
-        let mut memory_bytes_max = None;
+        let mut capacity = SerialCapacity::default();
 
         let mut clock = RemoteClock::of_cluster(&client).await?;
         let mut expiry_slack_ms = 0;
@@ -75,13 +77,13 @@ impl Destination {
         } else if compatibility.may_have_serial_databases() {
             summary.serial_memory_bytes = Some(0);
             if !args.verify {
-                memory_bytes_max = shared_options::serial_memory_bytes(&client).await;
+                capacity = SerialCapacity::fetch(&client).await;
             }
             Port::Serial(Box::new(SerialPort::new(client, clock, patience)))
         } else {
             return Err(Failure::from(needs_upgrade()).into());
         };
-        Ok(Destination { port, clock, progress: progress.clone(), summary, deletes: false, expiry_slack_ms, memory_bytes_max })
+        Ok(Destination { port, clock, progress: progress.clone(), summary, deletes: false, expiry_slack_ms, capacity })
     }
 
     /// Reports the keys that henge has and the server lacks.
@@ -147,17 +149,24 @@ impl Sink for Destination {
         if !self.deletes {
             self.progress.set_message(plural(summary.keys, "key"));
         }
-        result.map_err(|failure| Failure { message: format!("{failure}; not all keys were processed"), ..failure })?;
+        if let Err(failure) = result {
+            let mut message = format!("{failure}; not all keys were processed");
+            if failure.kind == FailureKind::TooLarge && matches!(self.port, Port::Serial(_)) {
+                message += &format!("; {MEMORY_ADVICE}");
+            }
+            return Err(Failure { message, ..failure }.into());
+        }
 
         // The peer that has taken these writes may lack the serial port, or have a higher limit than another.
-        match summary.serial_memory_bytes.zip(self.memory_bytes_max) {
-            Some((bytes, bytes_max)) if bytes > bytes_max => {
-                let limit = format_size(bytes_max);
-                let advice = "raise it to fit the estimate of --dry-run, and repeat the load";
-                Err(Exit::new(Exit::REFUSED, format!("stopped, since the keys exceed the --serial-memory of {limit}: {advice}")))
-            }
-            _ => Ok(()),
+        if let Some(bytes) = summary.serial_memory_bytes
+            && let Some(refusal) = self.capacity.refusal(bytes)
+        {
+            return Err(Exit::new(
+                Exit::REFUSED,
+                format!("stopped, since {refusal}: raise it, and repeat the load; {MEMORY_ADVICE}"),
+            ));
         }
+        Ok(())
     }
 }
 

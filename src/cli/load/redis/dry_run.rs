@@ -6,6 +6,8 @@ use super::summary::{Findings, print_notes};
 use super::{Batch, Exit, KeyName, Sink};
 use crate::cli::layout::{plural, table};
 use crate::cli::output::{bytes_text, print_line};
+use crate::cli::serial_capacity::advised_memory;
+use crate::cli::size::format_size;
 use crate::ops::redis::INDEX_BYTES_PER_KEY;
 use crate::rdb::{Contents, Entry};
 use crate::wire::escaped;
@@ -93,9 +95,11 @@ impl Survey {
     pub fn report(&self, notes: &[String], is_json: bool) -> Result<(), Exit> {
         if is_json {
             let describe = |fit: &Fit| json!({ "unsupported": fit.misfits.json(), "memory_bytes": fit.memory_bytes, "missing_commands": fit.missing_commands });
+            let mut serial_port = describe(&self.serial_port);
+            serial_port["peer_memory_bytes"] = json!(advised_memory(self.serial_port.memory_bytes));
             print_line(json!({
                 "types": self.types, "expired": self.expired, "first_port": describe(&self.sharded_port),
-                "serial_port": describe(&self.serial_port), "restricted_commands": self.restricted_commands, "notes": notes,
+                "serial_port": serial_port, "restricted_commands": self.restricted_commands, "notes": notes,
             }))?;
         } else {
             print_notes(notes);
@@ -120,9 +124,11 @@ impl Survey {
         if self.expired > 0 {
             print_line(format!("Already expired: {}.", plural(self.expired, "key")))?;
         }
-        self.sharded_port.print("sharded port", "--memory")?;
+        self.sharded_port.print("sharded port", "of --memory")?;
         print_commands("It has these only within a {hash tag}, or with --resp-allow", &self.restricted_commands)?;
-        self.serial_port.print("serial port", "--serial-memory")
+
+        let peer_memory = format_size(advised_memory(self.serial_port.memory_bytes));
+        self.serial_port.print("serial port", &format!("at each peer, and so a --memory of {peer_memory}"))
     }
 }
 
@@ -138,8 +144,8 @@ impl Sizes {
 }
 
 impl Fit {
-    fn print(&self, port: &str, flag: &str) -> Result<(), Exit> {
-        let memory = format!("about {} of {flag}", bytes_text(self.memory_bytes));
+    fn print(&self, port: &str, memory_suffix: &str) -> Result<(), Exit> {
+        let memory = format!("about {} {memory_suffix}", bytes_text(self.memory_bytes));
         let misfits = self.misfits.tally();
         if misfits.count == 0 {
             print_line(format!("The {port} takes all keys. They need {memory}."))?;

@@ -3,6 +3,8 @@
 use super::{Exit, KeyName};
 use crate::cli::layout::{nonzero, plural};
 use crate::cli::output::{bytes_text, eprint_line, print_line};
+use crate::cli::serial_capacity::advised_memory;
+use crate::cli::size::format_size;
 use crate::cli::tally::Tally;
 use crate::rdb;
 use serde_json::{Value as Json, json};
@@ -27,7 +29,7 @@ pub(super) struct Summary {
     pub unsupported: Findings,
     pub rejected: Findings,
     pub mismatched: Findings,
-    /// The share of `--serial-memory` that the keys take, if it is known.
+    /// The memory that the keys take in serial databases, if it is known.
     pub serial_memory_bytes: Option<u64>,
 }
 
@@ -144,7 +146,9 @@ impl Summary {
         let verb = if self.is_verification { "matched" } else { "acknowledged" };
         let successes = [(self.matching, verb), (self.deleted, "deleted"), (self.expired, "expired")];
         let counts = nonzero(&[successes, self.failures()].concat()).unwrap_or_else(|| "none processed".into());
-        let memory = self.serial_memory_bytes.map(|bytes| format!(". They take {} of --serial-memory", bytes_text(bytes)));
+        let memory = self.serial_memory_bytes.map(|bytes| {
+            format!(". They take {}, and need a --memory of {}", bytes_text(bytes), format_size(advised_memory(bytes)))
+        });
         print_line(format!("{}: {counts}; {seconds:.1} s{}", plural(self.keys, "key"), memory.unwrap_or_default()))
     }
 
