@@ -1,10 +1,12 @@
 //! Full memory refuses new data, whoever writes it. It loses no job, and leaves a way to free it.
 
-use super::{assert_replies, last_reply};
+use super::serial::fill;
+use super::{assert_replies, info_number, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, henge};
 use crate::resp_client::Redis;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 const JOBS: usize = 50;
 
@@ -17,40 +19,41 @@ async fn connect(cluster: &Cluster) -> Redis {
     Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await
 }
 
-/// Runs numbered commands until one is refused for lack of memory, and returns its number.
-async fn fill(redis: &mut Redis, command: impl Fn(usize) -> String) -> usize {
-    for first in (0..100_000).step_by(100) {
-        let replies = redis.pipeline(&Vec::from_iter((first..first + 100).map(&command))).await;
-        if let Some(index) = replies.iter().position(|reply| reply.starts_with('-')) {
-            assert_contains(&replies[index], &["-OOM"]);
-            return first + index;
-        }
-    }
-    panic!("the memory has no limit");
+/// A command whose key takes much of the sharded port's memory.
+pub(super) fn set_long_key(number: usize) -> String {
+    format!("SET {} v", format!("{number:08}").repeat(500))
 }
 
-/// A key that takes much of the sharded port's memory.
-fn long_key(number: usize) -> String {
-    format!("{number:08}").repeat(500)
+/// Writes numbered keys with [`set_long_key`], and asserts that none is refused.
+pub(super) async fn write_long_keys(sharded: &mut Redis, numbers: Range<usize>) {
+    for first in numbers.clone().step_by(100) {
+        for reply in sharded.pipeline(&Vec::from_iter((first..numbers.end).take(100).map(set_long_key))).await {
+            assert_eq!(reply, "+OK", "from key {first} on");
+        }
+    }
 }
 
 #[tokio::test]
 async fn the_first_push_beside_a_nearly_full_sharded_port_stops_neither() {
     let mut cluster = start("full-both", &["--memory", "128MiB", "--sync", "never"]).await;
     let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
-    for first in (0..16_000).step_by(100) {
-        let commands = Vec::from_iter((first..first + 100).map(|number| format!("SET {} v", long_key(number))));
-        assert_eq!(sharded.pipeline(&commands).await, ["+OK"; 100]);
+    let mut serial = connect(&cluster).await;
+
+    // A limit of 3 MiB means that less is free than the 8 MiB that the peer would set aside for its serial databases.
+    let mut keys = 16_000;
+    write_long_keys(&mut sharded, 0..keys).await;
+    while info_number(&mut serial, "maxmemory").await > 3 << 20 {
+        write_long_keys(&mut sharded, keys..keys + 100).await;
+        keys += 100;
     }
 
-    let mut serial = connect(&cluster).await;
     assert_replies(&mut serial, &[("RPUSH jobs a b c", ":3"), ("LPOP jobs", "a"), ("SET other v", "+OK")]).await;
     assert_eq!(sharded.call("SET new v").await, "+OK");
 
-    // The queue gets what is free, which is far less than its own limit of 32 MiB.
+    // The queue gets only what is free.
     let push = format!("RPUSH jobs {}", "x".repeat(20_000));
     let pushed = fill(&mut serial, |_| push.clone()).await;
-    assert!((1..1_000).contains(&pushed), "{pushed}");
+    assert!((1..200).contains(&pushed), "{pushed}");
     assert_replies(&mut serial, &[("LPOP jobs", "b"), ("EXISTS other", ":1")]).await;
 
     // A cache takes memory of its own, which puts the peer beyond the point at which it refuses even the keys of a repair.
@@ -101,8 +104,8 @@ async fn workers_record_their_jobs_although_a_cache_has_filled_the_limit() {
 
 #[tokio::test]
 async fn a_job_that_cannot_be_recorded_stays_in_its_queue() {
-    assert_eq!(record_jobs("full-return-one", 50_000, false).await, (5, JOBS - 5));
-    assert_eq!(record_jobs("full-return-two", 50_000, true).await, (5, JOBS - 5));
+    assert_eq!(record_jobs("full-return-one", 49_000, false).await, (5, JOBS - 5));
+    assert_eq!(record_jobs("full-return-two", 49_000, true).await, (5, JOBS - 5));
 }
 
 #[tokio::test]
@@ -181,8 +184,8 @@ async fn the_refusal_of_other_data_repeats_no_job() {
 #[tokio::test]
 async fn a_restore_that_does_not_fit_is_refused_with_the_memory_that_it_needs() {
     let source = start("full-restore-source", &[]).await;
-    let push = format!("RPUSH ids{}", " 1234567890123456".repeat(25_000));
-    assert_eq!(connect(&source).await.call(&push).await, ":25000");
+    let push = format!("RPUSH ids{}", " 1234567890123456".repeat(115_000));
+    assert_eq!(connect(&source).await.call(&push).await, ":115000");
     let file = source.folder.path().join("backup").display().to_string();
     assert_eq!(henge(&["--peer", &source.peers[0].address, "backup", &file]).await.code, Some(0));
 
@@ -205,6 +208,6 @@ async fn a_restore_that_does_not_fit_is_refused_with_the_memory_that_it_needs() 
     // A key that replaces another needs only the difference.
     for _ in 0..2 {
         restore(&target, 0).await;
-        assert_eq!(redis.call("RPUSH ids more").await, ":25001");
+        assert_eq!(redis.call("RPUSH ids more").await, ":115001");
     }
 }

@@ -43,6 +43,24 @@ pub(super) async fn run(cluster: &Cluster, command: &str, code: i32) -> String {
     output.stdout
 }
 
+/// The reply to a command that returns a count.
+pub(super) async fn integer_reply(redis: &mut Redis, command: &str) -> usize {
+    let reply = redis.call(command).await;
+    reply.strip_prefix(':').and_then(|number| number.parse().ok()).expect(&reply)
+}
+
+/// Runs numbered commands until one is refused for lack of memory, and returns its number.
+pub(super) async fn fill(redis: &mut Redis, command: impl Fn(usize) -> String) -> usize {
+    for first in (0..100_000).step_by(100) {
+        let replies = redis.pipeline(&Vec::from_iter((first..first + 100).map(&command))).await;
+        if let Some(index) = replies.iter().position(|reply| reply.starts_with('-')) {
+            assert_contains(&replies[index], &["-OOM"]);
+            return first + index;
+        }
+    }
+    panic!("the memory has no limit");
+}
+
 /// Sends a command, and waits until it has blocked.
 pub(super) async fn block(cluster: &Cluster, peer: usize, command: &str) -> Redis {
     let mut observer = connect(cluster, peer).await;

@@ -19,6 +19,8 @@ const ELEMENT_BYTES: usize = 1_000;
 const FEW: usize = 4;
 /// The elements of each key under load. The sharded port takes little more.
 const MANY: usize = 700;
+/// The same at the serial port, whose databases are full with a copy of such a key for each reader.
+const MANY_SERIAL: usize = 850;
 
 /// Arguments for the keys that `fill` writes.
 const FORMS: &str = "; *; 0 COUNT 1000; CHANNELS; USAGE string; return(redis.call('GET',KEYS[1])) 1 string; \
@@ -208,7 +210,8 @@ async fn walk(name: &str, port: Frontend, known: &[&str]) {
 /// Sends each call from many slow readers, and checks the peer's peak.
 async fn load(peer: &Peer, port: Frontend, refill: Refill, calls: impl IntoIterator<Item = &Call>) {
     let mut redis = Redis::connect(peer.address_of(port)).await;
-    let _subscriber = populate(peer, port, MANY).await;
+    let elements = if matches!(port, Frontend::Serial) { MANY_SERIAL } else { MANY };
+    let _subscriber = populate(peer, port, elements).await;
     for call in calls {
         for copy in (0..READERS).flat_map(|reader| call.for_reader(reader, port, refill).1) {
             let reply = redis.call(&copy).await;
