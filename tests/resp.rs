@@ -52,6 +52,9 @@ mod scores;
 mod scripts;
 mod sentinel;
 mod serial;
+#[cfg(target_os = "linux")]
+mod serial_budget;
+mod serial_cache;
 mod servers;
 #[cfg(target_os = "linux")]
 mod slow_disk;
