@@ -51,3 +51,13 @@ async fn workers_finish_a_backlog_at_scale() {
 async fn workers_outlast_the_loss_of_a_majority_at_scale() {
     run_workers("outage").await;
 }
+
+#[tokio::test]
+async fn workers_lose_no_job_beside_a_cache_at_scale() {
+    run_workers("cache").await;
+}
+
+#[tokio::test]
+async fn workers_lose_no_job_or_chord_beside_a_short_lived_cache_with_a_prefix_at_scale() {
+    run_workers("prefix").await;
+}

@@ -1,14 +1,15 @@
 // BullMQ: results through its event stream, a delay, a retry, a priority and a flow. run.py describes the environment and files.
 import { deepStrictEqual, ok } from "node:assert";
-import { appendFileSync, readFileSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { argv, env } from "node:process";
+import { argv, env, exit } from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 
 const { FlowProducer, Queue, QueueEvents, Worker } = createRequire(new URL("../../../target/node/", import.meta.url))("bullmq");
 
 const mode = env.QUEUE_MODE;
 const faults = mode === "faults" || mode === "outage";
+const hasCache = mode === "cache" || mode === "prefix";
 const flood = Boolean(env.QUEUE_FLOOD);
 const peers = env.QUEUE_PORTS.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 // Without these timeouts, ioredis waits for a frozen server forever. An idle worker blocks for 5 s, which must fit into the first.
@@ -18,7 +19,19 @@ const connection = { db: Number(env.QUEUE_DATABASE), ...(mode === "faults" ? sen
 const record = (file, job) => appendFileSync(file, `${job}\n`);
 const count = (file) => readFileSync(file, "utf8").split("\n").length - 1;
 
+/** Keeps a job running while the cache passes. Its lock is a string with a TTL, like the keys of the cache. */
+async function outlastCache(job) {
+  while (!existsSync("cache-ended")) await sleep(200);
+
+  // An exception would not do, since BullMQ would run the job again as a stalled one.
+  if (!(await job.extendLock(job.token, 30000))) {
+    console.error(`job ${job.name} has lost its lock`);
+    exit(1);
+  }
+}
+
 async function perform(job) {
+  if (hasCache && job.name === "0") await outlastCache(job);
   if (job.name === "retried" && job.attemptsMade === 0) throw new Error("the first attempt fails on purpose");
 
   record("performed", job.name);
@@ -28,10 +41,8 @@ async function perform(job) {
 function work() {
   // If the reply to a fetch is lost, the job stays active until it counts as stalled. By default that takes up to 90 s.
   const stalls = faults && { lockDuration: 15000, stalledInterval: 2000 };
-  new Worker("jobs", perform, { connection, ...stalls, concurrency: flood || mode === "backlog" ? 10 : 1 }).on(
-    "error",
-    console.error,
-  );
+  const concurrency = flood || hasCache || mode === "backlog" ? 10 : 1;
+  new Worker("jobs", perform, { connection, ...stalls, concurrency }).on("error", console.error);
 }
 
 async function exercise() {
@@ -111,7 +122,7 @@ async function stream(first, step) {
 
 if (argv[2] === "worker") work();
 else if (flood) await Promise.all(Array.from({ length: 10 }, (_, first) => stream(first, 10)));
-else if (faults) await stream(0, 1);
+else if (faults || hasCache) await stream(0, 1);
 else if (mode === "large") await sendLarge();
 else if (mode === "backlog") await pileUp(Number(env.QUEUE_BACKLOG));
 else await exercise();

@@ -61,6 +61,21 @@ def echo(job: str, data: str) -> str:
     return data
 
 
+@app.task
+def double(number: int) -> int:
+    return 2 * number
+
+
+@app.task
+def finish_chord(results: list[int], job: int) -> None:
+    expect(results, [2 * job, 2 * job + 2])
+    record("performed", job)
+
+
+def send_chord(job: int) -> None:
+    chord([double.s(job), double.s(job + 1)])(finish_chord.s(job))
+
+
 def exercise():
     batch = chord(work.s(number) for number in NUMBERS)(collect.s())
     delayed = work.apply_async(["delayed"], countdown=1)
@@ -92,9 +107,11 @@ def count(file):
 
 
 def stream():
+    # A chord keeps its size in a string with a TTL, which only a prefix protects from eviction.
+    send = send_chord if MODE == "prefix" else work.delay
     for job in itertools.count():
         try:
-            work.delay(job)
+            send(job)
             record("acknowledged", job)
         except OperationalError as error:
             print(f"job {job}: {error!r}")
@@ -104,5 +121,5 @@ def stream():
 
 
 if __name__ == "__main__":
-    producers = {"defaults": exercise, "faults": stream, "large": send_large, "backlog": pile_up, "outage": stream}
-    producers[MODE]()
+    producers = {"defaults": exercise, "large": send_large, "backlog": pile_up}
+    producers.get(MODE, stream)()

@@ -8,9 +8,10 @@ from processes import DEADLINE_SECONDS, Process, until
 
 
 class Peer:
-    def __init__(self, binary, directory, first_port, index):
+    def __init__(self, binary, directory, first_port, index, flags):
         self.binary = binary
         self.directory = directory
+        self.flags = flags
         self.name = f"peer-{index + 1}"
         self.address = f"127.0.0.1:{first_port + 2 * index}"
         self.serial_port = first_port + 2 * index + 1
@@ -18,7 +19,7 @@ class Peer:
 
     def start(self):
         listeners = ["--listen", self.address, "--resp-serial", f"127.0.0.1:{self.serial_port}"]
-        self.process = Process(self.name, [self.binary, "serve", "--dir", self.name, *listeners], self.directory)
+        self.process = Process(self.name, [self.binary, "serve", "--dir", self.name, *listeners, *self.flags], self.directory)
         until(f"a response from {self.name}", lambda: self.ask("PING"), [self.process])
 
     def signal(self, number):
@@ -37,6 +38,9 @@ class Peer:
         """Omits database 0, which has only the driver's connections and those to sentinels."""
         return {int(number) for number in re.findall(r" db=(\d+)", self.ask("CLIENT LIST"))} - {0}
 
+    def evicted_keys(self) -> int:
+        return int(re.findall(r"^evicted_keys:(\d+)", self.ask("INFO"), re.MULTILINE)[0])
+
     def is_ready(self):
         if "mymaster" not in self.ask("SENTINEL MASTERS"):
             return False
@@ -46,17 +50,18 @@ class Peer:
 
 
 class Cluster:
-    def __init__(self, binary, directory, first_port):
+    def __init__(self, binary, directory, first_port, flags=()):
         self.binary = binary
         self.directory = directory
         self.first_port = first_port
-        self.peers = [Peer(binary, directory, first_port, index) for index in range(3)]
+        self.flags = flags
+        self.peers = [Peer(binary, directory, first_port, index, flags) for index in range(3)]
 
         # With few partitions, a join is cheap in a debug build.
         self.administer("form", "--partitions", "16", *(peer.address for peer in self.peers))
 
     def join(self):
-        peer = Peer(self.binary, self.directory, self.first_port, len(self.peers))
+        peer = Peer(self.binary, self.directory, self.first_port, len(self.peers), self.flags)
         self.peers.append(peer)
         self.administer("cluster", "join", peer.address, "--yes", "--wait", "--peer", self.peers[0].address)
 

@@ -12,8 +12,11 @@ Each library has a directory, a database (QUEUE_DATABASE), a worker and a produc
 * `large`: like `defaults`, with one job and its result of QUEUE_JOB_BYTES each.
 * `backlog`: the producer sends QUEUE_BACKLOG jobs and exits. Only then does the worker start.
 * `outage`: like `faults`, but both stay with the first of QUEUE_PORTS, whose peer loses its majority for a while.
+* `cache`: the producer sends jobs as in `faults`, to the first of QUEUE_PORTS. All libraries share one database, through which the
+  driver sends a cache of ten times the memory. It then creates the file `cache-ended`.
+* `prefix`: like `cache`, but only keys with the cache's prefix may be evicted. They expire in 30 s, and Celery's jobs are chords.
 
-The last three have their full sizes if HENGE_LONG is set.
+The last five have their full sizes if HENGE_LONG is set.
 
 The producer appends each job that its library has accepted to the file `acknowledged`, and the worker each job that it runs to
 `performed`, so the verdict does not depend on henge.
@@ -29,6 +32,7 @@ from pathlib import Path
 # The imports below would leave a __pycache__ in the repository.
 sys.dont_write_bytecode = True
 
+from cache import CACHES
 from cluster import Cluster
 from processes import IS_LONG, Failure, Process, holds_in_time, kill_all, until
 
@@ -65,9 +69,10 @@ class Application:
 
         self.ports = [peer.serial_port for peer in cluster.peers]
         producer_ports = self.ports if mode == "outage" else self.ports[1:] + self.ports[:1]
-        self.producer = self.start("producer", LIBRARIES[name][0], producer_ports, may_finish=mode not in ["faults", "outage"])
+        is_endless = mode in ["faults", "outage", *CACHES]
+        self.producer = self.start("producer", LIBRARIES[name][0], producer_ports, may_finish=not is_endless)
         self.processes = [self.producer]
-        if mode != "backlog":
+        if mode not in ["backlog", *CACHES]:
             self.start_worker()
 
     def start_worker(self) -> None:
@@ -93,6 +98,9 @@ class Application:
         # The last line may be incomplete.
         return (self.directory / file).read_text().split("\n")[:-1]
 
+    def wait_for_acknowledged_jobs(self) -> None:
+        until(f"{self.name} to acknowledge jobs", lambda: len(self.jobs("acknowledged")) >= 3, self.processes)
+
     def wait_for_new_jobs(self, old_jobs):
         def has_new_jobs():
             return len(set(self.jobs("acknowledged")) & set(self.jobs("performed")) - old_jobs) >= 3
@@ -115,6 +123,12 @@ class Application:
         repeated = [job for job in jobs if counts[job] > 1]
         if repeated:
             raise Failure(f"{self.name} performed these jobs more than once: {repeated}", self.processes)
+
+    def check_never_out_of_memory(self) -> None:
+        """The libraries only log a refusal, and go on."""
+        for process in self.processes:
+            if "OOM " in process.log.read_text(errors="replace"):
+                raise Failure(f"{process.name} was refused for lack of memory", [process])
 
 
 class Test:
@@ -172,6 +186,28 @@ class Test:
         for application in self.applications:
             application.check_nothing_lost()
 
+    def cache(self) -> None:
+        cache = CACHES[self.applications[0].mode]
+        for application in self.applications:
+            application.wait_for_acknowledged_jobs()
+        self.step("write the cache beside waiting jobs")
+        cache.write(self.cluster.peers, times_the_memory=4)
+
+        for application in self.applications:
+            application.start_worker()
+        for _ in range(3):
+            self.wait_for_progress()
+            self.step("write the cache beside running jobs")
+            cache.write(self.cluster.peers, times_the_memory=2)
+
+        self.step("drain")
+        self.wait_for_progress()
+        for application in self.applications:
+            (application.directory / "cache-ended").touch()
+            application.check_nothing_lost()
+            application.check_not_repeated(application.jobs("acknowledged"))
+            application.check_never_out_of_memory()
+
     def faults(self):
         for peer in self.cluster.peers:
             self.wait_for_progress()
@@ -219,19 +255,24 @@ MODES = {
     "large": (Test.defaults, AT_SCALE),
     "backlog": (Test.backlog, AT_SCALE),
     "outage": (Test.outage, AT_SCALE),
+    "cache": (Test.cache, ["celery", "bullmq", "sidekiq"]),
+    "prefix": (Test.cache, ["celery", "bullmq", "sidekiq"]),
 }
 
 
 def main(binary, scratch, first_port, mode, *chosen):
     scenario, names = MODES[mode]
+    cache = CACHES.get(mode)
     Path(scratch).mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix=f"{mode}-", dir=scratch)).resolve()
     steps = directory / "steps.log"
     steps.touch()
 
     try:
-        cluster = Cluster(Path(binary).resolve(), directory, int(first_port))
-        applications = [Application(name, database, mode, cluster) for database, name in enumerate(chosen or names, 1)]
+        cluster = Cluster(Path(binary).resolve(), directory, int(first_port), cache.flags if cache else [])
+        applications = [
+            Application(name, cache.database if cache else number, mode, cluster) for number, name in enumerate(chosen or names, 1)
+        ]
         scenario(Test(cluster, applications))
 
         for peer in cluster.peers:

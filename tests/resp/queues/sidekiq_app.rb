@@ -3,6 +3,7 @@ require "sidekiq"
 require "sidekiq/api"
 
 FAULTS = ENV.fetch("QUEUE_MODE") == "faults"
+CACHE = %w[cache prefix].include?(ENV.fetch("QUEUE_MODE"))
 FLOOD = ENV.key?("QUEUE_FLOOD")
 $stdout.sync = true
 
@@ -76,4 +77,4 @@ def produce
   Array.new(threads) { |first| Thread.new { stream(first, threads) } }.each(&:join)
 end
 
-(FAULTS ? produce : exercise) unless Sidekiq.server?
+(FAULTS || CACHE ? produce : exercise) unless Sidekiq.server?
