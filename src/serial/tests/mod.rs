@@ -1,3 +1,6 @@
+mod memory;
+mod model;
+
 use super::stream::{Cursor, Delivery, History, StreamChange, StreamId};
 use super::*;
 use crate::vclock::sorted::{Score, Scored};
@@ -96,13 +99,13 @@ fn every_effect() -> Vec<Effect> {
 
 fn fixture(name: &str) -> Bytes {
     Bytes::from_static(match name {
-        "catalog" => include_bytes!("../../tests/fixtures/journal-1/catalog"),
-        "entry" => include_bytes!("../../tests/fixtures/journal-1/entry"),
-        "next-entry" => include_bytes!("../../tests/fixtures/journal-1/next-entry"),
-        "third-entry" => include_bytes!("../../tests/fixtures/journal-1/third-entry"),
-        "next-catalog" => include_bytes!("../../tests/fixtures/journal-1/next-catalog"),
-        "floor" => include_bytes!("../../tests/fixtures/journal-1/floor"),
-        "head" => include_bytes!("../../tests/fixtures/journal-1/head"),
+        "catalog" => include_bytes!("../../../tests/fixtures/journal-1/catalog"),
+        "entry" => include_bytes!("../../../tests/fixtures/journal-1/entry"),
+        "next-entry" => include_bytes!("../../../tests/fixtures/journal-1/next-entry"),
+        "third-entry" => include_bytes!("../../../tests/fixtures/journal-1/third-entry"),
+        "next-catalog" => include_bytes!("../../../tests/fixtures/journal-1/next-catalog"),
+        "floor" => include_bytes!("../../../tests/fixtures/journal-1/floor"),
+        "head" => include_bytes!("../../../tests/fixtures/journal-1/head"),
         _ => panic!("there is no fixture {name}"),
     })
 }
@@ -117,7 +120,7 @@ fn assert_stored<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
 fn a_journal_of_format_1_is_read() {
     let mut replay = Replay::default();
     assert_eq!(replay.push(&fixture("entry")).unwrap(), every_effect());
-    assert_eq!(replay.dataset.get(b"string"), Some(&Item { value: Value::String("acd".into()), expiry_ms: Some(8) }));
+    assert_eq!(replay.dataset.get(b"string"), Some(Item { value: Value::String("acd".into()), expiry_ms: Some(8) }));
 
     assert_stored("head", replay.head);
     let snapshot = Snapshot { head: replay.head, parts: 2..5, bytes: 900 };
@@ -127,8 +130,8 @@ fn a_journal_of_format_1_is_read() {
     assert!(matches!(decode::<Head>(&[2]), Err(FormatError::Version(2))));
 
     assert_eq!(replay.push(&fixture("next-entry")).unwrap(), pops());
-    let held = replay.dataset.holds().get(&HoldId { position: 1, number: 4 }).map(|hold| &hold.popped);
-    assert_eq!((replay.dataset.get(b"zset"), held), (None, Some(&Popped::Members(vec![scored("m", 1.5)]))));
+    let held = replay.dataset.holds().get(&HoldId { position: 1, number: 4 }).map(|hold| hold.popped);
+    assert_eq!((replay.dataset.get(b"zset"), held), (None, Some(Popped::Members(vec![scored("m", 1.5)]))));
 
     assert_eq!(replay.push(&fixture("third-entry")).unwrap(), notifications());
     assert_eq!(replay.dataset.notifications.to_string(), "gxE");
@@ -148,7 +151,7 @@ fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
 
         let reloaded = Dataset::from_parts(dataset.to_parts(1 + step % 200)).unwrap();
         assert_eq!(reloaded, dataset);
-        assert_eq!(reloaded.memory_bytes(), dataset.memory_bytes());
+        assert_eq!(reloaded.size(), dataset.size());
     }
 }
 
