@@ -172,3 +172,138 @@ impl Budget {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const CURRENT: Option<u16> = Some(PROTOCOL_REPORTS);
+
+    fn shared_budget() -> Budget {
+        Budget::new(&SerialSettings { shared_peer_bytes: Some(256 * MIB), ..SerialSettings::with_memory(64 * MIB) })
+    }
+
+    fn explicit_budget() -> Budget {
+        Budget::new(&SerialSettings::with_memory(64 * MIB))
+    }
+
+    fn demand(keys_mib: usize, temporary_mib: usize) -> Demand {
+        Demand { keys: keys_mib * MIB, temporary: temporary_mib * MIB, is_in_use: true }
+    }
+
+    fn report_of(sender: u64, mib: usize) -> LimitReport {
+        LimitReport { sender, bytes: mib * MIB, overdraft: mib * MIB / 4 }
+    }
+
+    fn limit_of(budget: &Budget) -> (usize, Shortage) {
+        (budget.limit().bytes, budget.limit().shortage)
+    }
+
+    #[test]
+    fn keys_at_the_limit_reserve_all_of_the_room_and_no_more() {
+        for room in (0..100).chain((0..1_000 * MIB).step_by(999_983)) {
+            let reserved = bytes_to_reserve(key_bytes_within(room));
+            assert!(reserved <= room && room - reserved < 9, "{reserved} of {room}");
+        }
+    }
+
+    #[test]
+    fn a_shared_reservation_follows_the_keys_down_to_its_floor() {
+        let mut budget = shared_budget();
+        assert_eq!(budget.reserve(Demand::default(), CURRENT, |_| 182 * MIB).lasting, 0);
+
+        let mut previous = 0;
+        for (keys_mib, lasting_mib) in [(1, 16), (16, 36), (120, 182), (40, 82), (0, 16)] {
+            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, |reserved| {
+                assert_eq!(reserved, previous);
+                182 * MIB
+            });
+            assert_eq!(reservation.lasting, lasting_mib * MIB);
+            assert_eq!(limit_of(&budget), (120 * MIB, Shortage::PeerMemory));
+            previous = reservation.lasting;
+        }
+    }
+
+    #[test]
+    fn an_explicit_limit_or_an_older_protocol_both_limits_and_reserves() {
+        let cases = [
+            (explicit_budget(), CURRENT, Shortage::SerialMemory),
+            (shared_budget(), Some(PROTOCOL_REPORTS - 1), Shortage::OlderProtocol),
+            (shared_budget(), None, Shortage::OlderProtocol),
+        ];
+        for (mut budget, protocol, shortage) in cases {
+            assert_eq!(budget.reserve(demand(1, 0), protocol, |_| 10 * MIB).lasting, MIB);
+            assert_eq!(limit_of(&budget), (10 * MIB, Shortage::PeerMemory));
+
+            assert_eq!(budget.reserve(demand(1, 0), protocol, |_| 182 * MIB).lasting, 64 * MIB);
+            assert_eq!(limit_of(&budget), (64 * MIB, shortage));
+        }
+    }
+
+    #[test]
+    fn the_floor_is_set_aside_only_once_it_fits_and_then_stays() {
+        let mut budget = shared_budget();
+        for (room_mib, lasting_mib) in [(17, 0), (18, 16), (0, 16)] {
+            assert_eq!(budget.reserve(demand(0, 0), CURRENT, |_| room_mib * MIB).lasting, lasting_mib * MIB);
+        }
+        assert_eq!(budget.limit().bytes, key_bytes_within(16 * MIB));
+    }
+
+    #[test]
+    fn a_reservation_covers_any_demand() {
+        let sizes_mib = [0, 1, 16, 33, 64, 500];
+        for demand in sizes_mib.into_iter().flat_map(|keys| sizes_mib.map(|temporary| demand(keys, temporary))) {
+            for mut budget in [shared_budget(), explicit_budget()] {
+                for room_mib in sizes_mib {
+                    let Reservation { lasting, unused, overflow } = budget.reserve(demand, CURRENT, |_| room_mib * MIB);
+                    assert!(lasting >= demand.keys + unused && overflow <= demand.temporary, "{demand:?}, {budget:?}");
+                    assert_eq!(lasting + overflow - unused, demand.keys + demand.temporary);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn temporary_data_may_take_the_spare_room_or_else_a_sixteenth_of_the_keys() {
+        let mut budget = shared_budget();
+        for (keys_mib, spare_mib) in [(10, 162), (120, 30), (160, 10)] {
+            budget.reserve(demand(keys_mib, 0), CURRENT, |_| 182 * MIB);
+            assert!(!budget.is_overdrawn(demand(keys_mib, spare_mib)));
+            assert!(budget.is_overdrawn(demand(keys_mib, spare_mib + 1)));
+        }
+    }
+
+    #[test]
+    fn the_lowest_limit_holds_until_its_peer_falls_silent() {
+        let mut budget = explicit_budget();
+        budget.on_report(report_of(1, 20));
+        for _ in 0..=MISSED_REPORTS_MAX {
+            budget.on_report(report_of(2, 40));
+            assert_eq!(limit_of(&budget), (20 * MIB, Shortage::OtherPeer));
+            assert_eq!(budget.limit().overdraft, 5 * MIB);
+            budget.age_reports();
+        }
+        assert_eq!(limit_of(&budget), (40 * MIB, Shortage::OtherPeer));
+    }
+
+    #[test]
+    fn only_a_clearly_smaller_peer_is_named_as_the_shortage() {
+        let mut budget = explicit_budget();
+        for (mib, shortage) in [(59, Shortage::OtherPeer), (60, Shortage::SerialMemory), (100, Shortage::SerialMemory)] {
+            budget.on_report(report_of(1, mib));
+            assert_eq!(limit_of(&budget), (mib.min(64) * MIB, shortage));
+        }
+    }
+
+    /// Otherwise a low limit would circulate after its cause has gone.
+    #[test]
+    fn a_peer_neither_repeats_the_reports_of_others_nor_obeys_its_own() {
+        let mut budget = explicit_budget();
+        budget.on_report(report_of(2, 40));
+        assert_eq!(budget.report(1), report_of(1, 64));
+
+        budget.on_report(report_of(1, 20));
+        assert_eq!(budget.limit().bytes, 40 * MIB);
+    }
+}
