@@ -241,6 +241,8 @@ impl Summary {
         );
         row("abandoned writes checked", format!("{} in pauses, {} in cuts", stats.abandoned_in_pauses, stats.abandoned_in_cuts));
         row("jobs of a serial database", stats.serial_jobs.to_string());
+        row("evicted serial keys", stats.serial_evictions.to_string());
+        row("serial writes without memory", stats.serial_refusals.to_string());
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
@@ -291,6 +293,8 @@ impl Stats {
         self.abandoned_in_pauses += other.abandoned_in_pauses;
         self.abandoned_in_cuts += other.abandoned_in_cuts;
         self.serial_jobs += other.serial_jobs;
+        self.serial_evictions += other.serial_evictions;
+        self.serial_refusals += other.serial_refusals;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;

@@ -55,6 +55,8 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("write given up at a paused peer", stats.abandoned_in_pauses),
         ("write given up at a cut-off peer", stats.abandoned_in_cuts),
         ("job of a serial database", stats.serial_jobs),
+        ("eviction from a serial database", stats.serial_evictions),
+        ("write to a full serial database", stats.serial_refusals),
         ("swap or patch", stats.swaps_and_patches),
         ("scan", stats.scans),
         ("write with a TTL", stats.expiring),

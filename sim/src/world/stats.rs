@@ -62,6 +62,10 @@ pub struct Stats {
     pub redis_replies: u64,
     /// Pops of the serial database that the oracle has checked.
     pub serial_jobs: u64,
+    /// Keys of a serial database that clients have found evicted.
+    pub serial_evictions: u64,
+    /// Writes that a full serial database without a cache has refused.
+    pub serial_refusals: u64,
     /// Histories of plain Redis commands whose order was checked.
     pub ordered_histories: u64,
     /// Checked histories of keys with a linearizable prefix.

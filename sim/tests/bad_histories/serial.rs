@@ -1,7 +1,9 @@
-//! Serial and fairness oracles: early expiries, refused removals and starved peers.
+//! Serial and fairness oracles: early expiries, refused removals, wrong evictions and starved peers.
 
 use sim::oracle::fairness::{Command, Run, Turns};
 use sim::oracle::serial::{History, LeaseRead, Refusal};
+use sim::oracle::serial_cache::Access::{self, Create, Persist, Read, Replace};
+use sim::oracle::serial_cache::CacheHistory;
 
 const SECOND: u64 = 1_000_000;
 
@@ -22,6 +24,48 @@ fn check_turn(wait_seconds: u64, failure: Option<&str>, run_starts: &[u64]) -> R
     let command = Command { peer: 0, during: 10 * SECOND..(10 + wait_seconds) * SECOND, failure: failure.map(String::from) };
     let runs = run_starts.iter().map(|start| Run { request: 0, during: start * SECOND..(start + 1) * SECOND }).collect();
     Turns { commands: vec![command], runs }.check(&(0..60 * SECOND))
+}
+
+/// A key is created with the value 1. These commands follow one by one, each with the value that it finds.
+fn cached_key(commands: &[(Access, Option<u64>)]) -> CacheHistory {
+    let mut history = CacheHistory::default();
+    for (access, found) in [(Create(1), None)].iter().chain(commands) {
+        let call = history.invoke(0, *access);
+        history.reply(call, *found);
+    }
+    history
+}
+
+#[test]
+fn a_cache_gives_the_latest_value_or_none() {
+    let check = |found| cached_key(&[(Replace(2), Some(1)), (Read, found)]).check();
+    assert_pair([Some(2), Some(1)].map(check), "stale");
+    assert_pair([None, Some(3)].map(check), "stale");
+}
+
+#[test]
+fn an_evicted_key_stays_gone() {
+    assert_pair([None, Some(1)].map(|found| cached_key(&[(Read, None), (Read, found)]).check()), "back");
+    assert_pair([None, Some(2)].map(|found| cached_key(&[(Replace(2), None), (Read, found)]).check()), "back");
+    assert_eq!([Some(1), None].map(|found| cached_key(&[(Read, found)]).vanished_keys()), [0, 1]);
+}
+
+#[test]
+fn a_key_is_evicted_only_before_its_persist() {
+    let check = |found| cached_key(&[(Persist, found), (Replace(2), found), (Read, None)]).check();
+    assert_pair([None, Some(1)].map(check), "lost after PERSIST");
+}
+
+#[test]
+fn a_cache_may_show_an_unknown_write_but_no_refused_one() {
+    let mut history = cached_key(&[]);
+    let write = history.invoke(0, Replace(2));
+    let read = history.invoke(0, Read);
+    history.reply(read, Some(2));
+
+    let while_unknown = history.check();
+    history.refuse(write);
+    assert_pair([while_unknown, history.check()], "stale");
 }
 
 #[test]

@@ -205,5 +205,6 @@ fn report(frontend: &Frontend, request: Request, response: Response, may_retry: 
         }
         world.stats.redis_requests += 1;
         world.stats.redis_replies += u64::from(has_run);
+        world.stats.serial_refusals += u64::from(is_at_limit && world.plan.serial.cache.is_none());
     });
 }

@@ -47,8 +47,10 @@ impl World {
         } else if self.plan.has_serial_clients {
             self.drain_jobs();
             self.compare_copies();
+            self.check_cache_history();
             self.make_room();
             self.serve_blocked_client();
+            self.overfill_cache();
             self.check_serial_history();
         }
 
@@ -63,7 +65,7 @@ impl World {
     }
 
     /// `None` unless the request has run.
-    fn ask_serial(&mut self, node: usize, request: Request) -> Option<Response> {
+    pub(super) fn ask_serial(&mut self, node: usize, request: Request) -> Option<Response> {
         let ask = self.serial_client(node, async |mut connection, _| connection.send(request).await);
         if let Outcome::Replied(response) = self.run_task(node, ask)?.into() { Some(response) } else { None }
     }

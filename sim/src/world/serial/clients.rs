@@ -5,6 +5,7 @@ use super::{HOLD_TIMEOUT, SECOND};
 use crate::oracle::redis::{OK, Outcome};
 use crate::oracle::serial::{Count, History, LeaseRead, Pop, Push, Refusal};
 use crate::plan::schedule::Kind;
+use crate::plan::serial::{CacheScope, SerialPlan};
 use crate::workload::redis::Request;
 use crate::world::redis::Connection;
 use crate::world::tasks::Task;
@@ -18,6 +19,8 @@ use std::rc::Rc;
 const CLIENTS: usize = 3;
 /// A key with the first TTL expires within a run, and one with the second only by a wrong clock.
 const TTLS_MS: [u64; 2] = [500, 1_800_000];
+/// The TTLs beside a cache without a prefix, which spares only the keys that may be the locks of jobs.
+const LOCK_TTLS_MS: [u64; 2] = [500, 30_000];
 /// Longer than a waiter's patience while an owner is down (microseconds).
 const WORK_MIN: u64 = 400_000;
 
@@ -57,6 +60,7 @@ impl World {
                 self.schedule_serial_client(self.serial.clients.len() - 1);
             }
         }
+        self.start_cache_clients();
     }
 
     fn schedule_serial_client(&mut self, client: usize) {
@@ -84,10 +88,9 @@ impl World {
     fn start_turn(&mut self, node: usize, on_end: impl FnOnce(&mut World) + 'static) {
         let history = self.serial.history.clone();
         let lease = self.serial.leases.last().copied();
-        let work_max = self.plan.serial.work_max;
-        let turn = self.serial_client(node, async move |connection, task| {
-            Client { connection, task, history }.take_turn(lease, work_max).await
-        });
+        let plan = self.plan.serial;
+        let turn = self
+            .serial_client(node, async move |connection, task| Client { connection, task, history }.take_turn(lease, plan).await);
 
         self.serial.busy_clients += 1;
         self.spawn_then(node, turn, move |world| {
@@ -110,7 +113,7 @@ fn number(response: &Response) -> Option<i64> {
 
 impl Client {
     /// `lease` is the latest key with a TTL.
-    async fn take_turn(mut self, lease: Option<u64>, work_max: Option<u64>) {
+    async fn take_turn(mut self, lease: Option<u64>, plan: SerialPlan) {
         let choice = self.task.rng().weighted(&[6, 4, 3, 1, 1, 2, 2, 1, 3, 3, 8, 2, 2]);
         match choice {
             0 => self.push().await,
@@ -124,8 +127,8 @@ impl Client {
             9 if let Some(lease) = lease => self.read_lease(lease).await,
             10 => self.change_collection().await,
             11 => self.shrink_collection().await,
-            12 if let Some(work_max) = work_max => self.increment_slowly(work_max).await,
-            _ => self.create_lease().await,
+            12 if let Some(work_max) = plan.work_max => self.increment_slowly(work_max).await,
+            _ => self.create_lease(if plan.cache == Some(CacheScope::Volatile) { LOCK_TTLS_MS } else { TTLS_MS }).await,
         }
     }
 
@@ -235,9 +238,9 @@ impl Client {
         Some(true)
     }
 
-    async fn create_lease(&mut self) {
+    async fn create_lease(&mut self, ttls_ms: [u64; 2]) {
         let lease = self.task.rng().next_u64();
-        let ttl_ms = *self.task.rng().pick(&TTLS_MS);
+        let ttl_ms = *self.task.rng().pick(&ttls_ms);
         let (during, outcome) = self.send(format!("SET lease{lease} 1 PX {ttl_ms}")).await;
         if outcome == Outcome::Replied(OK) {
             self.history.borrow_mut().lease_ends.insert(lease, during.start + 1_000 * ttl_ms);

@@ -1,6 +1,7 @@
 //! A serial database in the simulated peers. Each process runs the real sequencer, with a journal of tiny sizes.
 
 mod audit;
+pub(crate) mod cache;
 mod clients;
 mod faults;
 pub(crate) mod worker;
@@ -34,6 +35,7 @@ pub(super) struct Serial {
     clients: Vec<SimRng>,
     busy_clients: usize,
     history: Rc<RefCell<History>>,
+    cache: cache::Cache,
     /// The keys with a TTL whose writes were acknowledged.
     leases: Vec<u64>,
     /// The time of the run's lone fault; empty if there has been none.
@@ -100,9 +102,9 @@ impl World {
         let retention = Duration::from_millis(if self.plan.has_serial_clients { 4_000 } else { 500 });
         let journal = JournalSettings { fragment_bytes: 512, snapshot_bytes_min: 12 << 10, retention };
         let hold_timeout = Duration::from_micros(HOLD_TIMEOUT);
-        let memory_bytes_max = self.plan.serial.memory_bytes_max.unwrap_or(1 << 30);
-        let databases =
-            SerialDatabases::new(SerialSettings { hold_timeout, journal, ..SerialSettings::with_memory(memory_bytes_max) });
+        let eviction = self.plan.serial.eviction();
+        let defaults = SerialSettings::with_memory(self.plan.serial.memory_bytes_at(node));
+        let databases = SerialDatabases::new(SerialSettings { eviction, hold_timeout, journal, ..defaults });
 
         let index = self.serial.ports.len();
         self.serial.ports.push(Port { node, incarnation: self.nodes[node].incarnation, databases: databases.clone() });
