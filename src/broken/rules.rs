@@ -736,7 +736,7 @@ rules! {
     /// An upload's age counts from the time at the frontend that created it.
     LifecycleTrustsUploadId("lifecycle_trusts_upload_id", "ops", Gate),
     /// Eviction goes by expiry alone, however often a key is read.
-    EvictionIgnoresUse("eviction_ignores_use", "peer", Gate),
+    EvictionIgnoresUse("eviction_ignores_use", "recency", Gate),
     /// Eviction spares only the keys that its own peer's clients have read.
     RemoteReadsIgnored("remote_reads_ignored", "peer", Gate),
     /// A replica that has no memory to catch up takes further writes, each of which leaves an explicit context.

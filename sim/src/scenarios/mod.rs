@@ -30,6 +30,7 @@ mod s3;
 mod scale;
 mod scarce_memory;
 mod serial;
+mod serial_memory;
 mod serial_outages;
 mod shared_rounds;
 mod sites;

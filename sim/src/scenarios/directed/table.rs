@@ -9,7 +9,7 @@ use crate::scenarios::journal_damage;
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, handovers, installs,
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
-    ring_changes, s3, scale, scarce_memory, serial, serial_outages, shared_rounds, sites, transactions, upgrades,
+    ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
 use henge::broken::Rule;
 
@@ -988,6 +988,39 @@ pub const DIRECTED: &[Directed] = &[
             Rule::DeleteKeepsHolds,
         ],
     },
+    Directed {
+        name: "one peer has less serial memory",
+        run: serial_memory::one_peer_is_smaller,
+        detects: &[Rule::SmallerPeerIgnored],
+    },
+    Directed {
+        name: "a batch persists a key before it evicts",
+        run: serial_memory::batch_persists_a_victim,
+        detects: &[Rule::VictimTestedBeforeBatch],
+    },
+    Directed { name: "a stale serial copy evicts", run: serial_memory::stale_copy_evicts, detects: &[] },
+    Directed {
+        name: "a stale serial copy evicts behind a trim",
+        run: serial_memory::stale_copy_evicts_behind_a_trim,
+        detects: &[Rule::JournalGuardsEntry],
+    },
+    Directed { name: "a cached key has a held pop", run: serial_memory::victim_has_a_held_pop, detects: &[Rule::HeldKeyEvicted] },
+    Directed {
+        name: "a cache is beside the lock of a job",
+        run: serial_memory::cache_is_beside_a_lock,
+        detects: &[Rule::JobLockEvicted],
+    },
+    Directed {
+        name: "a job needs the memory of a cache",
+        run: serial_memory::job_needs_the_memory_of_the_cache,
+        detects: &[Rule::RefusedBeforeEviction],
+    },
+    Directed {
+        name: "serial keys are read at another peer",
+        run: serial_memory::keys_are_read_at_another_peer,
+        detects: &[Rule::SerialReadsUnannounced, Rule::EvictionIgnoresUse],
+    },
+    Directed { name: "a snapshot is short of memory", run: serial_memory::snapshot_is_short_of_memory, detects: &[] },
     Directed {
         name: "a worker stays silent after its pop",
         run: handovers::worker_stays_silent,
