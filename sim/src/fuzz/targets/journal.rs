@@ -13,7 +13,7 @@ const PUSH_AND_POP: &[u8] = b"\x03\x01\x92\x00\x92\x81\xa3Key\x92\xc4\x01k\x81\x
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
         name: "journal",
-        seeds: || vec![include_bytes!("../../../../tests/fixtures/journal-1/entry").to_vec(), PUSH_AND_POP.to_vec()],
+        seeds,
         dictionary: &[b"\xa5Flush", b"\xa6Delete", b"\x81\xa3Key", b"\x81\xa6Remove", b"\x81\xa4Trim", b"\x90", b"\xc0", b"\xcf"],
         check,
         fix_up: no_fix_up,
@@ -21,6 +21,78 @@ pub(super) fn targets() -> Vec<Target> {
         // A short patch can extend a string to its limit.
         memory_max: |bytes| 256 * bytes + 4 * RESP_COMMAND_BYTES_MAX,
     }]
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let mut seeds = vec![include_bytes!("../../../../tests/fixtures/journal-1/entry").to_vec(), PUSH_AND_POP.to_vec()];
+
+    // A leaf has up to 64 records and 2 KiB. It has no name above 128 bytes, and no value above 512.
+    let shapes: [&[usize]; 3] = [&[3; 140], &[90; 24], &[128, 129, 512, 513]];
+    for lengths in shapes {
+        let strings = lengths.iter().enumerate().map(|(index, &length)| binary(&format!("{index:0length$}")));
+        seeds.extend(records_of(&Vec::from_iter(strings)));
+    }
+    seeds
+}
+
+/// A record for each type, which stores these distinct encoded strings. Most then remove some of them.
+fn records_of(strings: &[Vec<u8>]) -> [Vec<u8>; 6] {
+    let all = || strings.iter().cloned();
+    let key = binary("k");
+    let change = |name: &str, contents: Vec<u8>| effect(&key, variant(name, contents));
+
+    let half = strings.len() / 2;
+    let id = array([number(0), number(1)]);
+    let remove = change("RemoveMembers", array(all().take(half)));
+    let pop = change("Pop", array([text("Left"), number(half as u64), id.clone()]));
+
+    let puts = all().map(|string| effect(&string, variant("Put", string.clone())));
+    let fields = all().map(|string| array([string.clone(), string]));
+    let scores = all().zip(0..).map(|(name, score): (_, u32)| array([number(f64::from(score % 7).to_bits()), name]));
+    [
+        record(puts.chain([effect(&strings[0], text("Delete")), effect(&strings[1], variant("Expire", number(9)))])),
+        record([change("SetFields", array(fields)), remove.clone()]),
+        record([change("AddMembers", array(all())), remove]),
+        record([change("SetScores", array(scores)), pop.clone()]),
+        record([change("Insert", array([number(0), array(all())])), pop]),
+        record([change("Stream", variant("Add", array([id, array(all())])))]),
+    ]
+}
+
+/// A whole record in one fragment, of format 1 and time 0.
+fn record(effects: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    [vec![3, 1], array([number(0), array(effects)])].concat()
+}
+
+fn effect(key: &[u8], change: Vec<u8>) -> Vec<u8> {
+    variant("Key", array([key.to_vec(), change]))
+}
+
+/// A variant of an enum in MessagePack, which is a map with one entry.
+fn variant(name: &str, contents: Vec<u8>) -> Vec<u8> {
+    [vec![0x81], text(name), contents].concat()
+}
+
+fn array(items: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    let items = Vec::from_iter(items);
+    let [high, low] = (items.len() as u16).to_be_bytes();
+    let header = if items.len() < 16 { vec![0x90 | low] } else { vec![0xdc, high, low] };
+    [header, items.concat()].concat()
+}
+
+fn binary(contents: &str) -> Vec<u8> {
+    let [high, low] = (contents.len() as u16).to_be_bytes();
+    let header = if high == 0 { vec![0xc4, low] } else { vec![0xc5, high, low] };
+    [header, contents.as_bytes().to_vec()].concat()
+}
+
+/// Requires: the name has fewer than 32 bytes.
+fn text(name: &str) -> Vec<u8> {
+    [vec![0xa0 | name.len() as u8], name.as_bytes().to_vec()].concat()
+}
+
+fn number(value: u64) -> Vec<u8> {
+    if value < 0x80 { vec![value as u8] } else { [vec![0xcf], value.to_be_bytes().to_vec()].concat() }
 }
 
 /// Whatever dataset a record builds, its snapshot builds the same.
