@@ -10,7 +10,7 @@ pub(crate) struct Iter<'a, T> {
     items: PhantomData<fn() -> T>,
 }
 
-struct Cursor<'a> {
+pub(super) struct Cursor<'a> {
     tree: &'a Tree,
     indexes: Range<usize>,
     /// The records of one leaf from the start of `indexes` on.
@@ -20,14 +20,25 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
+    pub fn new(tree: &'a Tree, indexes: Range<usize>) -> Cursor<'a> {
+        assert!(indexes.end <= tree.summary().len, "the range is within the sequence");
+        Cursor { tree, indexes, front: None, back: Vec::new() }
+    }
+}
+
+impl<'a> Iterator for Cursor<'a> {
+    type Item = Reader<'a>;
+
     fn next(&mut self) -> Option<Reader<'a>> {
         let index = self.indexes.next()?;
         self.front.as_mut().and_then(Records::next).or_else(|| {
             let (leaf, offset) = self.tree.leaf_at(index);
-            self.front.insert(leaf.records()).nth(offset)
+            self.front.insert(leaf.records_at(offset)).next()
         })
     }
+}
 
+impl<'a> DoubleEndedIterator for Cursor<'a> {
     fn next_back(&mut self) -> Option<Reader<'a>> {
         let index = self.indexes.next_back()?;
         if self.back.is_empty() {
@@ -41,8 +52,7 @@ impl<'a> Cursor<'a> {
 
 impl<'a, T> Iter<'a, T> {
     pub(super) fn new(tree: &'a Tree, indexes: Range<usize>) -> Iter<'a, T> {
-        assert!(indexes.end <= tree.summary().len, "the range is within the sequence");
-        Iter { cursor: Cursor { tree, indexes, front: None, back: Vec::new() }, items: PhantomData }
+        Iter { cursor: Cursor::new(tree, indexes), items: PhantomData }
     }
 }
 

@@ -1,9 +1,8 @@
 //! Consecutive records in one buffer. A search scans the buffer, and a change builds a new one of the exact size.
 
 use super::memory::{Size, allocation_bytes, buffer_bytes};
-use super::record::{External, Packed, Reader, Records, Writer};
+use super::record::{External, Packed, Reader, Records, Writer, extent};
 use bytes::Bytes;
-use smallvec::SmallVec;
 use std::ops::Range;
 
 /// A heavier leaf is split. A larger limit would save little memory, and make each change copy more.
@@ -15,7 +14,16 @@ const RECORDS_MAX: usize = 64;
 pub(super) struct Leaf {
     pub buffer: Bytes,
     pub externals: Box<[External]>,
-    len: usize,
+    totals: Totals,
+}
+
+/// The sums over some records. A change adjusts those of its leaf, without another scan.
+#[derive(Clone, Copy)]
+struct Totals {
+    records: u32,
+    data_bytes: u32,
+    /// `u64::MAX` if no record expires.
+    earliest_expiry_ms: u64,
 }
 
 /// A place between two records, given by all that precedes it.
@@ -31,6 +39,24 @@ pub(super) fn weight(bytes: usize, externals: usize, records: usize) -> usize {
     (bytes + externals * size_of::<External>()).max(records * (WEIGHT_MAX / RECORDS_MAX))
 }
 
+impl Default for Totals {
+    fn default() -> Totals {
+        Totals { records: 0, data_bytes: 0, earliest_expiry_ms: u64::MAX }
+    }
+}
+
+impl Totals {
+    fn of(records: Records<'_>) -> Totals {
+        let mut totals = Totals::default();
+        for record in records {
+            totals.records += 1;
+            totals.data_bytes += 1 + record.field_bytes() as u32;
+            totals.earliest_expiry_ms = totals.earliest_expiry_ms.min(record.expiry_ms().unwrap_or(u64::MAX));
+        }
+        totals
+    }
+}
+
 impl Boundary {
     fn weight_since(self, start: Boundary) -> usize {
         weight(self.bytes - start.bytes, self.externals - start.externals, self.records - start.records)
@@ -38,27 +64,24 @@ impl Boundary {
 }
 
 impl Leaf {
-    pub fn new(buffer: Bytes, externals: Box<[External]>, len: usize) -> Leaf {
-        Leaf { buffer, externals, len }
+    pub fn new(buffer: Bytes, externals: Box<[External]>) -> Leaf {
+        let totals = Totals::of(Records { buffer: &buffer, bytes: &buffer, externals: &externals });
+        Leaf { buffer, externals, totals }
     }
 
     pub fn len(&self) -> usize {
-        self.len
+        self.totals.records as usize
     }
 
     pub fn weight(&self) -> usize {
-        weight(self.buffer.len(), self.externals.len(), self.len)
+        weight(self.buffer.len(), self.externals.len(), self.len())
     }
 
     /// The size of the leaf, and the earliest expiry of its records or `u64::MAX`.
     pub fn summarize(&self) -> (Size, u64) {
-        let mut own = Size::overhead(buffer_bytes(self.buffer.len()) + allocation_bytes(size_of_val(&*self.externals)));
-        let mut earliest_expiry_ms = u64::MAX;
-        for record in self.records() {
-            own.data_bytes += 1 + record.field_bytes();
-            earliest_expiry_ms = earliest_expiry_ms.min(record.expiry_ms().unwrap_or(u64::MAX));
-        }
-        (own + self.externals.iter().map(External::size).sum(), earliest_expiry_ms)
+        let memory_bytes = buffer_bytes(self.buffer.len()) + allocation_bytes(size_of_val(&*self.externals));
+        let own = Size { memory_bytes, data_bytes: self.totals.data_bytes as usize };
+        (own + self.externals.iter().map(External::size).sum(), self.totals.earliest_expiry_ms)
     }
 
     #[inline]
@@ -66,14 +89,28 @@ impl Leaf {
         self.records_from(Boundary::default())
     }
 
+    /// The records from this index on.
+    pub fn records_at(&self, index: usize) -> Records<'_> {
+        self.records_from(self.advance(Boundary::default(), index))
+    }
+
     pub fn record(&self, index: usize) -> Reader<'_> {
-        self.records().nth(index).expect("the index is within the sequence")
+        self.records_at(index).next().expect("the index is within the sequence")
     }
 
     pub fn partition_point(&self, is_before: &dyn Fn(Reader<'_>) -> bool) -> usize {
-        let mut records = SmallVec::<[Reader<'_>; RECORDS_MAX]>::new();
-        records.extend(self.records());
-        records.partition_point(|record| is_before(*record))
+        // Each step skips half of the remaining records, so together they scan the buffer once.
+        let mut low = Boundary::default();
+        let mut high = self.len();
+        while low.records < high {
+            let middle = self.advance(low, (high - low.records) / 2);
+            if self.records_from(middle).next().is_some_and(is_before) {
+                low = self.after(middle);
+            } else {
+                high = middle.records;
+            }
+        }
+        high
     }
 
     pub fn insert(&mut self, index: usize, new: &mut Writer) {
@@ -101,8 +138,8 @@ impl Leaf {
     }
 
     pub fn append(&mut self, next: Leaf) {
-        let mut new = Writer { bytes: next.buffer.into(), externals: next.externals.into(), len: next.len };
-        self.insert(self.len, &mut new);
+        let mut new = Writer { len: next.len(), bytes: next.buffer.into(), externals: next.externals.into() };
+        self.insert(self.len(), &mut new);
     }
 
     /// The number of leading records that have at most this weight together.
@@ -112,25 +149,37 @@ impl Leaf {
 
     /// The number of trailing records that have at most this weight together.
     pub fn count_trailing(&self, weight_max: usize) -> usize {
-        self.len - self.boundaries().take_while(|start| self.end().weight_since(*start) > weight_max).count()
+        self.len() - self.boundaries().take_while(|start| self.end().weight_since(*start) > weight_max).count()
     }
 
     /// Removes and returns the records from this index on.
     pub fn split_off(&mut self, index: usize) -> Leaf {
         let at = self.advance(Boundary::default(), index);
-        let upper =
-            Leaf::new(Bytes::copy_from_slice(&self.buffer[at.bytes..]), self.externals[at.externals..].into(), self.len - index);
+        let upper = Leaf::new(Bytes::copy_from_slice(&self.buffer[at.bytes..]), self.externals[at.externals..].into());
         self.replace(at..self.end(), &mut Writer::default());
         upper
     }
 
     fn replace(&mut self, Range { start, end }: Range<Boundary>, new: &mut Writer) {
+        let removed = Totals::of(Records { bytes: &self.buffer[start.bytes..end.bytes], ..self.records_from(start) });
+        let added = Totals::of(Records { bytes: &new.bytes, externals: &new.externals, ..self.records() });
+
         // A change inside an external leaves its record as it is.
         if self.buffer[start.bytes..end.bytes] != new.bytes {
             self.buffer = [&self.buffer[..start.bytes], &new.bytes, &self.buffer[end.bytes..]].concat().into();
         }
-        self.len = self.len - (end.records - start.records) + new.len;
+        self.replace_externals(start..end, new);
 
+        self.totals.records = self.totals.records - removed.records + added.records;
+        self.totals.data_bytes = self.totals.data_bytes - removed.data_bytes + added.data_bytes;
+        if added.earliest_expiry_ms <= self.totals.earliest_expiry_ms {
+            self.totals.earliest_expiry_ms = added.earliest_expiry_ms;
+        } else if removed.earliest_expiry_ms == self.totals.earliest_expiry_ms {
+            self.totals = Totals::of(self.records());
+        }
+    }
+
+    fn replace_externals(&mut self, Range { start, end }: Range<Boundary>, new: &mut Writer) {
         let replaced = end.externals - start.externals;
         if replaced == new.externals.len() {
             return self.externals[start.externals..end.externals].swap_with_slice(&mut new.externals);
@@ -150,22 +199,27 @@ impl Leaf {
     }
 
     fn end(&self) -> Boundary {
-        Boundary { bytes: self.buffer.len(), externals: self.externals.len(), records: self.len }
+        Boundary { bytes: self.buffer.len(), externals: self.externals.len(), records: self.len() }
     }
 
     fn boundaries(&self) -> impl Iterator<Item = Boundary> {
-        std::iter::successors(Some(Boundary::default()), |last| (last.records < self.len).then(|| self.advance(*last, 1)))
+        std::iter::successors(Some(Boundary::default()), |last| (last.records < self.len()).then(|| self.after(*last)))
     }
 
     fn advance(&self, start: Boundary, count: usize) -> Boundary {
         let records = start.records + count;
-        assert!(records <= self.len, "the index is within the sequence");
-        if records == self.len {
+        assert!(records <= self.len(), "the index is within the sequence");
+        if records == self.len() {
             return self.end();
         }
 
-        let mut rest = self.records_from(start);
-        rest.by_ref().take(count).for_each(drop);
-        Boundary { bytes: self.buffer.len() - rest.bytes.len(), externals: self.externals.len() - rest.externals.len(), records }
+        (0..count).fold(start, |boundary, _| self.after(boundary))
+    }
+
+    /// The end of the record that starts here.
+    #[inline(always)]
+    fn after(&self, start: Boundary) -> Boundary {
+        let (bytes, externals) = extent(&self.buffer[start.bytes..]);
+        Boundary { bytes: start.bytes + bytes, externals: start.externals + externals, records: start.records + 1 }
     }
 }

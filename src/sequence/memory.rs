@@ -1,7 +1,7 @@
 //! Counts memory as the allocator hands it out.
 
 use std::iter::Sum;
-use std::ops::Add;
+use std::ops::{Add, Sub};
 
 /// The reference count that a `Bytes` allocates when it is first cloned.
 const SHARED_COUNT_BYTES: usize = 32;
@@ -29,6 +29,14 @@ impl Add for Size {
 
     fn add(self, other: Size) -> Size {
         Size { memory_bytes: self.memory_bytes + other.memory_bytes, data_bytes: self.data_bytes + other.data_bytes }
+    }
+}
+
+impl Sub for Size {
+    type Output = Size;
+
+    fn sub(self, other: Size) -> Size {
+        Size { memory_bytes: self.memory_bytes - other.memory_bytes, data_bytes: self.data_bytes - other.data_bytes }
     }
 }
 

@@ -16,8 +16,9 @@ mod tree;
 
 pub(crate) use iter::Iter;
 pub(crate) use memory::Size;
-pub(crate) use record::{INLINE_NAME_BYTES_MAX, Packed, Reader, Writer, detached};
+pub(crate) use record::{INLINE_NAME_BYTES_MAX, Packed, Reader, Writer, detached, detached_from_leaf};
 
+use iter::Cursor;
 use leaf::Leaf;
 use std::fmt;
 use std::marker::PhantomData;
@@ -79,6 +80,11 @@ impl<T> Sequence<T> {
         Iter::new(&self.tree, indexes)
     }
 
+    /// The records of some items, for a scan that decodes none of them.
+    pub fn records(&self, indexes: Range<usize>) -> impl Iterator<Item = Reader<'_>> {
+        Cursor::new(&self.tree, indexes)
+    }
+
     /// The number of leading items for which `is_before` holds.
     ///
     /// A `prefix` shortens the search. `is_before` must then hold for all items with a lower sort prefix, and for none with a higher.
@@ -110,6 +116,10 @@ impl<T: Packed> Sequence<T> {
     pub fn at(&self, index: usize) -> T {
         let (leaf, offset) = self.tree.leaf_at(index);
         leaf.record(offset).read()
+    }
+
+    pub fn last(&self) -> Option<T> {
+        Some(self.at(self.len().checked_sub(1)?))
     }
 
     pub fn range(&self, indexes: Range<usize>) -> Iter<'_, T> {
@@ -223,6 +233,17 @@ impl<T: Packed + fmt::Debug> fmt::Debug for Sequence<T> {
 
 /// A vector of more items is stored as a sequence, which bounds the length of a record.
 const VECTOR_ITEMS_MAX: usize = 8;
+
+impl Reader<'_> {
+    /// Reads a `Vec<Bytes>`, and returns only its number of strings and their total length.
+    pub fn measure_strings(&mut self) -> (usize, usize) {
+        let len = self.number() as usize;
+        if len > VECTOR_ITEMS_MAX {
+            return (len, self.read::<Sequence<()>>().records(0..len).map(|mut record| record.slice().len()).sum());
+        }
+        (len, (0..len).map(|_| self.slice().len()).sum())
+    }
+}
 
 impl<T: Packed + Clone> Packed for Vec<T> {
     fn pack(&self, writer: &mut Writer) {

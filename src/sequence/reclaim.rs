@@ -62,7 +62,9 @@ pub(super) fn free(mut subtrees: Vec<Subtree>) {
                 for external in leaf.externals {
                     match external {
                         External::Tree(tree) => subtrees.push(tree.into_root()),
-                        External::String(string) | External::Alias(string) => allocations += usize::from(string.is_unique()),
+                        External::String(string) | External::Name(string) | External::Alias(string) => {
+                            allocations += usize::from(string.is_unique())
+                        }
                     }
                 }
             }

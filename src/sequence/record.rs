@@ -4,7 +4,7 @@
 //! record     header, number of externals?, expiry?, fields
 //! header     the length of the rest, HAS_EXPIRY and HAS_EXTERNALS
 //! string     EXTERNAL | length + 1, bytes
-//! sequence   EXTERNAL | length + 1, records, number of records, number of externals
+//! sequence   EXTERNAL | length + 1, records, number of externals
 //! ```
 //!
 //! An expiry has eight bytes, and the other numbers are varints.
@@ -47,7 +47,8 @@ pub(crate) trait Packed: Sized {
 #[derive(Clone)]
 pub(super) enum External {
     String(Bytes),
-    /// A string whose memory another sequence counts.
+    Name(Bytes),
+    /// A name whose memory another sequence counts.
     Alias(Bytes),
     Tree(Tree),
 }
@@ -81,11 +82,27 @@ pub(crate) fn detached(string: &Bytes) -> Bytes {
     if string.len() > INLINE_NAME_BYTES_MAX { Bytes::copy_from_slice(string) } else { string.clone() }
 }
 
+/// Like [`detached`], for a string that was read from a sequence. An external one is shared.
+pub(crate) fn detached_from_leaf(string: &Bytes) -> Bytes {
+    if string.len() > INLINE_BYTES_MAX { string.clone() } else { detached(string) }
+}
+
+/// The length of the record at the start of `bytes`, and its number of externals.
+#[inline(always)]
+pub(super) fn extent(bytes: &[u8]) -> (usize, usize) {
+    let mut rest = bytes;
+    let header = take_number(&mut rest) as usize;
+    let length = bytes.len() - rest.len() + (header >> FLAG_BITS);
+    (length, if header & HAS_EXTERNALS == 0 { 0 } else { take_number(&mut rest) as usize })
+}
+
 impl External {
     /// Its place in the list counts as data, so that a sequence never seems to grow by moving into its record.
     pub fn size(&self) -> Size {
         let contents = match self {
-            External::String(string) => Size { memory_bytes: buffer_bytes(string.len()), data_bytes: string.len() },
+            External::String(string) | External::Name(string) => {
+                Size { memory_bytes: buffer_bytes(string.len()), data_bytes: string.len() }
+            }
             External::Alias(_) => Size::default(),
             External::Tree(tree) => tree.summary().size,
         };
@@ -119,10 +136,10 @@ impl Writer {
     }
 
     fn insert_number(&mut self, at: usize, number: usize) {
-        let end = self.bytes.len();
-        self.number(number as u64);
-        let length = self.bytes.len() - end;
-        self.bytes[at..].rotate_right(length);
+        let (encoded, length) = varint::encode(number as u64);
+        for byte in encoded[..length].iter().rev() {
+            self.bytes.insert(at, *byte);
+        }
     }
 
     pub(super) fn fills_leaf(&self) -> bool {
@@ -148,7 +165,7 @@ impl Writer {
 
     /// Writes a string that an index may repeat with [`Writer::alias`].
     pub fn name(&mut self, name: &Bytes) {
-        self.string(name, INLINE_NAME_BYTES_MAX, External::String);
+        self.string(name, INLINE_NAME_BYTES_MAX, External::Name);
     }
 
     /// Writes a name that another sequence has too.
@@ -165,7 +182,6 @@ impl Writer {
         match tree.as_leaf() {
             Some(leaf) if leaf.buffer.len() + size_of_val(&*leaf.externals) <= INLINE_BYTES_MAX => {
                 self.inline(&leaf.buffer);
-                self.number(leaf.len() as u64);
                 self.number(leaf.externals.len() as u64);
                 self.externals.extend_from_slice(&leaf.externals);
             }
@@ -223,9 +239,8 @@ impl<'a> Reader<'a> {
             return tree.clone();
         };
 
-        let len = self.number() as usize;
         let externals = self.number() as usize;
-        Tree::of(Leaf::new(self.buffer.slice_ref(records), take(&mut self.externals, externals).into(), len))
+        Tree::of(Leaf::new(self.buffer.slice_ref(records), take(&mut self.externals, externals).into()))
     }
 
     /// The size of the unread externals.
@@ -248,7 +263,7 @@ impl<'a> Reader<'a> {
 
     fn external_string(&mut self) -> &'a Bytes {
         match take(&mut self.externals, 1) {
-            [External::String(string) | External::Alias(string)] => string,
+            [External::String(string) | External::Name(string) | External::Alias(string)] => string,
             _ => unreachable!("a string was written here"),
         }
     }

@@ -200,9 +200,10 @@ impl Subtree {
                 children.iter().find(|child| covers_offset(child.summary.size)).is_none_or(|child| child.is_unshared_at(offset))
             }
             Node::Leaf(leaf) => match leaf.externals.iter().find(|external| covers_offset(external.size())) {
-                Some(External::String(string) | External::Alias(string)) => string.is_unique(),
+                Some(External::String(string)) => string.is_unique(),
                 Some(External::Tree(tree)) => tree.0.is_unshared_at(offset),
-                None => true,
+                // An index may have the other reference to a name.
+                Some(External::Name(_) | External::Alias(_)) | None => true,
             },
         }
     }
@@ -215,20 +216,39 @@ impl Subtree {
     }
 
     fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf, usize)) {
-        self.modify(prefix_of, |node| match node {
-            Node::Leaf(leaf) => change(leaf, index),
-            Node::Branch(children) => {
-                let (child, offset) = locate(children, index);
-                let old_weight = children[child].node.weight();
-                children[child].edit(offset, growth, prefix_of, change);
-
-                if children[child].node.weight() < old_weight {
-                    merge_if_sparse(children, child, prefix_of);
-                } else {
-                    split_if_overfull(children, child, growth, prefix_of);
-                }
+        let children = match Arc::make_mut(&mut self.node) {
+            Node::Branch(children) => children,
+            Node::Leaf(leaf) => {
+                change(leaf, index);
+                self.summary = self.node.summarize(prefix_of);
+                return;
             }
-        });
+        };
+
+        let (child, offset) = locate(children, index);
+        let old = children[child].summary;
+        let old_weight = children[child].node.weight();
+        let old_width = children.len();
+        children[child].edit(offset, growth, prefix_of, change);
+
+        let new = children[child].summary;
+        if children[child].node.weight() < old_weight && !children[child].node.is_overfull() {
+            merge_if_sparse(children, child, prefix_of);
+        } else {
+            split_if_overfull(children, child, growth, prefix_of);
+        }
+
+        // Usually the other children need not be read.
+        if children.len() == old_width && new.earliest_expiry_ms <= old.earliest_expiry_ms {
+            self.summary = Summary {
+                len: self.summary.len - old.len + new.len,
+                size: self.summary.size - old.size + new.size,
+                earliest_expiry_ms: self.summary.earliest_expiry_ms.min(new.earliest_expiry_ms),
+                first_prefix: children[0].summary.first_prefix,
+            };
+        } else {
+            self.summary = self.node.summarize(prefix_of);
+        }
     }
 }
 

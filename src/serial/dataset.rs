@@ -4,11 +4,11 @@ use super::effect::{Effect, KeyChange, Mismatch};
 use super::hold::{End, Hold, HoldId};
 use super::item::{Item, ItemHeader};
 use super::map::Map;
-use super::members::Members;
+use super::members::{Member, Members};
 use super::notifications::Notifications;
 use super::value::Value;
 use crate::broken::mutant;
-use crate::sequence::{Iter, Reader, Size, detached};
+use crate::sequence::{Iter, Reader, Size, detached, detached_from_leaf};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::ops::Range;
@@ -52,8 +52,8 @@ impl Dataset {
     }
 
     pub(crate) fn holds_of(&self, key: &[u8]) -> Vec<HoldId> {
-        let holds = self.holds.range_as::<(HoldId, Bytes)>(0..self.holds.len());
-        holds.filter(|(_, held_key)| held_key == key).map(|(id, _)| id).collect()
+        let holds = self.holds.records(0..self.holds.len()).map(|mut record| (record.read(), record.slice()));
+        holds.filter(|(_, held_key)| *held_key == key).map(|(id, _)| id).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -127,6 +127,12 @@ impl Dataset {
         self.keys.insert_new(detached(key), item);
     }
 
+    /// Requires: the keys are in order, and follow all others.
+    pub(super) fn append_keys(&mut self, keys: Vec<Member<Item>>) {
+        self.expiring_keys += keys.iter().filter(|key| key.value.expiry_ms.is_some()).count();
+        self.keys.0.insert_all(self.keys.len(), keys);
+    }
+
     fn expire(&mut self, key: &Bytes, expiry_ms: Option<u64>) -> Result<(), Mismatch> {
         let previous = self.keys.update(key, |item| std::mem::replace(&mut item.expiry_ms, expiry_ms)).ok_or(Mismatch)?;
         self.expiring_keys += usize::from(expiry_ms.is_some());
@@ -179,12 +185,12 @@ impl Dataset {
         Ok(())
     }
 
-    /// Applies the changes of [`Hold::undo`], without copying the elements.
+    /// Applies the changes of [`Hold::undo`], without copying long elements.
     pub(crate) fn put_back(&mut self, hold: &Hold) {
         for change in hold.undo(self) {
             let result = match change {
                 KeyChange::Expire(expiry_ms) => self.expire(&hold.key, expiry_ms),
-                change => self.change_value(&hold.key, &change, Bytes::clone),
+                change => self.change_value(&hold.key, &change, detached_from_leaf),
             };
             result.expect("it was computed on this dataset");
         }

@@ -110,6 +110,12 @@ impl Effect {
 }
 
 impl KeyChange {
+    /// True if it applies to a missing key. No such change deletes an existing one.
+    pub(super) fn may_create(&self) -> bool {
+        use KeyChange::{AddMembers, Insert, Patch, Put, SetFields, SetScores, Stream};
+        matches!(self, Put(_) | Patch { .. } | SetFields(_) | AddMembers(_) | SetScores(_) | Insert { .. } | Stream(_))
+    }
+
     fn bytes(&self) -> usize {
         match self {
             KeyChange::Delete | KeyChange::Expire(_) | KeyChange::Remove { .. } => 0,

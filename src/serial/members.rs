@@ -5,7 +5,6 @@ use crate::vclock::sorted::{Ranking, Score};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The keys of a database, or the members of a hash, set or sorted set.
@@ -34,6 +33,12 @@ impl MemberValue for Score {
 }
 
 impl<V: MemberValue> Members<V> {
+    pub(super) fn of(mut members: Iter<'_, (Bytes, V)>) -> Members<V> {
+        let mut all = Members::default();
+        all.insert_all(&mut members);
+        all
+    }
+
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -61,7 +66,7 @@ impl<V: MemberValue> Members<V> {
 
     /// The members of a page, and its last position. Members with the same position share a page.
     pub fn page(&self, page: PageRequest) -> (Vec<(Bytes, V)>, u64) {
-        let sorted = if self.0.is_one_leaf() { &Members::from_iter(self.iter()) } else { self };
+        let sorted = if self.0.is_one_leaf() { &Members::of(self.iter()) } else { self };
         let (indexes, last) = sorted.indexes_of(page);
         (sorted.range(indexes).collect(), last)
     }
@@ -93,12 +98,28 @@ impl<V: MemberValue> Members<V> {
         self.0.insert(index, &Member { name, value });
     }
 
-    pub(super) fn insert_all(&mut self, members: impl ExactSizeIterator<Item = (Bytes, V)>) {
-        if self.len() == 0 && members.len() > 1 {
-            *self = members.collect();
-        } else {
-            members.for_each(|(name, value)| self.insert(name, value));
+    /// The last value of each name is kept.
+    pub(super) fn insert_all(&mut self, members: &mut dyn ExactSizeIterator<Item = (Bytes, V)>) {
+        if members.len() == 1 {
+            return members.for_each(|(name, value)| self.insert(name, value));
         }
+
+        // The members of a snapshot follow all others, and fill whole leaves.
+        let mut sorted = Vec::from_iter(members.map(|(name, value)| (order_of(name), value)));
+        sorted.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let last = self.last_name().map(order_of);
+        let is_appended = last.iter().chain(sorted.iter().map(|(order, _)| order)).is_sorted_by(|a, b| a < b);
+
+        let members = sorted.into_iter().map(|((_, name), value)| Member { name, value });
+        if is_appended {
+            self.0.insert_all(self.len(), members);
+        } else {
+            members.for_each(|Member { name, value }| self.insert(name, value));
+        }
+    }
+
+    pub(super) fn last_name(&self) -> Option<Bytes> {
+        self.0.range_as(self.len().checked_sub(1)?..self.len()).next()
     }
 
     /// `None` if the name is missing.
@@ -120,6 +141,11 @@ impl Members<Score> {
     pub(super) fn view_of(ranking: &Ranking) -> Members<Score> {
         Members(ranking.view_as())
     }
+}
+
+/// The key by which members are sorted.
+pub(super) fn order_of(name: Bytes) -> (u64, Bytes) {
+    (member_position(&name), name)
 }
 
 fn position_of(mut record: Reader<'_>) -> u64 {
@@ -171,15 +197,6 @@ impl<V: MemberValue> Packed for Members<V> {
 
     fn unpack(reader: &mut Reader<'_>) -> Members<V> {
         Members(reader.read())
-    }
-}
-
-/// The last value of each name is kept.
-impl<V: MemberValue> FromIterator<(Bytes, V)> for Members<V> {
-    fn from_iter<I: IntoIterator<Item = (Bytes, V)>>(members: I) -> Members<V> {
-        let mut sorted = BTreeMap::new();
-        sorted.extend(members.into_iter().map(|(name, value)| ((member_position(&name), name), value)));
-        Members(sorted.into_iter().map(|((_, name), value)| Member { name, value }).collect())
     }
 }
 

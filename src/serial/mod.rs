@@ -4,6 +4,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod bulk_load;
 mod dataset;
 mod effect;
 mod format;

@@ -48,9 +48,7 @@ impl Replay {
             let (time_ms, effects) = Record::read(&encoded)?;
             (time_ms, effects.collect::<Result<Vec<_>, _>>()?)
         };
-        for effect in &effects {
-            self.dataset.apply(effect)?;
-        }
+        self.dataset.apply_all(&effects)?;
         self.dataset.time_ms = time_ms;
         Ok(effects)
     }

@@ -4,6 +4,7 @@ use super::members::Members;
 use crate::sequence::{Packed, Reader, Writer};
 use crate::vclock::sorted::{Ranking, Score, Scored};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 #[derive(Clone, Default, Debug)]
@@ -14,7 +15,25 @@ pub(crate) struct SortedSet {
 }
 
 impl SortedSet {
-    pub(super) fn insert(&mut self, name: Bytes, score: Score) {
+    /// The last score of each name is kept.
+    pub(super) fn insert_all(&mut self, members: Vec<Scored>) {
+        if members.len() == 1 || !self.can_append(&members) {
+            return members.into_iter().for_each(|Scored { score, name }| self.insert(name, score));
+        }
+
+        let had_index = self.has_index();
+        self.ranking.append(members.iter().cloned());
+        self.update_index(had_index, |index| members.into_iter().for_each(|Scored { score, name }| index.insert_new(name, score)));
+    }
+
+    /// True if the members are new and follow all others in order, as those of a snapshot do.
+    fn can_append(&self, members: &[Scored]) -> bool {
+        let mut names = BTreeSet::new();
+        self.ranking.last().iter().chain(members).is_sorted()
+            && members.iter().all(|member| names.insert(&member.name) && !self.scores.contains(&member.name))
+    }
+
+    fn insert(&mut self, name: Bytes, score: Score) {
         let had_index = self.has_index();
         if let Some(score) = self.scores.get(&name) {
             self.ranking.remove(&Scored { score, name: name.clone() });
@@ -50,7 +69,7 @@ impl SortedSet {
         } else if had_index {
             change(&mut self.scores);
         } else {
-            self.scores = self.ranking.range_as(0..self.ranking.len()).collect();
+            self.scores = Members::of(self.ranking.range_as(0..self.ranking.len()));
         }
     }
 }

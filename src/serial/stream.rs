@@ -128,6 +128,14 @@ impl Stream {
         self.entries.last_key()
     }
 
+    /// For each entry, the number of its names and values, and their total length.
+    pub fn entry_sizes(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.entries.records(0..self.entries.len()).map(|mut record| {
+            record.read::<StreamId>();
+            record.measure_strings()
+        })
+    }
+
     /// `None` if the change refers to something that is missing.
     pub(super) fn apply(&mut self, change: &StreamChange) -> Option<()> {
         match change {

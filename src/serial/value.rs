@@ -7,7 +7,7 @@ use super::sorted_set::SortedSet;
 use super::stream::Stream;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::sequence::Sequence;
-use crate::vclock::sorted::Score;
+use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
 
 pub(crate) type List = Sequence<Bytes>;
@@ -121,13 +121,11 @@ impl Value {
             (value, KeyChange::Put(bytes)) => *value = Value::String(stored(bytes)),
             (Value::String(string), KeyChange::Patch { offset, bytes }) => patch(string, *offset, bytes)?,
             (Value::Hash(hash), KeyChange::SetFields(fields)) => {
-                hash.insert_all(fields.iter().map(|(name, value)| (stored(name), stored(value))));
+                hash.insert_all(&mut fields.iter().map(|(name, value)| (stored(name), stored(value))));
             }
-            (Value::Set(set), KeyChange::AddMembers(names)) => set.insert_all(names.iter().map(|name| (stored(name), ()))),
+            (Value::Set(set), KeyChange::AddMembers(names)) => set.insert_all(&mut names.iter().map(|name| (stored(name), ()))),
             (Value::SortedSet(set), KeyChange::SetScores(members)) => {
-                for member in members {
-                    set.insert(stored(&member.name), member.score);
-                }
+                set.insert_all(members.iter().map(|member| Scored { name: stored(&member.name), ..*member }).collect());
             }
             (value, KeyChange::RemoveMembers(names)) => {
                 for name in names {

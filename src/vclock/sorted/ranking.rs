@@ -40,6 +40,11 @@ impl Ranking {
         self.remove_ranks(rank..rank + 1);
     }
 
+    /// Requires: the members have new names, and follow all others in order.
+    pub fn append(&mut self, members: impl Iterator<Item = Scored>) {
+        self.0.insert_all(self.len(), members);
+    }
+
     pub fn remove_ranks(&mut self, ranks: Range<usize>) {
         self.0.remove(ranks);
     }

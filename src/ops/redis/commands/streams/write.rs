@@ -101,13 +101,12 @@ impl Options {
 fn whole_nodes(stream: &Stream, count: usize) -> usize {
     let mut node_start = 0;
     let mut node_bytes = 0;
-    for (index, (_, fields)) in stream.entries.range(0..count + 1).enumerate() {
-        let data_bytes: usize = fields.iter().map(Bytes::len).sum();
+    for (index, (fields, data_bytes)) in stream.entry_sizes().take(count + 1).enumerate() {
         if index - node_start == NODE_ENTRIES || node_bytes + data_bytes >= NODE_BYTES {
             node_start = index;
             node_bytes = 0;
         }
-        node_bytes += ENTRY_OVERHEAD_BYTES + fields.len() * FIELD_OVERHEAD_BYTES + data_bytes;
+        node_bytes += ENTRY_OVERHEAD_BYTES + fields * FIELD_OVERHEAD_BYTES + data_bytes;
     }
     node_start
 }
