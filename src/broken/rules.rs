@@ -819,6 +819,8 @@ rules! {
     WaitingHoldTimesOut("waiting_hold_times_out", "ops", Gate),
     /// A writer fills the serial databases beyond the limit of a smaller peer.
     SmallerPeerIgnored("smaller_peer_ignored", "ops", Gate),
+    /// Writers go on replacing the values of a snapshot that has used up the spare memory.
+    SnapshotUnthrottled("snapshot_unthrottled", "ops", Gate),
     /// A serial key is evicted for what it was before its batch, although that has removed its TTL.
     VictimTestedBeforeBatch("victim_tested_before_batch", "ops", Gate),
     /// A serial key is evicted with its held pop.

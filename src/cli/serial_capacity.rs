@@ -4,13 +4,11 @@ use super::shared_options::{self, SERIAL_EVICT_OPTION};
 use super::size::{format_size, parse_size};
 use crate::client::Client;
 use crate::limits::{MEMORY_BYTES_BASELINE, MEMORY_BYTES_MIN};
-use crate::ops::redis::bytes_to_reserve;
+use crate::ops::redis::{ALARM_PERCENT, bytes_to_reserve};
 use crate::server::SERIAL_MEMORY_OPTION;
 use crate::storage::Memory;
 use futures_util::future::join_all;
 
-/// The share of their limit above which the databases raise an alarm.
-const ALARM_PERCENT: u64 = 80;
 /// An advised `--memory` is a multiple of this.
 const ADVICE_STEP_BYTES: u64 = 32 << 20;
 

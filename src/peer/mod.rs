@@ -414,6 +414,11 @@ impl Peer {
         self.replica.set_overhead(bytes, buffer_bytes, unused_bytes, self.requests.dedup_table().bytes());
     }
 
+    /// The overhead at which this peer would refuse new keys (bytes).
+    pub(crate) fn memory_overhead_max(&self) -> usize {
+        self.replica.overhead_max()
+    }
+
     /// Reports the resident set size of the process (bytes). The cache shrinks if it is too large.
     pub fn set_resident_memory(&mut self, resident: usize) {
         self.replica.store_mut().fit_cache(resident);

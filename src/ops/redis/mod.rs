@@ -49,7 +49,9 @@ pub use session::dispatch::{Connection, Session, Step, dispatch};
 pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};
 pub use session::script;
-pub(crate) use session::serial::{DatabaseUsage, Import, ImportedEntry, PROTOCOL_SHARED_MEMORY, SerialUsage, bytes_to_reserve};
+pub(crate) use session::serial::{
+    ALARM_PERCENT, DatabaseUsage, Import, ImportedEntry, PROTOCOL_SHARED_MEMORY, SerialUsage, bytes_to_reserve,
+};
 pub use session::serial::{MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel};
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;

@@ -16,8 +16,9 @@ pub(super) struct Maintenance {
     overhead: usize,
     /// Further such memory, for data in transit.
     buffers: usize,
-    /// The sum of `overhead` and `buffers` at the last memory accounting.
+    /// The values of `overhead` and `buffers` at the last memory accounting.
     overhead_accounted: usize,
+    buffers_accounted: usize,
     /// The part of `overhead` that is set aside, but holds nothing.
     unused: usize,
     /// The value of `unused` at the last memory accounting.
@@ -31,6 +32,7 @@ impl Maintenance {
             overhead: 0,
             buffers: 0,
             overhead_accounted: 0,
+            buffers_accounted: 0,
             unused: 0,
             unused_accounted: 0,
         }
@@ -61,9 +63,15 @@ impl Replica {
         self.maintenance.overhead = bytes;
         self.maintenance.buffers = buffer_bytes;
         self.maintenance.unused = unused_bytes;
-        if (bytes + buffer_bytes).abs_diff(self.maintenance.overhead_accounted) > self.store.memory().bytes_max / OVERHEAD_SHARE {
+        let accounted = self.maintenance.overhead_accounted + self.maintenance.buffers_accounted;
+        if (bytes + buffer_bytes).abs_diff(accounted) > self.store.memory().bytes_max / OVERHEAD_SHARE {
             self.account_memory(dedup_bytes);
         }
+    }
+
+    /// The memory outside this peer at which it would refuse new keys (bytes).
+    pub fn overhead_max(&self) -> usize {
+        self.store.memory_available_to(self.maintenance.overhead_accounted)
     }
 
     /// The memory that the store counts as held, without the part that is only set aside (bytes).
@@ -74,7 +82,8 @@ impl Replica {
     /// Recounts memory use, including the dedup table's, and assigns the rest of the budget to the cache.
     pub fn account_memory(&mut self, dedup_bytes: usize) {
         let Maintenance { overhead, buffers, unused, .. } = self.maintenance;
-        self.maintenance.overhead_accounted = overhead + buffers;
+        self.maintenance.overhead_accounted = overhead;
+        self.maintenance.buffers_accounted = buffers;
         self.maintenance.unused_accounted = unused;
         self.store.account_memory_with_buffers(overhead + dedup_bytes, buffers);
     }

@@ -245,11 +245,11 @@ impl Driver {
         let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
-        let room_given = |reserved| self.peer.store().memory_available_to(reserved);
+        let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections;
+        let room = self.peer.memory_overhead_max().saturating_sub(overhead);
         let serial =
-            self.frontends.serial_usage().map(|usage| usage.reserve(self.peer.cluster_protocol(), room_given)).unwrap_or_default();
-        let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections + serial.lasting;
-        self.peer.set_memory_overhead_with_buffers(overhead, buffers + serial.overflow, eviction + serial.unused);
+            self.frontends.serial_usage().map(|usage| usage.reserve(self.peer.cluster_protocol(), room)).unwrap_or_default();
+        self.peer.set_memory_overhead_with_buffers(overhead + serial.lasting, buffers + serial.overflow, eviction + serial.unused);
         self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys() + serial.unused);
 
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {

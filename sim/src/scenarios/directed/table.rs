@@ -1020,7 +1020,11 @@ pub const DIRECTED: &[Directed] = &[
         run: serial_memory::keys_are_read_at_another_peer,
         detects: &[Rule::SerialReadsUnannounced, Rule::EvictionIgnoresUse],
     },
-    Directed { name: "a snapshot is short of memory", run: serial_memory::snapshot_is_short_of_memory, detects: &[] },
+    Directed {
+        name: "a snapshot is short of memory",
+        run: serial_memory::snapshot_is_short_of_memory,
+        detects: &[Rule::SnapshotUnthrottled],
+    },
     Directed {
         name: "a worker stays silent after its pop",
         run: handovers::worker_stays_silent,

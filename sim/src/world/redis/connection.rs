@@ -117,6 +117,10 @@ impl Connection {
         self.session.select(database.to_string().as_bytes()).expect("the database exists");
     }
 
+    pub(crate) fn on_pops_sent(&self) {
+        self.session.on_pops_sent();
+    }
+
     /// Sends one request.
     pub async fn send(&mut self, request: impl Into<Request>) -> Response {
         self.pipeline(&[request.into()], |_, _| {}).await.remove(0)

@@ -233,6 +233,9 @@ impl Client {
         let is_delivered = !is_unreliable || self.task.rng().chance(0.85);
         let confirmed_at = is_delivered.then(|| self.task.true_time());
         self.history.borrow_mut().pops.push(Pop { during, job, confirmed_at });
+        if is_delivered {
+            self.connection.on_pops_sent();
+        }
         let worker = if is_delivered { Worker::Present } else { Worker::Gone };
         write_reply(receipt, self.task.true_time()).settle(&worker);
         Some(true)

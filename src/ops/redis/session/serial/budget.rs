@@ -25,8 +25,6 @@ pub(super) struct Budget {
     has_reports: bool,
     /// The memory that the rest of the peer leaves to the databases.
     room: usize,
-    /// The memory that the peer has last been told to keep for them.
-    reserved: usize,
     /// True once the peer keeps the floor for the databases, however little they use.
     is_floor_set_aside: bool,
     /// A peer also receives its own reports.
@@ -83,7 +81,6 @@ impl Budget {
             shared_peer_bytes: settings.shared_peer_bytes,
             has_reports: false,
             room: bytes_to_reserve(settings.memory_bytes_max),
-            reserved: 0,
             is_floor_set_aside: false,
             own_id: None,
             reports: BTreeMap::new(),
@@ -101,10 +98,10 @@ impl Budget {
         }
     }
 
-    /// `room_given` returns the memory that the peer could leave to the databases, given the memory that it now keeps for them.
-    pub fn reserve(&mut self, demand: Demand, protocol: Option<u16>, room_given: impl FnOnce(usize) -> usize) -> Reservation {
+    /// `room` is the memory that the rest of the peer leaves to the databases.
+    pub fn reserve(&mut self, demand: Demand, protocol: Option<u16>, room: usize) -> Reservation {
         self.has_reports = protocol >= Some(PROTOCOL_REPORTS);
-        self.room = room_given(self.reserved);
+        self.room = room;
 
         // Otherwise the first push would stop a sharded port that is nearly full.
         let leaves_room = self.room.saturating_sub(self.floor()) >= self.floor() / 8;
@@ -113,11 +110,11 @@ impl Budget {
         self.room = self.room.max(set_aside);
 
         let needed = if self.is_shared() { bytes_to_reserve(demand.keys) } else { demand.keys };
-        self.reserved = needed.max(set_aside);
+        let lasting = needed.max(set_aside);
 
         let used = demand.keys + demand.temporary;
-        let overflow = (used + transit_bytes(demand.keys)).saturating_sub(self.reserved).min(demand.temporary);
-        Reservation { lasting: self.reserved, unused: self.reserved + overflow - used, overflow }
+        let overflow = (used + transit_bytes(demand.keys)).saturating_sub(lasting).min(demand.temporary);
+        Reservation { lasting, unused: lasting + overflow - used, overflow }
     }
 
     /// True if temporary data has used up the memory that the keys leave.
@@ -211,17 +208,12 @@ mod tests {
     #[test]
     fn a_shared_reservation_follows_the_keys_down_to_its_floor() {
         let mut budget = shared_budget();
-        assert_eq!(budget.reserve(Demand::default(), CURRENT, |_| 182 * MIB).lasting, 0);
+        assert_eq!(budget.reserve(Demand::default(), CURRENT, 182 * MIB).lasting, 0);
 
-        let mut previous = 0;
         for (keys_mib, lasting_mib) in [(1, 16), (16, 36), (120, 182), (40, 82), (0, 16)] {
-            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, |reserved| {
-                assert_eq!(reserved, previous);
-                182 * MIB
-            });
+            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 182 * MIB);
             assert_eq!(reservation.lasting, lasting_mib * MIB);
             assert_eq!(limit_of(&budget), (120 * MIB, Shortage::PeerMemory));
-            previous = reservation.lasting;
         }
     }
 
@@ -233,10 +225,10 @@ mod tests {
             (shared_budget(), None, Shortage::OlderProtocol),
         ];
         for (mut budget, protocol, shortage) in cases {
-            assert_eq!(budget.reserve(demand(1, 0), protocol, |_| 10 * MIB).lasting, MIB);
+            assert_eq!(budget.reserve(demand(1, 0), protocol, 10 * MIB).lasting, MIB);
             assert_eq!(limit_of(&budget), (10 * MIB, Shortage::PeerMemory));
 
-            assert_eq!(budget.reserve(demand(1, 0), protocol, |_| 182 * MIB).lasting, 64 * MIB);
+            assert_eq!(budget.reserve(demand(1, 0), protocol, 182 * MIB).lasting, 64 * MIB);
             assert_eq!(limit_of(&budget), (64 * MIB, shortage));
         }
     }
@@ -245,7 +237,7 @@ mod tests {
     fn the_floor_is_set_aside_only_once_it_fits_and_then_stays() {
         let mut budget = shared_budget();
         for (room_mib, lasting_mib) in [(17, 0), (18, 16), (0, 16)] {
-            assert_eq!(budget.reserve(demand(0, 0), CURRENT, |_| room_mib * MIB).lasting, lasting_mib * MIB);
+            assert_eq!(budget.reserve(demand(0, 0), CURRENT, room_mib * MIB).lasting, lasting_mib * MIB);
         }
         assert_eq!(budget.limit().bytes, key_bytes_within(16 * MIB));
     }
@@ -256,7 +248,7 @@ mod tests {
         for demand in sizes_mib.into_iter().flat_map(|keys| sizes_mib.map(|temporary| demand(keys, temporary))) {
             for mut budget in [shared_budget(), explicit_budget()] {
                 for room_mib in sizes_mib {
-                    let Reservation { lasting, unused, overflow } = budget.reserve(demand, CURRENT, |_| room_mib * MIB);
+                    let Reservation { lasting, unused, overflow } = budget.reserve(demand, CURRENT, room_mib * MIB);
                     assert!(lasting >= demand.keys + unused && overflow <= demand.temporary, "{demand:?}, {budget:?}");
                     assert_eq!(lasting + overflow - unused, demand.keys + demand.temporary);
                 }
@@ -268,7 +260,7 @@ mod tests {
     fn temporary_data_may_take_the_spare_room_or_else_a_sixteenth_of_the_keys() {
         let mut budget = shared_budget();
         for (keys_mib, spare_mib) in [(10, 162), (120, 30), (160, 10)] {
-            budget.reserve(demand(keys_mib, 0), CURRENT, |_| 182 * MIB);
+            budget.reserve(demand(keys_mib, 0), CURRENT, 182 * MIB);
             assert!(!budget.is_overdrawn(demand(keys_mib, spare_mib)));
             assert!(budget.is_overdrawn(demand(keys_mib, spare_mib + 1)));
         }

@@ -2,6 +2,7 @@
 
 use super::SerialUsage;
 use super::inbox::Inbox;
+use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::ops::Runtime;
@@ -61,12 +62,14 @@ impl<B: RedisBackend> Throttle<'_, B> {
     async fn on_part(&mut self, pinned_bytes: usize) {
         let Journal { backend, database, .. } = self.journal;
         self.usage.report_pinned(database, pinned_bytes);
+        mutant!(SnapshotUnthrottled, return);
         let is_short = pinned_bytes > self.journal.settings.fragment_bytes && self.usage.is_overdrawn();
 
         self.pause.take_if(|(_, end)| !is_short || backend.runtime().monotonic() >= *end);
         if is_short && self.pause.is_none() {
             let db = Database::new(backend.clone(), self.shared.listener.clone());
-            let mut lock = db.lock([JournalKey::Head.of(database)], LockMode::Exclusive).await;
+            let mut lock =
+                db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, PAUSE_MAX.as_millis() as u32).await;
             lock.count_commands(0);
             self.pause = Some((lock, backend.runtime().monotonic() + PAUSE_MAX));
         }

@@ -69,12 +69,15 @@ impl Holds {
         let mut returned = 0;
         // The latest first, which restores the order of a list.
         for (id, fate) in self.fates.iter().rev() {
-            let Some(hold) = workspace.dataset().holds().get(id) else { continue };
+            if !workspace.dataset().holds().contains(id) {
+                continue;
+            }
             if *fate == Fate::Undelivered {
                 if workspace.effect_bytes() >= RETURNED_BYTES_MAX {
                     continue;
                 }
                 returned += 1;
+                let hold = workspace.dataset().holds().get(id).expect("the hold exists");
                 workspace.return_popped(&hold);
                 mutant!(ReturnKeepsHold, continue);
             }

@@ -38,7 +38,7 @@ pub(crate) use budget::bytes_to_reserve;
 pub use eviction::{MaxmemoryPolicy, SerialEviction};
 pub(crate) use import::{Import, ImportedEntry};
 pub use notice::notice_channel;
-pub(crate) use usage::{DatabaseUsage, SerialUsage};
+pub(crate) use usage::{ALARM_PERCENT, DatabaseUsage, SerialUsage};
 
 use super::script::{Clock, CountingClock};
 use super::shared::Shared;

@@ -11,7 +11,7 @@ use crate::serial::Dataset;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The share of the limit from which a peer raises an alarm, unless it can evict.
-const ALARM_PERCENT: usize = 80;
+pub(crate) const ALARM_PERCENT: u64 = 80;
 /// The share of the limit that eviction keeps to. New jobs are refused only above it.
 const EVICTION_PERCENT: usize = 85;
 
@@ -119,9 +119,9 @@ impl SerialUsage {
     }
 
     /// See [`Budget::reserve`].
-    pub fn reserve(&self, protocol: Option<u16>, room_given: impl FnOnce(usize) -> usize) -> Reservation {
+    pub fn reserve(&self, protocol: Option<u16>, room: usize) -> Reservation {
         let State { budget, demand, .. } = &mut *self.state();
-        budget.reserve(*demand, protocol, room_given)
+        budget.reserve(*demand, protocol, room)
     }
 
     /// The limits of one database, given the latest reports of the others.
@@ -148,7 +148,7 @@ impl SerialUsage {
 
     pub fn alarm(&self) -> Option<String> {
         let limit = self.state().budget.limit();
-        if self.memory_bytes() <= limit.bytes / 100 * ALARM_PERCENT || self.can_evict() {
+        if self.memory_bytes() <= limit.bytes / 100 * ALARM_PERCENT as usize || self.can_evict() {
             return None;
         }
         let remedy = limit.shortage.remedy();
