@@ -67,11 +67,12 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_memory")]
     pub memory: Option<u64>,
-    /// Near the limit of memory or disk, delete the keys with this prefix whose TTL ends soonest. Repeatable; "" for all of database 0
+    /// Near the limit of memory or disk, delete the sharded keys with this prefix whose TTL ends soonest. Repeatable; "" for all
+    /// of database 0
     #[arg(long, env = "HENGE_EVICT", value_name = "PREFIX", help_heading = "Storage")]
     #[serde(deserialize_with = "deserialize_repeated")]
     pub evict: Option<Vec<String>>,
-    /// Like --evict, in this Redis database: all of it, or the keys with a prefix. Repeatable
+    /// Like --evict, in this database of the sharded port: all of it, or the keys with a prefix. Repeatable
     #[arg(long, env = "HENGE_EVICT_DB", value_name = "NUMBER[:PREFIX]", help_heading = "Storage")]
     #[serde(deserialize_with = "deserialize_repeated")]
     pub evict_db: Option<Vec<String>>,

@@ -364,9 +364,14 @@ fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<
     let insecure = options.insecure.unwrap_or_default();
     let discovery = discovery(options, "--resp-serial-advertise", options.resp_serial_advertise.as_ref())?;
     let peer_bytes = usize::try_from(memory).unwrap_or(usize::MAX);
+    let eviction = serial_eviction(options)?;
+
+    // The serial cache would grow into all the memory that the sharded one frees.
+    let has_sharded_cache = options.evict.iter().flatten().next().is_some() || items(&options.evict_db).next().is_some();
+    let has_two_caches = has_sharded_cache && !eviction.scopes.is_empty();
     let settings = SerialSettings {
-        shared_peer_bytes: options.serial_memory.is_none().then_some(peer_bytes),
-        eviction: serial_eviction(options)?,
+        shared_peer_bytes: (options.serial_memory.is_none() && !has_two_caches).then_some(peer_bytes),
+        eviction,
         ..SerialSettings::with_memory(usize::try_from(bytes).unwrap_or(usize::MAX))
     };
     let allowance = allowance(options)?;

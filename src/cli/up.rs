@@ -70,10 +70,11 @@ pub struct Args {
     /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     memory: Option<u64>,
-    /// Near the limit of memory or disk, delete the keys with this prefix whose TTL ends soonest. Repeatable; "" for all of database 0
+    /// Near the limit of memory or disk, delete the sharded keys with this prefix whose TTL ends soonest. Repeatable; "" for all
+    /// of database 0
     #[arg(long, value_name = "PREFIX", help_heading = "Storage")]
     evict: Vec<String>,
-    /// Like --evict, in this Redis database: all of it, or the keys with a prefix. Repeatable
+    /// Like --evict, in this database of the sharded port: all of it, or the keys with a prefix. Repeatable
     #[arg(long, value_name = "NUMBER[:PREFIX]", help_heading = "Storage")]
     evict_db: Vec<String>,
     /// How long the data of a replaced large value or an abandoned upload is kept after its last use [default: 2m]

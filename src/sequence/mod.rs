@@ -101,7 +101,8 @@ impl<T> Sequence<T> {
         is_wanted: impl Fn(Reader<'_>) -> bool,
     ) -> Option<(usize, Reader<'_>)> {
         let (skipped, leaf) = self.tree.search(prefix, is_at_or_before);
-        (skipped..).zip(leaf.records()).find(|(_, record)| is_wanted(*record))
+        let (offset, record) = leaf.records().enumerate().find(|(_, record)| is_wanted(*record))?;
+        Some((skipped + offset, record))
     }
 }
 

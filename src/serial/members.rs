@@ -45,7 +45,11 @@ impl<V: MemberValue> Members<V> {
 
     fn find(&self, name: &[u8]) -> Option<(usize, Reader<'_>)> {
         let position = member_position(name);
-        self.0.find(Some(position), &|record| compare(record, position, name).is_le(), |mut record| record.slice() == name)
+        self.0.find(Some(position), &|record| compare(record, position, name).is_le(), |mut record| {
+            // Names tend to differ at their ends.
+            let other = record.slice();
+            other.last() == name.last() && other == name
+        })
     }
 
     pub fn contains(&self, name: &[u8]) -> bool {

@@ -199,7 +199,7 @@ pub(super) fn snapshot_is_short_of_memory(seed: u64, print_trace: bool) -> Vec<V
 
     // If the snapshot never let the writers go on, only the first would wait.
     let mut awaited_parts = Vec::new();
-    for (node, count) in [b, c, c, b].into_iter().zip(1..) {
+    for (node, count) in [b, c, c, b, b, c, c, b].into_iter().zip(1..) {
         let parts = world.journal_keys_named(b'p');
         check(&mut world, node, "INCR count", Integer(count));
         awaited_parts.push(world.journal_keys_named(b'p') - parts);
@@ -210,7 +210,7 @@ pub(super) fn snapshot_is_short_of_memory(seed: u64, print_trace: bool) -> Vec<V
     world.poll_until(20 * SECOND, "serial", "the snapshot has replaced most entries", |world| {
         world.internal_keys_at(a) < (world.journal_keys_named(b'p') + world.journal_keys_named(b'e') / 2) as u64
     });
-    check(&mut world, a, "INCR count", Integer(5));
+    check(&mut world, a, "INCR count", Integer(9));
     check_block(&mut world, a, (0..keys).map(|key| format!("GETRANGE {key} 0 2")).collect(), vec![bulk("new"); keys]);
     finish(world)
 }

@@ -10,6 +10,7 @@ use crate::serial::{Catalog, Effect, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 /// The size of the reads that run together.
 const READ_BYTES: u64 = 1 << 20;
@@ -176,6 +177,9 @@ impl<B: Backend> Journal<'_, B> {
                 );
                 let effects = copy.push(&fragment.ok_or(FormatError::Incomplete)?)?;
                 observe(copy, &effects);
+            }
+            if let Some(loaded_bytes) = self.loaded_bytes {
+                loaded_bytes.store(copy.dataset.memory_bytes(), Ordering::Relaxed);
             }
         }
         Ok(())

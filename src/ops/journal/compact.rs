@@ -47,12 +47,15 @@ impl Compactor {
     ) -> Result<(), RequestError> {
         let runtime = journal.backend.runtime();
 
-        // Deletes come first, since a full disk refuses the snapshot.
-        while let Some((due, floor)) = self.trims.front()
+        // Deletes come first, since a full disk refuses the snapshot. They take long, and the copy would pin replaced values.
+        if let Some((due, floor)) = self.trims.front()
             && *due <= runtime.monotonic()
+            && damaged.is_none()
         {
+            drop(copy);
             journal.trim(*floor).await?;
             self.trims.pop_front();
+            return Ok(());
         }
 
         // A snapshot repeats a key in each of its changes, so even a new one can be several times as large as its dataset.

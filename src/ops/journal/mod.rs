@@ -23,6 +23,7 @@ use crate::serial::{self, FormatError, Head};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 /// The writer of a record of several entries counts as failed if it appends none for this long.
@@ -56,6 +57,8 @@ pub(crate) struct Journal<'a, B> {
     pub backend: &'a B,
     pub database: DatabaseId,
     pub settings: JournalSettings,
+    /// Gets the memory of a copy as it catches up, in bytes.
+    pub loaded_bytes: Option<&'a AtomicUsize>,
 }
 
 impl<B> Clone for Journal<'_, B> {
@@ -68,7 +71,7 @@ impl<B> Copy for Journal<'_, B> {}
 
 impl<'a, B: Backend> Journal<'a, B> {
     pub(crate) fn new(backend: &'a B, database: DatabaseId) -> Journal<'a, B> {
-        Journal { backend, database, settings: JournalSettings::default() }
+        Journal { backend, database, settings: JournalSettings::default(), loaded_bytes: None }
     }
 
     /// Appends the fragments of a record, and returns the new head. `None` if another writer has moved the head, in which case the

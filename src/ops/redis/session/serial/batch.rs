@@ -152,7 +152,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         builder.serve_satisfied_reads(time).await;
         builder.serve_waiters().await;
-        for request in self.queue.iter().take_while(|request| !request.is_paused()) {
+        let awaited_total = self.unreached_total();
+        builder.results.eviction.awaited_total = awaited_total;
+        for request in self.queue.iter().take_while(|request| awaited_total.is_none() && !request.is_paused()) {
             let Some(outcome) = builder.run_queued(request).await else { break };
             builder.results.queued.push(outcome);
             builder.serve_waiters().await;

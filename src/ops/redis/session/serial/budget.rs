@@ -27,6 +27,9 @@ pub(super) struct Budget {
     room: usize,
     /// True once the peer keeps the floor for the databases, however little they use.
     is_floor_set_aside: bool,
+    /// The size from which the overdraft of workers counts. It follows a falling limit only as the keys shrink, so that the workers
+    /// can drain a queue that has been admitted under a higher one.
+    overdraft_base: usize,
     /// A peer also receives its own reports.
     own_id: Option<u64>,
     /// By the random id of the sender's process.
@@ -82,6 +85,7 @@ impl Budget {
             has_reports: false,
             room: bytes_to_reserve(settings.memory_bytes_max),
             is_floor_set_aside: false,
+            overdraft_base: 0,
             own_id: None,
             reports: BTreeMap::new(),
         }
@@ -98,6 +102,10 @@ impl Budget {
         }
     }
 
+    fn set_aside(&self) -> usize {
+        if self.is_floor_set_aside { self.floor() } else { 0 }
+    }
+
     /// `room` is the memory that the rest of the peer leaves to the databases.
     pub fn reserve(&mut self, demand: Demand, protocol: Option<u16>, room: usize) -> Reservation {
         self.has_reports = protocol >= Some(PROTOCOL_REPORTS);
@@ -106,11 +114,12 @@ impl Budget {
         // Otherwise the first push would stop a sharded port that is nearly full.
         let leaves_room = self.room.saturating_sub(self.floor()) >= self.floor() / 8;
         self.is_floor_set_aside |= demand.is_in_use && leaves_room;
-        let set_aside = if self.is_floor_set_aside { self.floor() } else { 0 };
-        self.room = self.room.max(set_aside);
+        self.room = self.room.max(self.set_aside());
+        self.overdraft_base = self.overdraft_base.min(demand.keys).max(self.lowest_limit().bytes);
 
-        let needed = if self.is_shared() { bytes_to_reserve(demand.keys) } else { demand.keys };
-        let lasting = needed.max(set_aside);
+        // Keys above the limit use their own margin. A little more than the room stops clients, and leaves repair its headroom.
+        let with_margin = if self.is_shared() { bytes_to_reserve(demand.keys).min(self.room + self.floor() / 4) } else { 0 };
+        let lasting = demand.keys.max(with_margin).max(self.set_aside());
 
         let used = demand.keys + demand.temporary;
         let overflow = (used + transit_bytes(demand.keys)).saturating_sub(lasting).min(demand.temporary);
@@ -125,8 +134,8 @@ impl Budget {
 
     fn own_limit(&self) -> Limit {
         if self.is_shared() {
-            let bytes = key_bytes_within(self.room);
-            return Limit { bytes, overdraft: bytes.max(self.floor()) / 4, shortage: Shortage::PeerMemory };
+            let bytes = key_bytes_within(self.room).max(self.set_aside() / 5 * 4);
+            return Limit::new(bytes, bytes.max(self.floor()) / 4, Shortage::PeerMemory);
         }
 
         let shortage = match self.shared_peer_bytes {
@@ -134,11 +143,17 @@ impl Budget {
             Some(_) => Shortage::OlderProtocol,
             None => Shortage::SerialMemory,
         };
-        Limit { bytes: self.fixed_bytes.min(self.room), overdraft: self.fixed_bytes / 4, shortage }
+        Limit::new(self.fixed_bytes.min(self.room), self.fixed_bytes / 4, shortage)
+    }
+
+    /// The limit that writers obey.
+    pub fn limit(&self) -> Limit {
+        let limit = self.lowest_limit();
+        Limit { overdraft_base: self.overdraft_base.max(limit.bytes), ..limit }
     }
 
     /// The lowest limit of the live peers.
-    pub fn limit(&self) -> Limit {
+    fn lowest_limit(&self) -> Limit {
         let own = self.own_limit();
         mutant!(SmallerPeerIgnored, return own);
         let Some(lowest) = self.reports.values().map(|report| report.limit).min_by_key(|limit| limit.bytes) else { return own };
@@ -156,7 +171,7 @@ impl Budget {
 
     pub fn on_report(&mut self, LimitReport { sender, bytes, overdraft }: LimitReport) {
         if Some(sender) != self.own_id {
-            let limit = Limit { bytes, overdraft, shortage: Shortage::OtherPeer };
+            let limit = Limit::new(bytes, overdraft, Shortage::OtherPeer);
             self.reports.insert(sender, ReportedLimit { limit, missed_reports: 0 });
         }
     }
@@ -239,7 +254,18 @@ mod tests {
         for (room_mib, lasting_mib) in [(17, 0), (18, 16), (0, 16)] {
             assert_eq!(budget.reserve(demand(0, 0), CURRENT, room_mib * MIB).lasting, lasting_mib * MIB);
         }
-        assert_eq!(budget.limit().bytes, key_bytes_within(16 * MIB));
+        assert_eq!(budget.limit().bytes, 16 * MIB / 5 * 4);
+    }
+
+    #[test]
+    fn workers_can_drain_the_keys_above_a_limit_that_has_fallen() {
+        let mut budget = shared_budget();
+        budget.reserve(demand(100, 0), CURRENT, 182 * MIB);
+        for (keys_mib, base_mib) in [(100, 100), (105, 100), (60, 60), (10, 16)] {
+            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 36 * MIB);
+            assert_eq!((budget.limit().bytes, budget.limit().overdraft_base), (16 * MIB, base_mib * MIB));
+            assert!(reservation.lasting <= keys_mib.max(40) * MIB);
+        }
     }
 
     #[test]

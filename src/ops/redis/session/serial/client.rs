@@ -136,6 +136,7 @@ impl SerialClient {
             may_write,
             possible_record: may_record.then(|| inbox.confirmations().next_arrival()),
             refused_at: None,
+            awaits_eviction: false,
             authorizer: backend.authorizer(),
             requester: backend.requester(),
             sender,

@@ -15,7 +15,8 @@ use crate::serial::{Replay, Snapshot};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// A snapshot that is short of memory lets the waiting writers go on at least this often.
+/// The writers get a turn after each pause. The next pause is twice as long, if memory is still short.
+const PAUSE_MIN: Duration = Duration::from_millis(30);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The input of the compactor.
@@ -40,6 +41,7 @@ struct Throttle<'a, B: RedisBackend> {
     shared: &'a Shared,
     /// The lock of the head, and the monotonic time at which to release it.
     pause: Option<(Locked<B>, Duration)>,
+    next_pause: Duration,
 }
 
 pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, shared: &Shared, copies: &Offers) {
@@ -50,7 +52,7 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         copies.is_busy.set(true);
 
         let Offer { copy, damaged_snapshot } = copies.inbox.take();
-        let mut throttle = Throttle { journal, usage, shared, pause: None };
+        let mut throttle = Throttle { journal, usage, shared, pause: None, next_pause: PAUSE_MIN };
         if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, async |bytes| throttle.on_part(bytes).await).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
@@ -66,12 +68,15 @@ impl<B: RedisBackend> Throttle<'_, B> {
         let is_short = pinned_bytes > self.journal.settings.fragment_bytes && self.usage.is_overdrawn();
 
         self.pause.take_if(|(_, end)| !is_short || backend.runtime().monotonic() >= *end);
-        if is_short && self.pause.is_none() {
+        if !is_short {
+            self.next_pause = PAUSE_MIN;
+        } else if self.pause.is_none() {
             let db = Database::new(backend.clone(), self.shared.listener.clone());
             let mut lock =
                 db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, PAUSE_MAX.as_millis() as u32).await;
             lock.count_commands(0);
-            self.pause = Some((lock, backend.runtime().monotonic() + PAUSE_MAX));
+            self.pause = Some((lock, backend.runtime().monotonic() + self.next_pause));
+            self.next_pause = PAUSE_MAX.min(2 * self.next_pause);
         }
     }
 }

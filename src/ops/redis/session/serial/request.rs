@@ -25,6 +25,8 @@ pub(super) struct Request {
     pub possible_record: Option<Arrival>,
     /// The journal's position when the request first returned jobs that it could not record. It knows of no later pop.
     pub refused_at: Option<u64>,
+    /// True once the request has had to wait for memory.
+    pub awaits_eviction: bool,
     pub authorizer: Authorizer,
     pub requester: Option<SharedRequester>,
     pub sender: Arc<Sender>,

@@ -8,8 +8,10 @@ use crate::serial::{Effect, KeyChange};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit {
     pub bytes: usize,
-    /// The further bytes that workers may use.
+    /// The bytes that workers may use beyond `overdraft_base`.
     pub overdraft: usize,
+    /// Usually `bytes`, and more while the keys exceed a limit that has fallen.
+    pub overdraft_base: usize,
     pub shortage: Shortage,
 }
 
@@ -55,6 +57,12 @@ pub(super) enum Shortage {
     OtherPeer,
 }
 
+impl Limit {
+    pub fn new(bytes: usize, overdraft: usize, shortage: Shortage) -> Limit {
+        Limit { bytes, overdraft, overdraft_base: bytes, shortage }
+    }
+}
+
 impl Purpose {
     /// `follows_own_pop` is true if the last pop of the writer's connection is unconfirmed. `may_record_job` is true for a block or
     /// script in a database from which a job has just been taken.
@@ -83,12 +91,12 @@ impl Room {
             return Ok(());
         }
 
-        let Limit { bytes, overdraft, .. } = self.limit;
+        let Limit { bytes, overdraft, overdraft_base, .. } = self.limit;
         let total_max = match purpose {
             Purpose::AddsJob => bytes / 10 * 9,
             Purpose::StoresData => bytes,
-            Purpose::FollowsJob | Purpose::BesideHeldJobs => bytes.saturating_add(overdraft / 2),
-            Purpose::TakesJob => bytes.saturating_add(overdraft),
+            Purpose::FollowsJob | Purpose::BesideHeldJobs => overdraft_base.saturating_add(overdraft / 2),
+            Purpose::TakesJob => overdraft_base.saturating_add(overdraft),
         };
 
         // A worker must be able to record the job that it holds, whatever other workers hold.
@@ -121,7 +129,8 @@ impl Shortage {
     pub fn advice(self) -> String {
         let remedy = self.remedy();
         format!(
-            "the serial databases are full: remove jobs or keys, name a cache with --serial-evict, or {remedy}; nothing was written"
+            "the serial databases are full: remove jobs or keys, name a cache with --serial-evict DB[:PREFIX], or {remedy}; \
+             nothing was written"
         )
     }
 }

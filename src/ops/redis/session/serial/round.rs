@@ -186,6 +186,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     /// Runs the batch again after full disks have refused it, so that only its writes fail.
     async fn serve_reads(&mut self, refusal: &RequestError) -> Result<Attempt, RequestError> {
         self.is_backing_off = true;
+        self.evictor.on_failure();
         self.catch_up().await?;
 
         let batch = self.run_batch(self.batch_time()?, Scope::ReadsOnly(refusal)).await;

@@ -86,7 +86,12 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     ) -> Self {
         Sequencer {
             databases,
-            journal: Journal { backend, database, settings: databases.settings.journal },
+            journal: Journal {
+                backend,
+                database,
+                settings: databases.settings.journal,
+                loaded_bytes: Some(&databases.usage.loaded_bytes[database.index()]),
+            },
             shared,
             clock,
             copy: Replay::default(),
@@ -192,6 +197,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.is_backing_off = true;
         self.is_behind = true;
         self.needs_upkeep = false;
+        self.evictor.on_failure();
 
         // A request that has not been read yet is about to fail too, by which time the confirmations behind it have been read.
         if !self.queue.is_empty() || self.inbox().has_unread_requests() {
@@ -377,7 +383,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             expiring_keys: dataset.expiring_keys(),
             memory_bytes: dataset.memory_bytes(),
             held_bytes: dataset.held_bytes(),
-            evictable_bytes: if self.damage.is_some() { 0 } else { self.evictor.evictable_bytes(dataset) },
+            evictable_bytes: if self.copy.position() == 0 { 0 } else { self.evictor.evictable_bytes() },
             awaited_total: self.evictor.awaited_total(),
             evicted_keys: self.evictor.evicted_keys,
             blocked_clients: self.waiters.len(),

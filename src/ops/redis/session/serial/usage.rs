@@ -8,6 +8,7 @@ use super::room::Room;
 use crate::activity::{KeyName, Largest};
 use crate::message::DatabaseId;
 use crate::serial::Dataset;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The share of the limit from which a peer raises an alarm, unless it can evict.
@@ -38,6 +39,8 @@ pub(crate) struct DatabaseUsage {
 #[derive(Debug)]
 pub(crate) struct SerialUsage {
     state: Mutex<State>,
+    /// The size of each copy that is catching up, during which its sequencer sends no report.
+    pub(super) loaded_bytes: [AtomicUsize; DatabaseId::COUNT],
     /// Where the databases put their copies, while somebody waits for them.
     wanted_copies: Mutex<Vec<Weak<Copies>>>,
     pub condition: Condition,
@@ -98,7 +101,12 @@ impl SerialUsage {
             demand: Demand::default(),
             budget: Budget::new(settings),
         };
-        SerialUsage { state: Mutex::new(state), wanted_copies: Mutex::default(), condition: Condition::default() }
+        SerialUsage {
+            state: Mutex::new(state),
+            loaded_bytes: Default::default(),
+            wanted_copies: Mutex::default(),
+            condition: Condition::default(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -120,8 +128,10 @@ impl SerialUsage {
 
     /// See [`Budget::reserve`].
     pub fn reserve(&self, protocol: Option<u16>, room: usize) -> Reservation {
-        let State { budget, demand, .. } = &mut *self.state();
-        budget.reserve(*demand, protocol, room)
+        let State { budget, demand, databases, .. } = &mut *self.state();
+        let copies = self.loaded_bytes.iter().zip(databases);
+        let keys = copies.map(|(loaded, reported)| loaded.load(Ordering::Relaxed).max(reported.memory_bytes)).sum();
+        budget.reserve(Demand { keys, ..*demand }, protocol, room)
     }
 
     /// The limits of one database, given the latest reports of the others.
@@ -140,10 +150,12 @@ impl SerialUsage {
         self.state().databases.iter().any(|usage| usage.evictable_bytes > 0)
     }
 
-    /// The size of all databases above which keys are evicted.
-    pub(super) fn eviction_target(&self) -> usize {
+    /// The size of all databases above which `evictor` deletes keys, unless a request of its own needs more room.
+    pub(super) fn eviction_target(&self, evictor: DatabaseId) -> usize {
         let usual = self.memory_bytes_max() / 100 * EVICTION_PERCENT;
-        self.state().databases.iter().filter_map(|usage| usage.awaited_total).fold(usual, usize::min)
+        let state = self.state();
+        let others = DatabaseId::all().filter(|database| *database != evictor);
+        others.filter_map(|database| state.databases[database.index()].awaited_total).fold(usual, usize::min)
     }
 
     pub fn alarm(&self) -> Option<String> {
@@ -184,6 +196,7 @@ impl SerialUsage {
     pub(super) fn report(&self, database: DatabaseId, usage: DatabaseUsage) {
         let mut state = self.state();
         state.databases[database.index()] = usage;
+        self.loaded_bytes[database.index()].store(0, Ordering::Relaxed);
         state.update_demand();
     }
 

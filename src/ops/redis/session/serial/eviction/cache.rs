@@ -7,6 +7,7 @@ use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::recency::RecentReads;
+use crate::sequence::Size;
 use crate::serial::{Dataset, Effect, ItemHeader};
 use crate::vclock::{POSITION_BITS, PageRequest, member_position};
 use bytes::Bytes;
@@ -25,6 +26,10 @@ pub(super) struct Cache {
     pub recent: RecentReads,
     /// The estimated number of keys that may be evicted.
     pub keys: usize,
+    /// The estimated memory of those keys.
+    pub memory_bytes: usize,
+    /// The size of the dataset from which they were estimated.
+    sampled_size: Size,
 }
 
 /// A batch moves a copy of the hand, which replaces the sequencer's once the batch has committed.
@@ -90,7 +95,7 @@ impl Cache {
     pub fn of(eviction: &SerialEviction, database: DatabaseId, memory_bytes: usize, now_ms: u64) -> Option<Cache> {
         let scope = eviction.scope_of(database)?;
         let recent = RecentReads::new(memory_bytes, now_ms).with_generation_keys_min(GENERATION_KEYS_MIN);
-        Some(Cache { scope, recent, keys: 0 })
+        Some(Cache { scope, recent, keys: 0, memory_bytes: 0, sampled_size: Size::default() })
     }
 
     pub fn on_writes(&mut self, effects: &[Effect], now_ms: u64) {
@@ -111,17 +116,25 @@ impl Cache {
     }
 
     /// Samples all over the keys, since the hand leaves few candidates behind it.
-    pub fn estimate_keys(&mut self, dataset: &Dataset) {
+    pub fn estimate_size(&mut self, dataset: &Dataset) {
+        if std::mem::replace(&mut self.sampled_size, dataset.size()) == dataset.size() {
+            return;
+        }
         let len = dataset.keys().len();
         let starts = (0..len).step_by(len.div_ceil(SAMPLE_WIDTH).max(SAMPLE_WIDTH));
 
         let mut sampled = 0;
         let mut allowed = 0;
-        for (name, header) in starts.flat_map(|start| dataset.headers(start..len).take(SAMPLE_WIDTH)) {
+        let mut allowed_bytes = 0;
+        for (name, item) in starts.flat_map(|start| dataset.keys().range(start..len).take(SAMPLE_WIDTH)) {
             sampled += 1;
-            allowed += usize::from(self.scope.allows(&name, header, dataset.time_ms));
+            if self.scope.allows(&name, item.header(), dataset.time_ms) {
+                allowed += 1;
+                allowed_bytes += item.memory_bytes(&name);
+            }
         }
         self.keys = len * allowed / usize::max(sampled, 1);
+        self.memory_bytes = (allowed_bytes / usize::max(allowed, 1) * self.keys).min(dataset.memory_bytes());
     }
 
     /// Moves the hand to the next key that may be evicted. Returns false if there is none among `visits` keys.
@@ -134,10 +147,18 @@ impl Cache {
         let time_ms = workspace.time_ms();
         let effect_bytes_max = workspace.effect_bytes() + quota.effect_bytes;
         let mut visits = quota.visited_keys.min(3 * (workspace.dataset().keys().len() + 1));
+        let was_exhausted = hand.is_exhausted();
         let mut evicted = 0;
 
         while Some(workspace.dataset().memory_bytes()) > quota.memory_bytes {
-            if visits == 0 || workspace.effect_bytes() >= effect_bytes_max {
+            if workspace.effect_bytes() >= effect_bytes_max {
+                // A cache that had no victims has plenty again.
+                if was_exhausted {
+                    hand.travelled = LAP;
+                }
+                return evicted;
+            }
+            if visits == 0 {
                 return evicted;
             }
 

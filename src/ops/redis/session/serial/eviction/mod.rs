@@ -18,14 +18,14 @@ use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::random::random_index;
 use crate::ops::redis::execution::workspace::Workspace;
-use crate::serial::{Dataset, Effect};
+use crate::serial::Effect;
 use cache::{Cache, Hand, Quota};
 use std::cell::RefCell;
 use std::time::Duration;
 
 /// The keys that one step looks at, in about a millisecond. A batch looks at one more for each byte of its effects.
 const STEP_KEYS: usize = 16_384;
-/// A request is refused if eviction has not made room for it within this time.
+/// A request is refused if eviction has freed no memory for this long.
 const WAIT_MAX: Duration = Duration::from_millis(REQUEST_DEADLINE_MS);
 /// The interval at which a request runs again while another database evicts for it.
 const RETRY_DELAY: Duration = Duration::from_millis(2);
@@ -37,6 +37,8 @@ pub(super) struct Evictor {
     hand: Hand,
     /// True if this database has been picked to evict in its next batch.
     is_due: bool,
+    /// True from a failure until the next batch, so that other databases do not wait for this one.
+    is_failing: bool,
     /// Set while the first request of the queue waits for memory.
     wait: Option<Wait>,
     pub evicted_keys: u64,
@@ -46,7 +48,8 @@ pub(super) struct Evictor {
 struct Wait {
     /// The size of all databases at which the request fits.
     total_bytes: usize,
-    /// In monotonic time.
+    /// Their lowest size during the wait, and the monotonic time at which they reached it.
+    lowest_bytes: usize,
     since: Duration,
 }
 
@@ -66,7 +69,7 @@ impl Evictor {
     pub fn new(settings: &SerialSettings, database: DatabaseId, now: Duration) -> Evictor {
         let memory_bytes = settings.shared_peer_bytes.unwrap_or(settings.memory_bytes_max.saturating_mul(2));
         let cache = Cache::of(&settings.eviction, database, memory_bytes, millis(now)).map(RefCell::new);
-        Evictor { cache, hand: Hand::default(), is_due: false, wait: None, evicted_keys: 0 }
+        Evictor { cache, hand: Hand::default(), is_due: false, is_failing: false, wait: None, evicted_keys: 0 }
     }
 
     pub fn has_cache(&self) -> bool {
@@ -74,14 +77,17 @@ impl Evictor {
     }
 
     /// Estimates the memory that eviction could free. It is zero only if there is known to be none.
-    pub fn evictable_bytes(&self, dataset: &Dataset) -> usize {
+    pub fn evictable_bytes(&self) -> usize {
         match &self.cache {
-            Some(cache) if !self.hand.is_exhausted() => {
-                let keys = dataset.keys().len().max(1);
-                (dataset.memory_bytes() / keys * cache.borrow().keys.clamp(1, keys)).max(1)
-            }
+            Some(cache) if !self.hand.is_exhausted() && !self.is_failing => cache.borrow().memory_bytes.max(1),
             _ => 0,
         }
+    }
+
+    /// Notes that the journal could not be read or written.
+    pub fn on_failure(&mut self) {
+        self.is_failing = true;
+        self.wait = None;
     }
 
     pub fn awaited_total(&self) -> Option<usize> {
@@ -111,7 +117,16 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     /// True if a request that does not fit should wait for eviction instead of being refused.
     pub(super) fn may_await_eviction(&self) -> bool {
         mutant!(RefusedBeforeEviction, return false);
-        self.databases.usage.can_evict() && self.evictor.wait.is_none_or(|wait| self.runtime().monotonic() < wait.since + WAIT_MAX)
+        // The batch itself shows whether this database has recovered.
+        let has_victims = self.databases.usage.can_evict() || (self.evictor.has_cache() && !self.evictor.hand.is_exhausted());
+        has_victims && self.evictor.wait.is_none_or(|wait| self.runtime().monotonic() < wait.since + WAIT_MAX)
+    }
+
+    /// The size that the first request of the queue still waits for. Running it again before then would be wasted work.
+    pub(super) fn unreached_total(&self) -> Option<usize> {
+        let total_bytes = self.evictor.awaited_total()?;
+        let is_waiting = self.queue.first().is_some_and(|request| request.awaits_eviction) && self.may_await_eviction();
+        (is_waiting && self.databases.usage.memory_bytes() > total_bytes).then_some(total_bytes)
     }
 
     /// Notes the keys that a batch has used. If the batch is then discarded, its requests use them again.
@@ -130,7 +145,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let usage = &self.databases.usage;
         let database = self.journal.database;
-        let total_max = usage.eviction_target().min(result.awaited_total.unwrap_or(usize::MAX));
+        let total_max = usage.eviction_target(database).min(result.awaited_total.unwrap_or(usize::MAX));
         let memory_bytes = total_max.checked_sub(usage.room_of(database).elsewhere);
         let is_too_large = |workspace: &Workspace| Some(workspace.dataset().memory_bytes()) > memory_bytes;
         let hand = result.hand.insert(self.evictor.hand);
@@ -139,6 +154,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         let picked = if self.evictor.is_due { Some(database) } else { self.pick_cache() };
+        let picked = picked.or((self.evictor.has_cache() && !hand.is_exhausted()).then_some(database));
         let is_picked = picked == Some(database);
         result.next = picked.filter(|_| !is_picked);
 
@@ -164,13 +180,20 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         if let Some(hand) = result.hand {
             self.evictor.hand = hand;
             self.evictor.is_due = false;
+            self.evictor.is_failing = false;
         }
         self.evictor.evicted_keys += result.evicted_keys;
         self.needs_upkeep |= self.evictor.is_due && !self.is_backing_off;
 
-        let earlier = if has_advanced { None } else { self.evictor.wait };
-        let since = || earlier.map_or_else(|| self.runtime().monotonic(), |wait| wait.since);
-        self.evictor.wait = result.awaited_total.map(|total_bytes| Wait { total_bytes, since: since() });
+        let earlier = self.evictor.wait.take();
+        if let Some(total_bytes) = result.awaited_total {
+            self.queue[0].awaits_eviction = true;
+            let used = self.databases.usage.memory_bytes();
+            self.evictor.wait = Some(match earlier {
+                Some(wait) if !has_advanced && used >= wait.lowest_bytes => Wait { total_bytes, ..wait },
+                _ => Wait { total_bytes, lowest_bytes: used, since: self.runtime().monotonic() },
+            });
+        }
         if let Some(database) = result.next {
             self.request_eviction(database);
         }
@@ -178,7 +201,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     /// Gives another database time to evict, if the first request waits for that.
     pub(super) async fn await_eviction(&mut self) {
-        if self.evictor.wait.is_some_and(|wait| self.databases.usage.memory_bytes() > wait.total_bytes) && !self.evictor.is_due {
+        if self.unreached_total().is_some() && !self.evictor.is_due {
             self.await_peer(self.runtime().sleep(RETRY_DELAY)).await;
         }
     }
@@ -189,12 +212,16 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.evictor.wait = None;
         }
         let Some(cache) = &self.evictor.cache else { return };
-        cache.borrow_mut().estimate_keys(&self.copy.dataset);
+        cache.borrow_mut().estimate_size(&self.copy.dataset);
 
         let used = self.databases.usage.memory_bytes();
-        let target = self.databases.usage.eviction_target();
+        let target =
+            self.databases.usage.eviction_target(self.journal.database).min(self.evictor.awaited_total().unwrap_or(usize::MAX));
         if used <= target {
             self.evictor.hand.rest();
+            self.evictor.is_failing = false;
+        } else if self.evictor.is_failing {
+            self.request_eviction(self.journal.database);
         } else if self.evictor.hand.is_exhausted() {
             if cache.borrow().probe(&mut self.evictor.hand, &self.copy.dataset, STEP_KEYS, self.copy.dataset.time_ms) {
                 self.request_eviction(self.journal.database);
