@@ -34,15 +34,21 @@ def connect(port: int) -> socket.socket:
 
 
 class Client:
-    """Runs commands whose replies are one line."""
+    """Runs commands whose replies are one line or a bulk string. A reply keeps its type and length prefix."""
 
     def __init__(self, port: int) -> None:
         self.stream = connect(port).makefile("rwb")
 
+    def read_reply(self) -> bytes:
+        reply = self.stream.readline()
+        if reply.startswith(b"$") and not reply.startswith(b"$-"):
+            reply += self.stream.read(int(reply[1:]) + 2)
+        return reply.removesuffix(b"\r\n")
+
     def pipeline(self, commands: Sequence[Sequence[str]]) -> list[bytes]:
         self.stream.write(b"".join(map(encode, commands)))
         self.stream.flush()
-        replies = [self.stream.readline().strip() for _ in commands]
+        replies = [self.read_reply() for _ in commands]
         if errors := [reply for reply in replies if not reply or reply.startswith(b"-")]:
             raise RuntimeError(f"{commands[0][0]} failed: {errors[0]!r}")
         return replies

@@ -71,8 +71,6 @@ class Sites:
             for number in range(keys):
                 start = time.monotonic()
                 client.call(*(word.format(f"{port}:{number}") for word in COMMANDS[command][0]))
-                if command == "GET":
-                    client.stream.readline()
                 times.append(1000 * (time.monotonic() - start))
             return times
 
