@@ -132,7 +132,8 @@ pub struct PeerOptions {
     /// Like --resp-advertise, for that listener
     #[arg(long, env = "HENGE_RESP_SERIAL_ADVERTISE", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub resp_serial_advertise: Option<String>,
-    /// Set aside this part of --memory for the serial databases, and limit them to it; at most half [default: what is free]
+    /// Set aside this part of --memory for the serial databases, and limit them to it; at most half [default: what is free, or
+    /// a quarter if both ports have a cache]
     #[arg(long, env = "HENGE_SERIAL_MEMORY", value_name = "SIZE", value_parser = parse_size, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_size", deserialize_with = "deserialize_size")]
     pub serial_memory: Option<u64>,

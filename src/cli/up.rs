@@ -110,7 +110,8 @@ pub struct Args {
     /// Replicas that a plain Redis write waits for; below a majority, writes are not ordered [default: quorum]
     #[arg(long, value_name = "W", value_parser = parse_quorum, help_heading = "Network")]
     resp_w: Option<Quorum>,
-    /// Set aside this part of --memory for the serial databases, and limit them to it; at most half [default: what is free]
+    /// Set aside this part of --memory for the serial databases, and limit them to it; at most half [default: what is free, or
+    /// a quarter if both ports have a cache]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Network")]
     serial_memory: Option<u64>,
     /// Near the memory limit, evict keys of this serial database: in all of it, or those with a prefix. Repeatable

@@ -127,6 +127,7 @@ struct Builder<'a, B> {
 
 impl<B: RedisBackend> Sequencer<'_, B> {
     pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
+        let room = self.room();
         let mut workspace = Workspace::new(self.copy.dataset.clone(), time);
         workspace.hits = self.evictor.has_cache().then(Vec::new);
         let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
@@ -134,6 +135,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             workspace.sweep();
             results.returned_pops = self.holds.settle(&mut workspace);
             results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
+            self.evict_for_waiting(&mut workspace, &mut results.eviction);
         }
 
         let mut builder = Builder {
@@ -141,7 +143,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             scope,
             workspace: Rc::new(RefCell::new(workspace)),
             results,
-            room: self.room(),
+            room,
             next_hold: HoldId { position: self.copy.position(), number: self.runtime().random_fraction().to_bits() },
             observed_effects: 0,
             fetched: Fetched::default(),
@@ -152,9 +154,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         builder.serve_satisfied_reads(time).await;
         builder.serve_waiters().await;
-        let awaited_total = self.unreached_total();
-        builder.results.eviction.awaited_total = awaited_total;
-        for request in self.queue.iter().take_while(|request| awaited_total.is_none() && !request.is_paused()) {
+        let awaits_eviction = builder.results.eviction.awaited_total.is_some();
+        for request in self.queue.iter().take_while(|request| !awaits_eviction && !request.is_paused()) {
             let Some(outcome) = builder.run_queued(request).await else { break };
             builder.results.queued.push(outcome);
             builder.serve_waiters().await;
@@ -164,7 +165,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         self.record_use(&builder.workspace.borrow());
-        if let Scope::WithUpkeep = scope {
+        if let Scope::WithUpkeep = scope
+            && !awaits_eviction
+        {
             self.evict(&mut builder.workspace.borrow_mut(), &mut builder.results.eviction);
         }
 

@@ -221,8 +221,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         for (request, outcome) in Vec::from_iter(self.queue.drain(..results.queued.len())).into_iter().zip(results.queued) {
             self.deliver(request, outcome);
         }
-        if let Some(position) = results.deferred_refusal {
-            self.queue[0].refused_at.get_or_insert(position);
+        // An outage during the commit may have refused the deferred request.
+        if let Some(position) = results.deferred_refusal
+            && let Some(request) = self.queue.first_mut()
+        {
+            request.refused_at.get_or_insert(position);
         }
 
         // A command that has just blocked may have been followed by a push.

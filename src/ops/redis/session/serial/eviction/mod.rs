@@ -1,4 +1,4 @@
-//! Decides when a sequencer evicts. An eviction is a delete at the end of an ordinary batch, so it has the guard of the head.
+//! Decides when a sequencer evicts. An eviction is a delete in an ordinary batch, so it has the guard of the head.
 //!
 //! All databases of a peer have one limit. The sequencer that finds them too large picks a cache at random, in proportion to the
 //! caches' sizes, so that a busy cache displaces an idle one.
@@ -123,7 +123,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     /// The size that the first request of the queue still waits for. Running it again before then would be wasted work.
-    pub(super) fn unreached_total(&self) -> Option<usize> {
+    fn unreached_total(&self) -> Option<usize> {
         let total_bytes = self.evictor.awaited_total()?;
         let is_waiting = self.queue.first().is_some_and(|request| request.awaits_eviction) && self.may_await_eviction();
         (is_waiting && self.databases.usage.memory_bytes() > total_bytes).then_some(total_bytes)
@@ -137,7 +137,19 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
     }
 
-    /// Ends a batch with the evictions that it needs.
+    /// Begins a batch with the evictions for a request that waits. If they suffice, the request runs in the same batch, before
+    /// another peer can fill the cache again.
+    pub(super) fn evict_for_waiting(&self, workspace: &mut Workspace, result: &mut EvictionResult) {
+        let Some(total_bytes) = self.unreached_total() else { return };
+        result.awaited_total = Some(total_bytes);
+        self.evict(workspace, result);
+
+        if self.databases.usage.room_of(self.journal.database).elsewhere + workspace.dataset().memory_bytes() <= total_bytes {
+            result.awaited_total = None;
+        }
+    }
+
+    /// Adds the evictions that a batch needs.
     pub(super) fn evict(&self, workspace: &mut Workspace, result: &mut EvictionResult) {
         if self.databases.settings.eviction.scopes.is_empty() {
             return;
@@ -148,7 +160,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let total_max = usage.eviction_target(database).min(result.awaited_total.unwrap_or(usize::MAX));
         let memory_bytes = total_max.checked_sub(usage.room_of(database).elsewhere);
         let is_too_large = |workspace: &Workspace| Some(workspace.dataset().memory_bytes()) > memory_bytes;
-        let hand = result.hand.insert(self.evictor.hand);
+        let hand = result.hand.get_or_insert(self.evictor.hand);
         if !is_too_large(workspace) {
             return hand.rest();
         }
@@ -167,7 +179,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 visited_keys: workspace.effect_bytes() + if is_picked { STEP_KEYS } else { 0 },
                 effect_bytes: self.journal.settings.fragment_bytes / 4 * 3 + 2 * workspace.effect_bytes(),
             };
-            result.evicted_keys = cache.borrow().evict(hand, workspace, quota);
+            result.evicted_keys += cache.borrow().evict(hand, workspace, quota);
 
             if is_picked && is_too_large(workspace) {
                 result.next = self.pick_cache().or((result.evicted_keys > 0).then_some(database));
@@ -186,8 +198,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.needs_upkeep |= self.evictor.is_due && !self.is_backing_off;
 
         let earlier = self.evictor.wait.take();
-        if let Some(total_bytes) = result.awaited_total {
-            self.queue[0].awaits_eviction = true;
+        if let Some(total_bytes) = result.awaited_total
+            && let Some(request) = self.queue.first_mut()
+        {
+            request.awaits_eviction = true;
             let used = self.databases.usage.memory_bytes();
             self.evictor.wait = Some(match earlier {
                 Some(wait) if !has_advanced && used >= wait.lowest_bytes => Wait { total_bytes, ..wait },
