@@ -79,14 +79,14 @@ mod tests {
 
     #[test]
     fn the_advised_memory_keeps_the_keys_below_the_alarm() {
-        assert_eq!([0, 97, 98, 1_024].map(|mebibytes: u64| advised_memory(mebibytes << 20) >> 20), [128, 256, 288, 2_048]);
+        assert_eq!([0, 92, 93, 1_020].map(|mebibytes: u64| advised_memory(mebibytes << 20) >> 20), [128, 256, 288, 2_048]);
     }
 
     #[test]
     fn a_refusal_names_a_limit_that_the_keys_exceed() {
         let capacity = SerialCapacity(vec![PeerLimit::SerialMemory(200 << 20), PeerLimit::Memory(256 << 20)]);
-        assert_eq!(capacity.refusal(121 << 20), None);
-        assert!(capacity.refusal(122 << 20).unwrap().ends_with("--memory of 256MiB"));
+        assert_eq!(capacity.refusal(115 << 20), None);
+        assert!(capacity.refusal(116 << 20).unwrap().ends_with("--memory of 256MiB"));
         assert!(capacity.refusal(201 << 20).unwrap().ends_with("--serial-memory of 200MiB"));
     }
 }

@@ -23,7 +23,7 @@ def row(page: Page, name: str) -> Locator:
 def expect_peers_without_scrolling(page: Page, count: int) -> None:
     expect(page.locator("#peers tbody tr")).to_have_count(count)
     # The last height is what a browser's own bars leave of 768 pixels.
-    for width, height in [(1366, 768), (1366, 620), (1280, 800)]:
+    for width, height in [(1366, 768), (1366, 614), (1280, 800)]:
         page.set_viewport_size({"width": width, "height": height})
         page.evaluate("scrollTo(0, 0)")
         expect(page.locator("#peers")).to_be_in_viewport(ratio=0.999)
@@ -224,5 +224,5 @@ def test_serial_databases_in_use_are_listed(page: Page, peer: HttpPeer, serial_p
     page.get_by_role("link", name="serial databases").click()
     expect(page.get_by_text("Each behaves as one Redis server")).to_be_in_viewport()
     expect(page.locator("#serial-databases tr > *")).to_have_text(["3", "2", re.compile("B$"), "0", "0"])
-    # An empty peer with 1 GiB has a limit of about 620 MiB. The keys of other tests lower it a little.
+    # An empty peer with 1 GiB has a limit of about 614 MiB. The keys of other tests lower it a little.
     expect(page.locator("#serial-summary")).to_contain_text(re.compile(r"of 6[0-2]\d(\.\d)? MiB at peer-1"))

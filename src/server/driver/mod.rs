@@ -247,8 +247,11 @@ impl Driver {
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
         let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections;
         let room = self.peer.memory_overhead_max().saturating_sub(overhead);
-        let serial =
-            self.frontends.serial_usage().map(|usage| usage.reserve(self.peer.cluster_protocol(), room)).unwrap_or_default();
+        let serial = self
+            .frontends
+            .serial_usage()
+            .map(|usage| usage.reserve(self.peer.cluster_protocol(), room, buffers))
+            .unwrap_or_default();
         self.peer.set_memory_overhead_with_buffers(overhead + serial.lasting, buffers + serial.overflow, eviction + serial.unused);
         self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys() + serial.unused);
 

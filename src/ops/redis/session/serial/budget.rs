@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use std::collections::BTreeMap;
 
 /// Entries and parts are in memory several times on their way to the disk. As much as the data takes is kept for them, up to this.
-const TRANSIT_BYTES_MAX: usize = 32 << 20;
+const TRANSIT_BYTES_MAX: usize = 40 << 20;
 /// Databases that share the peer's memory keep at least 1/n of it, so that the sharded port cannot shut a queue out.
 const FLOOR_SHARE: usize = 16;
 /// A peer's limit is forgotten once it has missed this many reports.
@@ -48,6 +48,8 @@ pub(super) struct Demand {
     pub keys: usize,
     /// Held pops, and the replaced values that snapshots have yet to write.
     pub temporary: usize,
+    /// The buffers of the peer's connections, which compete with temporary data.
+    pub buffers: usize,
     /// True if any database has ever been written.
     pub is_in_use: bool,
 }
@@ -122,14 +124,14 @@ impl Budget {
         let lasting = demand.keys.max(with_margin).max(self.set_aside());
 
         let used = demand.keys + demand.temporary;
-        let overflow = (used + transit_bytes(demand.keys)).saturating_sub(lasting).min(demand.temporary);
+        let overflow = (used + transit_bytes(used)).saturating_sub(lasting).min(demand.temporary);
         Reservation { lasting, unused: lasting + overflow - used, overflow }
     }
 
-    /// True if temporary data has used up the memory that the keys leave.
+    /// True if temporary data has used up the memory that the keys and the peer's buffers leave.
     pub fn is_overdrawn(&self, demand: Demand) -> bool {
-        let spare = self.room.saturating_sub(demand.keys + transit_bytes(demand.keys));
-        demand.temporary > spare.max(demand.keys / 16)
+        let used = demand.keys + demand.temporary;
+        used + transit_bytes(used) + demand.buffers > self.room && demand.temporary > demand.keys / 16
     }
 
     fn own_limit(&self) -> Limit {
@@ -201,7 +203,7 @@ mod tests {
     }
 
     fn demand(keys_mib: usize, temporary_mib: usize) -> Demand {
-        Demand { keys: keys_mib * MIB, temporary: temporary_mib * MIB, is_in_use: true }
+        Demand { keys: keys_mib * MIB, temporary: temporary_mib * MIB, buffers: 0, is_in_use: true }
     }
 
     fn report_of(sender: u64, mib: usize) -> LimitReport {
@@ -223,10 +225,10 @@ mod tests {
     #[test]
     fn a_shared_reservation_follows_the_keys_down_to_its_floor() {
         let mut budget = shared_budget();
-        assert_eq!(budget.reserve(Demand::default(), CURRENT, 182 * MIB).lasting, 0);
+        assert_eq!(budget.reserve(Demand::default(), CURRENT, 190 * MIB).lasting, 0);
 
-        for (keys_mib, lasting_mib) in [(1, 16), (16, 36), (120, 182), (40, 82), (0, 16)] {
-            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 182 * MIB);
+        for (keys_mib, lasting_mib) in [(1, 16), (16, 36), (120, 190), (40, 90), (0, 16)] {
+            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 190 * MIB);
             assert_eq!(reservation.lasting, lasting_mib * MIB);
             assert_eq!(limit_of(&budget), (120 * MIB, Shortage::PeerMemory));
         }
@@ -243,7 +245,7 @@ mod tests {
             assert_eq!(budget.reserve(demand(1, 0), protocol, 10 * MIB).lasting, MIB);
             assert_eq!(limit_of(&budget), (10 * MIB, Shortage::PeerMemory));
 
-            assert_eq!(budget.reserve(demand(1, 0), protocol, 182 * MIB).lasting, 64 * MIB);
+            assert_eq!(budget.reserve(demand(1, 0), protocol, 190 * MIB).lasting, 64 * MIB);
             assert_eq!(limit_of(&budget), (64 * MIB, shortage));
         }
     }
@@ -260,7 +262,7 @@ mod tests {
     #[test]
     fn workers_can_drain_the_keys_above_a_limit_that_has_fallen() {
         let mut budget = shared_budget();
-        budget.reserve(demand(100, 0), CURRENT, 182 * MIB);
+        budget.reserve(demand(100, 0), CURRENT, 190 * MIB);
         for (keys_mib, base_mib) in [(100, 100), (105, 100), (60, 60), (10, 16)] {
             let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 36 * MIB);
             assert_eq!((budget.limit().bytes, budget.limit().overdraft_base), (16 * MIB, base_mib * MIB));
@@ -285,11 +287,12 @@ mod tests {
     #[test]
     fn temporary_data_may_take_the_spare_room_or_else_a_sixteenth_of_the_keys() {
         let mut budget = shared_budget();
-        for (keys_mib, spare_mib) in [(10, 162), (120, 30), (160, 10)] {
-            budget.reserve(demand(keys_mib, 0), CURRENT, 182 * MIB);
+        for (keys_mib, spare_mib) in [(10, 140), (120, 30), (160, 10)] {
+            budget.reserve(demand(keys_mib, 0), CURRENT, 190 * MIB);
             assert!(!budget.is_overdrawn(demand(keys_mib, spare_mib)));
             assert!(budget.is_overdrawn(demand(keys_mib, spare_mib + 1)));
         }
+        assert!(budget.is_overdrawn(Demand { buffers: MIB, ..demand(120, 30) }));
     }
 
     #[test]

@@ -88,6 +88,7 @@ impl State {
         self.demand = Demand {
             keys: self.databases.iter().map(|usage| usage.memory_bytes).sum(),
             temporary: self.databases.iter().map(|usage| usage.held_bytes).chain(self.pinned_bytes).sum(),
+            buffers: self.demand.buffers,
             is_in_use: self.databases.iter().any(|usage| usage.position > 0),
         };
     }
@@ -126,9 +127,10 @@ impl SerialUsage {
         self.state().budget.limit().bytes
     }
 
-    /// See [`Budget::reserve`].
-    pub fn reserve(&self, protocol: Option<u16>, room: usize) -> Reservation {
+    /// See [`Budget::reserve`]. `buffers` is the memory of the peer's connections, in bytes.
+    pub fn reserve(&self, protocol: Option<u16>, room: usize, buffers: usize) -> Reservation {
         let State { budget, demand, databases, .. } = &mut *self.state();
+        demand.buffers = buffers;
         let copies = self.loaded_bytes.iter().zip(databases);
         let keys = copies.map(|(loaded, reported)| loaded.load(Ordering::Relaxed).max(reported.memory_bytes)).sum();
         budget.reserve(Demand { keys, ..*demand }, protocol, room)
