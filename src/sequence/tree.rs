@@ -6,6 +6,7 @@ use super::reclaim;
 use super::record::{External, Reader, Writer};
 use std::ops::Range;
 use std::sync::Arc;
+use twox_hash::XxHash3_64;
 
 /// A branch with more children is split. Tests use narrow branches, so that a few leaves make a deep tree.
 const CHILDREN_MAX: usize = if cfg!(test) { 8 } else { 32 };
@@ -294,7 +295,7 @@ impl Node {
             Node::Leaf(leaf) => {
                 let index = match growth {
                     Growth::AtStart => leaf.len() - leaf.count_trailing(WEIGHT_MAX),
-                    Growth::Inside => leaf.count_leading(leaf.weight() / 2),
+                    Growth::Inside => leaf.count_leading(uneven_half(leaf)),
                     Growth::AtEnd => leaf.count_leading(WEIGHT_MAX),
                 };
                 Node::Leaf(leaf.split_off(index.clamp(1, leaf.len() - 1)))
@@ -317,6 +318,12 @@ impl Node {
             _ => unreachable!("siblings have the same height"),
         }
     }
+}
+
+/// A pseudorandom weight around half of a leaf's. Under evenly spread inserts, equal halves would grow through the allocator's size
+/// classes in step, and leave the pages of each class nearly empty.
+fn uneven_half(leaf: &Leaf) -> usize {
+    leaf.weight() / 4 + XxHash3_64::oneshot(&leaf.buffer) as usize % (leaf.weight() / 2)
 }
 
 /// The child that has an index, and the index within it. The end belongs to the last child.
