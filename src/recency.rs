@@ -49,6 +49,8 @@ pub(crate) struct RecentReads {
     rotated_ms: u64,
     generation_keys: usize,
     generation_keys_min: usize,
+    /// When `generation_keys` was last derived from the size of the cache.
+    sized_ms: u64,
     /// The largest size of a filter.
     words_max: usize,
 }
@@ -126,9 +128,12 @@ impl RecentReads {
             self.allowance = (self.allowance + (now_ms - self.refilled_ms) as usize * SAMPLES_PER_MS).min(SAMPLES_MAX);
             self.refilled_ms = now_ms;
         }
-        if now_ms >= self.cleared_ms + REPEAT_MS {
+        if now_ms >= self.sized_ms + REPEAT_MS {
             let capacity = self.words_max * KEYS_PER_WORD;
             self.generation_keys = (cache_keys() / CACHE_SHARE).min(capacity).max(self.generation_keys_min);
+            self.sized_ms = now_ms;
+        }
+        if now_ms >= self.cleared_ms + REPEAT_MS {
             self.sample_again(now_ms);
         }
         if now_ms >= self.rotated_ms + GENERATION_MS {
@@ -220,6 +225,17 @@ mod tests {
 
         let remembered = (1_000..6_000).filter(|ms| owner.contains(format!("{ms}:0").as_bytes())).count();
         assert!((150..450).contains(&remembered), "{remembered} of 5,000");
+    }
+
+    #[test]
+    fn steady_writes_do_not_keep_the_record_from_growing_with_the_cache() {
+        let mut reads = RecentReads::new(128 << 20, 0).with_generation_keys_min(16);
+        reads.advance(REPEAT_MS, || 0);
+        for now_ms in REPEAT_MS..4 * REPEAT_MS {
+            reads.on_write(&now_ms.to_be_bytes(), now_ms);
+            reads.advance(now_ms, || 8_000);
+        }
+        assert!((3 * REPEAT_MS..4 * REPEAT_MS).all(|ms| reads.contains(&ms.to_be_bytes())));
     }
 
     #[test]
