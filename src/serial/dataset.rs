@@ -122,7 +122,7 @@ impl Dataset {
     }
 
     /// Requires: the key is missing.
-    fn insert(&mut self, key: &Bytes, item: Item) {
+    pub(crate) fn insert(&mut self, key: &Bytes, item: Item) {
         self.expiring_keys += usize::from(item.expiry_ms.is_some());
         self.keys.insert_new(detached(key), item);
     }

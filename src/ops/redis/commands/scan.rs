@@ -6,6 +6,7 @@ use crate::message::key_name;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::scan::PageStart;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::reply_budget::cover;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, response_too_large, syntax_error};
@@ -100,10 +101,11 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
     let mut keys = Vec::new();
     let mut bytes = 0;
-    let mut page = db.first_page(&scan.prefix(), scan.count).await?;
+    let mut start = PageStart::default();
 
     loop {
-        for key in scan.filter(db.runtime(), page.keys).await {
+        let (page, next) = db.list_page(&scan.prefix(), scan.count, start).await?;
+        for key in scan.filter(db.runtime(), page).await {
             // Include the per-element memory overhead.
             bytes += key.len() + size_of::<Response>();
             keys.push(name_reply(&key));
@@ -112,9 +114,9 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
             return Err(response_too_large("use SCAN"));
         }
 
-        let Some(next) = page.next else { return Ok(Response::Array(keys)) };
+        let Some(next) = next else { return Ok(Response::Array(keys)) };
         cover(&*db.backend, bytes).await;
-        page = db.fetch_page(&next).await?;
+        start = next;
     }
 }
 

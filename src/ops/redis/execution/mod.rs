@@ -32,7 +32,7 @@ pub(super) mod quorums;
 pub(super) mod random;
 mod rename;
 mod replace;
-mod scan;
+pub(super) mod scan;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
 pub(super) mod staging;

@@ -52,7 +52,7 @@ impl Workspace {
         if !may_replace && self.item(to).is_some() {
             return false;
         }
-        self.replace(to, item.changes());
+        self.replace_with_item(to, item);
         true
     }
 

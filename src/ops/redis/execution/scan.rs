@@ -19,6 +19,15 @@ use bytes::Bytes;
 /// RANDOMKEY chooses among this many consecutive keys.
 const WINDOW_KEYS: usize = 100;
 
+/// Where a page of a listing begins. The default is the first page.
+#[derive(Default)]
+pub(crate) struct PageStart {
+    /// In a serial database.
+    position: u64,
+    /// At the sharded port.
+    scan: Option<Scan>,
+}
+
 impl<B: RedisBackend> Database<B> {
     /// The keys at a cursor of SCAN, and the next cursor. The prefix only narrows the search, so the caller must filter the keys.
     pub(crate) async fn page_at_cursor(&self, cursor: u64, prefix: &[u8], count: usize) -> Result<(Vec<Bytes>, u64), Response> {
@@ -50,16 +59,24 @@ impl<B: RedisBackend> Database<B> {
         Ok((page.keys, next))
     }
 
-    /// Begins a listing that needs no cursor. A serial database returns all keys in this page. The caller must filter the keys.
-    pub(crate) async fn first_page(&self, prefix: &[u8], count: usize) -> Result<Page, Response> {
+    /// A page of a listing that needs no cursor, and the start of the next one. The caller must filter the keys.
+    pub(crate) async fn list_page(
+        &self,
+        prefix: &[u8],
+        count: usize,
+        start: PageStart,
+    ) -> Result<(Vec<Bytes>, Option<PageStart>), Response> {
         if let Some(mut workspace) = self.workspace() {
-            let (keys, _) = self.serial_page(&mut workspace, prefix, PageRequest { from: 0, members: u32::MAX });
-            return Ok(Page { keys, next: None });
+            let (keys, position) =
+                self.serial_page(&mut workspace, prefix, PageRequest { from: start.position, members: count as u32 });
+            return Ok((keys, (position != 0).then_some(PageStart { position, scan: None })));
         }
-        self.fetch_page(&scan_of(self.selected, prefix, count)).await
+
+        let page = self.fetch_page(&start.scan.unwrap_or_else(|| scan_of(self.selected, prefix, count))).await?;
+        Ok((page.keys, page.next.map(|scan| PageStart { position: 0, scan: Some(scan) })))
     }
 
-    /// Reads a page of the sharded port, such as the one that follows [`Database::first_page`].
+    /// Reads a page of the sharded port.
     pub(crate) async fn fetch_page(&self, scan: &Scan) -> Result<Page, Response> {
         let scan = Scan { r: self.quorums.r, ..scan.clone() };
         Ok(scan.page(&*self.backend).await.map_err(RequestError::from)?)

@@ -20,6 +20,8 @@ const SWEPT_KEYS_MAX: usize = 1_000;
 const HITS_MAX: usize = 4_096;
 /// The copy of a smaller hold costs less than the clone of the dataset that would avoid it.
 const LARGE_HOLD_BYTES: usize = 16 << 10;
+/// The copy of a smaller item fits in the memory that is kept for entries in transit.
+const LARGE_ITEM_BYTES: usize = 4 << 20;
 
 /// A serial database while a batch runs on it. The methods take keys with or without the prefix of their database.
 pub(crate) struct Workspace {
@@ -248,16 +250,33 @@ impl Workspace {
 
     /// Deletes a key, and creates it again with these changes if there are any. That is one event.
     pub(crate) fn replace(&mut self, key: &Bytes, changes: impl IntoIterator<Item = KeyChange>) {
-        let is_new = self.item(key).is_none();
         let mut changes = changes.into_iter().peekable();
         if changes.peek().is_none() {
+            self.item(key);
             return self.change(key, KeyChange::Delete);
         }
+        self.recreate(key, |workspace, name| changes.for_each(|change| workspace.apply(Effect::Key(name.clone(), change))));
+    }
 
-        let name = key.slice_ref(key_name(key));
-        for change in (!is_new).then_some(KeyChange::Delete).into_iter().chain(changes) {
-            self.apply(Effect::Key(name.clone(), change));
+    /// Like [`Workspace::replace`]. A large item is shared, so that a copy for which there is no room is never built.
+    pub(crate) fn replace_with_item(&mut self, key: &Bytes, item: Item) {
+        if item.memory_bytes(key) < LARGE_ITEM_BYTES {
+            return self.replace(key, item.changes());
         }
+        self.recreate(key, |workspace, name| {
+            item.changes().for_each(|change| workspace.record(Effect::Key(name.clone(), change)));
+            workspace.dataset.insert(name, item);
+        });
+    }
+
+    fn recreate(&mut self, key: &Bytes, create: impl FnOnce(&mut Workspace, &Bytes)) {
+        let is_new = self.item(key).is_none();
+        let name = key.slice_ref(key_name(key));
+        if !is_new {
+            self.apply(Effect::Key(name.clone(), KeyChange::Delete));
+        }
+        create(self, &name);
+
         if is_new || self.event.recreates_key() {
             self.notify(Event::NEW, &name);
         }
@@ -301,6 +320,10 @@ impl Workspace {
 
         self.decoded = None;
         self.dataset.apply(&effect).expect("the effect was computed on this dataset");
+        self.record(effect);
+    }
+
+    fn record(&mut self, effect: Effect) {
         self.effect_bytes += effect.bytes();
         self.effects.push(effect);
     }
