@@ -4,7 +4,7 @@
 
 use super::hold::{End, Hold, HoldId};
 use super::notifications::Notifications;
-use super::stream::StreamChange;
+use super::stream::{StreamChange, StreamId};
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -95,6 +95,21 @@ impl Effect {
             }
         };
         keys.into_iter().flatten()
+    }
+
+    /// The effect without the data that it adds. That tells an observer which key has changed in what way, and cannot be applied.
+    pub(super) fn into_outline(self) -> Effect {
+        let Effect::Key(key, change) = self else { return self };
+        let outline = match change {
+            KeyChange::Put(_) | KeyChange::Patch { .. } => KeyChange::Put(Bytes::new()),
+            KeyChange::SetFields(_) => KeyChange::SetFields(Vec::new()),
+            KeyChange::AddMembers(_) => KeyChange::AddMembers(Vec::new()),
+            KeyChange::SetScores(_) => KeyChange::SetScores(Vec::new()),
+            KeyChange::Insert { .. } => KeyChange::Insert { index: 0, elements: Vec::new() },
+            KeyChange::Stream(StreamChange::Add(..)) => KeyChange::Stream(StreamChange::Add(StreamId::MIN, Vec::new())),
+            other => other,
+        };
+        Effect::Key(key, outline)
     }
 
     /// True if it adds to a list or stream, as a producer does.

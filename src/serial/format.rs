@@ -105,30 +105,28 @@ impl Record {
     /// A fragment that begins a record, and has none of its data.
     pub const EMPTY_START: Bytes = Bytes::from_static(&[FIRST]);
 
-    /// Decodes the time of a record, and then one effect at a time. Together they can take ten times their encoded size.
-    pub fn read(encoded: &[u8]) -> Result<(u64, impl Iterator<Item = Result<Effect, FormatError>>), FormatError> {
-        let mut rest = body_of(encoded)?;
-        let fields = rmp::decode::read_array_len(&mut rest).map_err(DecodeError::from)?;
-        if fields != 2 {
-            return Err(DecodeError::LengthMismatch(fields).into());
-        }
-
-        let time_ms = take_value(&mut rest)?;
-        let count = rmp::decode::read_array_len(&mut rest).map_err(DecodeError::from)?;
-        Ok((time_ms, (0..count).map(move |_| take_value(&mut rest))))
-    }
-
-    /// The record's encoding, cut into entries or parts with at most this much data each.
+    /// The record's encoding, cut into entries or parts with at most this much data each. They share one buffer.
     pub fn fragments(&self, bytes_max: usize) -> Vec<Bytes> {
-        let encoded = encode(self);
-        let count = encoded.len().div_ceil(bytes_max);
+        // A record may have megabytes, so it is encoded into one buffer that neither grows nor is copied.
+        let estimate: usize = self.effects.iter().map(Effect::bytes).sum();
+        let mut buffer = Vec::with_capacity(estimate + estimate / 8 + 64);
+        buffer.push(VERSION);
+        let mut buffer = msgpack::encode_after(buffer, self);
 
-        let fragments = encoded.chunks(bytes_max).enumerate().map(|(index, data)| {
+        let data_bytes = buffer.len();
+        let count = data_bytes.div_ceil(bytes_max);
+        buffer.resize(data_bytes + count, 0);
+        for index in (0..count).rev() {
+            let start = index * bytes_max;
+            buffer.copy_within(start..data_bytes.min(start + bytes_max), start + index + 1);
+
             let first = if index == 0 { FIRST } else { 0 };
             let last = if index + 1 == count { LAST } else { 0 };
-            Bytes::from([&[first | last], data].concat())
-        });
-        fragments.collect()
+            buffer[start + index] = first | last;
+        }
+
+        let buffer = Bytes::from(buffer);
+        buffer.chunks(bytes_max + 1).map(|fragment| buffer.slice_ref(fragment)).collect()
     }
 }
 
@@ -151,12 +149,12 @@ pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatErr
 }
 
 /// Decodes the first value of `input`, and advances past it. The value's lengths are checked before anything is allocated.
-fn take_value<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, FormatError> {
+pub(super) fn take_value<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, FormatError> {
     let rest = msgpack::skip_values(input, 1).ok_or_else(|| DecodeError::custom("invalid or truncated MessagePack"))?;
     Ok(msgpack::decode_prechecked(std::mem::replace(input, rest))?)
 }
 
-fn body_of(encoded: &[u8]) -> Result<&[u8], FormatError> {
+pub(super) fn body_of(encoded: &[u8]) -> Result<&[u8], FormatError> {
     match encoded {
         [VERSION, body @ ..] => Ok(body),
         [other, ..] => Err(FormatError::Version(*other)),

@@ -1,7 +1,7 @@
 //! Rebuilds a dataset from the parts of a snapshot, and from the entries after it.
 
-use super::format::{FIRST, FormatError, Head, Record, ends_record};
-use super::{Dataset, Effect};
+use super::format::{FIRST, FormatError, Head, ends_record};
+use super::{Dataset, Effect, RecordReader};
 use crate::broken::mutant;
 use bytes::Bytes;
 
@@ -29,6 +29,8 @@ impl Replay {
     }
 
     /// Applies the next fragment, and returns the effects that it completes. After an error the replay must be discarded.
+    ///
+    /// For a record of several fragments, it returns only the [outlines](Effect::into_outline), without repeated changes.
     pub fn push(&mut self, fragment: &Bytes) -> Result<Vec<Effect>, FormatError> {
         let flags = *fragment.first().ok_or(FormatError::Incomplete)?;
         self.head = self.head.then(fragment);
@@ -43,14 +45,35 @@ impl Replay {
             return Ok(Vec::new());
         }
 
-        let (time_ms, effects) = {
-            let encoded = std::mem::take(&mut self.unfinished).concat();
-            let (time_ms, effects) = Record::read(&encoded)?;
-            (time_ms, effects.collect::<Result<Vec<_>, _>>()?)
-        };
+        let is_large = self.unfinished.len() > 1;
+        let reader = RecordReader::new(std::mem::take(&mut self.unfinished))?;
+        self.dataset.time_ms = reader.time_ms;
+        if is_large {
+            return self.apply_large(reader);
+        }
+
+        let effects = reader.collect::<Result<Vec<_>, _>>()?;
         self.dataset.apply_all(&effects)?;
-        self.dataset.time_ms = time_ms;
         Ok(effects)
+    }
+
+    fn apply_large(&mut self, reader: RecordReader) -> Result<Vec<Effect>, FormatError> {
+        let mut outlines = Vec::new();
+        for effect in reader {
+            let effect = effect?;
+            self.dataset.apply(&effect)?;
+
+            let outline = effect.into_outline();
+            if outlines.last() != Some(&outline) || matches!(outline, Effect::Notify { .. }) {
+                outlines.push(outline);
+            }
+        }
+        Ok(outlines)
+    }
+
+    /// The memory of the fragments of an unfinished record.
+    pub fn unfinished_bytes(&self) -> usize {
+        self.unfinished.iter().map(Bytes::len).sum()
     }
 
     /// Drops the fragments of a record whose writer has lost the race for the head, or has failed.

@@ -179,7 +179,7 @@ impl<B: Backend> Journal<'_, B> {
                 observe(copy, &effects);
             }
             if let Some(loaded_bytes) = self.loaded_bytes {
-                loaded_bytes.store(copy.dataset.memory_bytes(), Ordering::Relaxed);
+                loaded_bytes.store(copy.dataset.memory_bytes() + copy.unfinished_bytes(), Ordering::Relaxed);
             }
         }
         Ok(())

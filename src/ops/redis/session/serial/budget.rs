@@ -46,7 +46,7 @@ struct ReportedLimit {
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Demand {
     pub keys: usize,
-    /// Held pops, and the replaced values that snapshots have yet to write.
+    /// Held pops, unfinished records, and the replaced values that snapshots have yet to write.
     pub temporary: usize,
     /// The buffers of the peer's connections, which compete with temporary data.
     pub buffers: usize,

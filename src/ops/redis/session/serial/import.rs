@@ -11,7 +11,7 @@ use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionReq
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::sequence::Size;
-use crate::serial::{self, Dataset, Head, Record};
+use crate::serial::{self, Dataset, Head, RecordReader};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -38,9 +38,10 @@ pub(crate) struct Import {
 pub(crate) struct ImportedRecord {
     dataset: Dataset,
     room: Room,
-    encoded: Vec<u8>,
-    /// The position of its latest entry, and where the data of that entry begins in `encoded`.
-    latest: (u64, usize),
+    /// The data of its entries.
+    pieces: Vec<Bytes>,
+    /// The position of its latest entry.
+    latest_position: u64,
 }
 
 impl ImportedEntry {
@@ -99,7 +100,7 @@ impl Import {
             return Err(RequestError::new(FailureKind::Unavailable, error.message.into_owned()));
         }
         let dataset = copies.take(database).expect("every batch offers its copy");
-        Ok(ImportedRecord { dataset, room: databases.usage.room_of(database), encoded: Vec::new(), latest: (0, 0) })
+        Ok(ImportedRecord { dataset, room: databases.usage.room_of(database), pieces: Vec::new(), latest_position: 0 })
     }
 }
 
@@ -110,8 +111,7 @@ impl ImportedRecord {
         let invalid = |error| RequestError::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
         let outdated = |_| RequestError::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
 
-        let (_, effects) = Record::read(&self.encoded).map_err(invalid)?;
-        for effect in effects {
+        for effect in RecordReader::new(self.pieces).map_err(invalid)? {
             self.dataset.apply(&effect.map_err(invalid)?).map_err(outdated)?;
             check_size(self.room, before, self.dataset.size())?;
         }
@@ -119,21 +119,19 @@ impl ImportedRecord {
     }
 
     fn extend(&mut self, entry: &ImportedEntry) -> Result<(), RequestError> {
-        let (latest_position, latest_start) = self.latest;
         if serial::begins_record(&entry.fragment) {
-            self.encoded.clear();
-        } else if entry.position == latest_position {
-            self.encoded.truncate(latest_start);
-        } else if entry.position != latest_position.wrapping_add(1) {
+            self.pieces.clear();
+        } else if entry.position == self.latest_position {
+            self.pieces.pop();
+        } else if entry.position != self.latest_position.wrapping_add(1) {
             return Err(lacks_start());
         }
 
         // Every peer keeps the entries of an unfinished record in memory. At best, the record replaces the whole database.
-        let encoded =
-            Size { memory_bytes: self.encoded.len() / ENCODED_SIZE_FACTOR, data_bytes: self.encoded.len() / ENCODED_SIZE_FACTOR };
-        check_size(self.room, self.dataset.size(), encoded)?;
-        self.latest = (entry.position, self.encoded.len());
-        self.encoded.extend_from_slice(entry.fragment.get(1..).unwrap_or_default());
+        let bytes = self.pieces.iter().map(Bytes::len).sum::<usize>() / ENCODED_SIZE_FACTOR;
+        check_size(self.room, self.dataset.size(), Size { memory_bytes: bytes, data_bytes: bytes })?;
+        self.latest_position = entry.position;
+        self.pieces.push(Bytes::copy_from_slice(entry.fragment.get(1..).unwrap_or_default()));
         Ok(())
     }
 }

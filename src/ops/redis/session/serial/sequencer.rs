@@ -382,7 +382,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             keys: dataset.keys().len(),
             expiring_keys: dataset.expiring_keys(),
             memory_bytes: dataset.memory_bytes(),
-            held_bytes: dataset.held_bytes(),
+            temporary_bytes: dataset.held_bytes() + self.copy.unfinished_bytes(),
             evictable_bytes: if self.copy.position() == 0 { 0 } else { self.evictor.evictable_bytes() },
             awaited_total: self.evictor.awaited_total(),
             evicted_keys: self.evictor.evicted_keys,

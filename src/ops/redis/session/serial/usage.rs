@@ -22,7 +22,8 @@ pub(crate) struct DatabaseUsage {
     pub keys: usize,
     pub expiring_keys: usize,
     pub memory_bytes: usize,
-    pub held_bytes: usize,
+    /// The memory of held pops, and of an unfinished record.
+    pub temporary_bytes: usize,
     /// An estimate, which is zero only if nothing can be evicted.
     pub evictable_bytes: usize,
     /// The size to which all databases must shrink for a request that waits in this one.
@@ -87,7 +88,7 @@ impl State {
     fn update_demand(&mut self) {
         self.demand = Demand {
             keys: self.databases.iter().map(|usage| usage.memory_bytes).sum(),
-            temporary: self.databases.iter().map(|usage| usage.held_bytes).chain(self.pinned_bytes).sum(),
+            temporary: self.databases.iter().map(|usage| usage.temporary_bytes).chain(self.pinned_bytes).sum(),
             buffers: self.demand.buffers,
             is_in_use: self.databases.iter().any(|usage| usage.position > 0),
         };
