@@ -13,7 +13,9 @@ pub(super) fn parse_scopes(flag: &str, values: &[String]) -> Result<Vec<(Databas
     let mut scopes = Vec::new();
     for text in values.iter().filter(|text| !text.is_empty()) {
         let (number, prefix) = text.split_once(':').unwrap_or((text, ""));
-        let database: DatabaseId = number.parse().map_err(|error| Exit::new(Exit::USAGE, format!("{flag} {text:?}: {error}")))?;
+        let invalid =
+            |error| Exit::new(Exit::USAGE, format!("{flag} {text:?}: {error}, as in 1 or 1:cache:; repeat the flag for more"));
+        let database: DatabaseId = number.parse().map_err(invalid)?;
         scopes.push((database, Bytes::copy_from_slice(prefix.as_bytes())));
     }
     Ok(scopes)
@@ -37,6 +39,10 @@ pub(super) fn serial_eviction(options: &PeerOptions) -> Result<SerialEviction, E
     if !scopes.is_empty() && options.resp_serial.is_none() {
         let message = "--serial-evict needs --resp-serial; for a cache at the sharded port, use --evict or --evict-db";
         return Err(Exit::new(Exit::USAGE, message));
+    }
+
+    if scopes.iter().any(|(_, prefix)| prefix.ends_with(b"*")) {
+        return Err(Exit::new(Exit::USAGE, "--serial-evict takes a prefix, not a pattern: omit the *"));
     }
 
     let name = options.maxmemory_policy.as_deref().unwrap_or_default();

@@ -28,6 +28,7 @@ async fn config_check_agrees_with_serve() {
         ("blank", "serial-evict = ''\nmaxmemory-policy = ''", 0, ""),
         ("unused", "serial-evict = ['0', 'cache:']", 2, "a database is a number from 0 to 15"),
         ("unused", "serial-evict = '0'", 2, "--serial-evict needs --resp-serial"),
+        ("unused", "serial-evict = '0:c*'\nresp-serial = '127.0.0.1:1'", 2, "not a pattern"),
         ("unused", "maxmemory-policy = 'allkeys-lru'", 2, "--maxmemory-policy needs --serial-evict"),
         ("unused", "maxmemory-policy = 'noeviction'", 2, "expected volatile-lru or allkeys-lru"),
         ("unused", "log-filter = 'henge=loud'", 2, "--log-filter"),
