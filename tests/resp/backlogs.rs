@@ -1,7 +1,7 @@
 //! The large values and long scripts that job queues bring to the serial port.
 
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, Frontend, until};
+use crate::harness::{Cluster, Frontend};
 use crate::resp_client::{Redis, encoded};
 
 async fn start(name: &str, peers: usize, flags: &[&str]) -> Cluster {
@@ -100,8 +100,11 @@ async fn one_script_moves_all_due_jobs_at_scale() {
 }
 
 #[tokio::test]
-async fn a_pop_is_confirmed_while_a_script_occupies_its_peer() {
-    let cluster = start("backlogs-held", 2, &["--script-time", "10m"]).await;
+async fn a_delivered_job_does_not_return_while_a_script_occupies_its_peer() {
+    // The observer keeps the usual timeout of a hold, which is 10 s.
+    let mut cluster = Cluster::new("backlogs-held", 2).serving(&[Frontend::Serial]);
+    cluster.peers[0].add_flags(&["--script-time", "10m"]);
+    let cluster = cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await;
     let mut observer = connect(&cluster, 1).await;
     let mut worker = connect(&cluster, 0).await;
     let mut looping = connect(&cluster, 0).await;
@@ -112,7 +115,5 @@ async fn a_pop_is_confirmed_while_a_script_occupies_its_peer() {
     looping.send(&encoded(&["EVAL_RO", "while true do end", "0"])).await;
 
     assert_eq!(observer.call("LLEN jobs").await, ":0");
-    let has_ended = async || cluster.peers[1].http().get("/metrics").await.text().contains("\nhenge_serial_held_pops 0\n");
-    until("the hold ends", async || has_ended().await.then_some(())).await;
-    assert_eq!(observer.call("LLEN jobs").await, ":0");
+    assert_eq!(observer.call("BLPOP jobs 12").await, "nil");
 }
