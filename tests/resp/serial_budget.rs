@@ -4,7 +4,7 @@ use super::full_memory::{set_long_key, write_long_keys};
 use super::serial::{connect, fill, integer_reply, start};
 use super::{assert_replies, info_number, last_reply};
 use crate::harness::values::found;
-use crate::harness::{Cluster, Frontend, assert_contains, get, until};
+use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
 use crate::resp_client::Redis;
 use futures_util::future::join_all;
 use henge::client::{Client, Read};
@@ -237,4 +237,26 @@ async fn a_stream_with_a_long_key_causes_no_endless_snapshots() {
         assert_eq!(subscriber.next().await.unwrap(), "[message __keyevent@0__:expired marker]");
         assert_eq!(read_catalog(&client).await, catalog);
     }
+}
+
+#[tokio::test]
+async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_replay_of_its_restore() {
+    let mut cluster = start("serial-budget-list", 1, &["--memory", "128MiB", "--sync", "never"]).await;
+    let mut redis = connect(&cluster, 0).await;
+    let push = format!("RPUSH jobs{}", format!(" {}", "x".repeat(100)).repeat(1_000));
+    fill(&mut redis, |_| push.clone()).await;
+    let length = redis.call("LLEN jobs").await;
+    assert_contains(&redis.call("COPY jobs other").await, &["-OOM"]);
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
+
+    let file = cluster.folder.path().join("backup").display().to_string();
+    assert_eq!(henge(&["--peer", &cluster.peers[0].address, "backup", &file]).await.code, Some(0));
+    assert_eq!(redis.call("FLUSHDB").await, "+OK");
+    assert_eq!(henge(&["--peer", &cluster.peers[0].address, "restore", &file]).await.code, Some(0));
+
+    assert!(cluster.peers[0].stop().await.success());
+    cluster.peers[0].start().await;
+    cluster.linked().await;
+    assert_eq!(connect(&cluster, 0).await.call("LLEN jobs").await, length);
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }
