@@ -5,6 +5,8 @@ mod buckets;
 pub(super) mod budget;
 pub(super) mod collections;
 
+use crate::message::is_chunk_key;
+use crate::message::journal_key::JournalKey;
 use crate::storage::log::location::Location;
 use alloc::{shared_concat, shared_copy};
 use buckets::{Buckets, hash};
@@ -28,7 +30,7 @@ pub(super) struct Cache {
     newest: u64,
     bytes: usize,
     bytes_max: usize,
-    /// The last chunk of a large object that was read. It is outside the table and its limit, so a download evicts nothing.
+    /// The last [chunk](is_chunk) that was read. It is outside the table and its limit, so a download or a replay evicts nothing.
     chunk: Option<(Location, Bytes)>,
 }
 
@@ -39,6 +41,14 @@ const OVERHEAD_BYTES: usize = 128;
 const SHARDS: usize = 256;
 /// Shards with at most this many buckets are not shrunk.
 const BUCKETS_KEPT: usize = 16;
+
+/// The size from which a journal's entry counts as a chunk, in bytes.
+const JOURNAL_CHUNK_BYTES_MIN: usize = 16 << 10;
+
+/// True for a piece of a large object or of a journal. Those are read once and in order, so they are not cached.
+pub(super) fn is_chunk(key: &[u8], entry: &[u8]) -> bool {
+    is_chunk_key(key) || (entry.len() >= JOURNAL_CHUNK_BYTES_MIN && JournalKey::database(key).is_some())
+}
 
 impl Cache {
     pub fn new(bytes_max: usize) -> Cache {

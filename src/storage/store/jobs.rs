@@ -2,8 +2,9 @@
 
 use super::Store;
 use crate::broken::mutant;
-use crate::message::{Lsn, SyncMode, is_chunk_key};
+use crate::message::{Lsn, SyncMode};
 use crate::ring::PartitionId;
+use crate::storage::cache::is_chunk;
 use crate::storage::job::{DiskDone, DiskJob};
 use crate::storage::log::job::{ReadError, ReadRecord};
 use crate::storage::log::location::Location;
@@ -236,7 +237,7 @@ impl Store {
 
     fn warm(&mut self, location: Location, bytes: &Bytes) -> Result<(), WarmError> {
         match Record::read(bytes)? {
-            (_, Record::Entry { key, entry, .. }) if is_chunk_key(key) => {
+            (_, Record::Entry { key, entry, .. }) if is_chunk(key, entry) => {
                 self.cache.hold_chunk(location, bytes.slice_ref(entry));
                 Ok(())
             }

@@ -5,9 +5,10 @@ use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::{FolderAsk, ScanRange, cursor_behind_folder};
-use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_chunk_key, is_reserved_name};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_reserved_name};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
+use crate::storage::cache::is_chunk;
 use crate::storage::index::{AMOUNT, PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
@@ -422,7 +423,7 @@ impl Store {
             return Err(StoreError::Cold(location));
         };
         match Record::read(bytes) {
-            Ok((_, Record::Entry { key, entry, .. })) if is_chunk_key(key) => Ok(Bytes::copy_from_slice(entry)),
+            Ok((_, Record::Entry { key, entry, .. })) if is_chunk(key, entry) => Ok(Bytes::copy_from_slice(entry)),
             Ok((_, Record::Entry { entry, .. } | Record::Hint { entry, .. })) => Ok(self.cache.insert(location, entry)),
             _ => Err(StoreError::Unreadable(format!("the record at {location:?} holds no entry"))),
         }
