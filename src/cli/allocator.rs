@@ -13,11 +13,13 @@ const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 /// With the default of a second, a burst of large values leaves 30 MiB or more resident beside the buffers in use. A shorter delay
 /// saves little more, and costs page faults.
 const SMALL_PURGE_DELAY_MS: &str = "100";
+/// A larger allocation is returned without any delay. A large value passes through several buffers within that time.
+const SMALL_ARENA_OBJECTS: (&str, &str) = ("MIMALLOC_ARENA_MAX_OBJECT_SIZE", "4096KiB");
 
 /// Starts the process of `henge serve` over with a short purge delay, if its `--memory` is small. Call this before anything else.
 pub fn shorten_purge_delay() {
     if env::var_os(PURGE_DELAY).is_none() && memory_of_peer().is_some_and(|bytes| bytes < SMALL_MEMORY_BYTES) {
-        Reexec::prepare().exec_with(PURGE_DELAY, SMALL_PURGE_DELAY_MS);
+        Reexec::prepare().exec_with(&[(PURGE_DELAY, SMALL_PURGE_DELAY_MS), SMALL_ARENA_OBJECTS]);
     }
 }
 
