@@ -105,11 +105,12 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
     loop {
         let (page, next) = db.list_page(&scan.prefix(), scan.count, start).await?;
-        for key in scan.filter(db.runtime(), page).await {
-            // Include the per-element memory overhead.
-            bytes += key.len() + size_of::<Response>();
-            keys.push(name_reply(&key));
-        }
+        let page = scan.filter(db.runtime(), page).await;
+
+        // The names of a page share one buffer, since an allocation for each would double their memory.
+        let mut names = Bytes::from(Vec::from_iter(page.iter().map(|key| key_name(key))).concat());
+        bytes += names.len() + page.len() * size_of::<Response>();
+        keys.extend(page.iter().map(|key| Response::Bulk(names.split_to(key_name(key).len()))));
         if bytes > RESP_RESPONSE_BYTES_MAX {
             return Err(response_too_large("use SCAN"));
         }
