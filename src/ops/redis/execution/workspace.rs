@@ -26,8 +26,8 @@ const LARGE_ITEM_BYTES: usize = 4 << 20;
 /// A serial database while a batch runs on it. The methods take keys with or without the prefix of their database.
 pub(crate) struct Workspace {
     dataset: Dataset,
-    /// The item that was last looked up. Commands only borrow it, so none can hold on to a value that it then changes.
-    decoded: Option<Item>,
+    /// The result of the last lookup. Commands only borrow its item, so none can hold on to a value that it then changes.
+    decoded: Option<Option<Item>>,
     decoded_name: Vec<u8>,
     effects: Vec<Effect>,
     effect_bytes: usize,
@@ -134,10 +134,7 @@ impl Workspace {
             self.decoded = None;
             name.clone_into(&mut self.decoded_name);
         }
-        if self.decoded.is_none() {
-            self.decoded = self.dataset.get(name);
-        }
-        self.decoded.as_ref()
+        self.decoded.get_or_insert_with(|| self.dataset.get(name)).as_ref()
     }
 
     /// Fails unless the key is missing or has the type that `view` accepts.
@@ -265,6 +262,7 @@ impl Workspace {
         }
         self.recreate(key, |workspace, name| {
             item.changes().for_each(|change| workspace.record(Effect::Key(name.clone(), change)));
+            workspace.decoded = None;
             workspace.dataset.insert(name, item);
         });
     }
@@ -372,6 +370,7 @@ impl Workspace {
 
         // The effects have stored copies. Keep the originals instead, since a running snapshot keeps those in memory anyway.
         if let Some(before) = before {
+            self.decoded = None;
             self.dataset = before;
             self.dataset.put_back(hold);
             self.checkpoints.push((self.dataset.clone(), self.effects.len()));
