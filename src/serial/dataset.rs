@@ -106,6 +106,14 @@ impl Dataset {
         Ok(())
     }
 
+    /// Like [`Dataset::apply`], for an effect whose strings each have their own buffer. The long ones are kept without a copy.
+    pub(crate) fn apply_decoded(&mut self, effect: &Effect) -> Result<(), Mismatch> {
+        match effect {
+            Effect::Key(key, change) if change.may_create() => self.change_value(key, change, Bytes::clone),
+            other => self.apply(other),
+        }
+    }
+
     fn delete(&mut self, key: &Bytes) {
         self.remove(key);
 

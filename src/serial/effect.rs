@@ -2,7 +2,7 @@
 //!
 //! These types are part of the stored format. Variants are stored by name, and fields by position.
 
-use super::hold::{End, Hold, HoldId};
+use super::hold::{End, Hold, HoldId, Popped};
 use super::notifications::Notifications;
 use super::stream::{StreamChange, StreamId};
 use crate::vclock::sorted::Scored;
@@ -95,6 +95,21 @@ impl Effect {
             }
         };
         keys.into_iter().flatten()
+    }
+
+    /// The strings, fields and elements that it stores, in the order of its encoding.
+    pub(super) fn values(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
+        use KeyChange::{AddMembers, Insert, Patch, Put, SetFields, SetScores, Stream};
+        match self {
+            Effect::Key(_, Put(bytes) | Patch { bytes, .. }) => Box::new(std::iter::once(bytes)),
+            Effect::Key(_, SetFields(fields)) => Box::new(fields.iter().flat_map(|(name, value)| [name, value])),
+            Effect::Key(_, AddMembers(all) | Insert { elements: all, .. } | Stream(StreamChange::Add(_, all)))
+            | Effect::Hold(_, Hold { popped: Popped::Elements(_, all) | Popped::SetMembers(all), .. }) => Box::new(all.iter()),
+            Effect::Key(_, SetScores(members)) | Effect::Hold(_, Hold { popped: Popped::Members(members), .. }) => {
+                Box::new(members.iter().map(|member| &member.name))
+            }
+            _ => Box::new(std::iter::empty()),
+        }
     }
 
     /// The effect without the data that it adds. That tells an observer which key has changed in what way, and cannot be applied.

@@ -10,13 +10,13 @@ use std::ops::Range;
 use twox_hash::XxHash3_64;
 
 /// The first byte of every encoded value.
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 /// An entry costs a key and a read, however short it is.
 const ENTRY_WEIGHT_MIN: u64 = 1 << 10;
 
 /// Flags in the first byte of a fragment.
 pub(super) const FIRST: u8 = 1;
-const LAST: u8 = 2;
+pub(super) const LAST: u8 = 2;
 
 /// Why a journal cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -104,30 +104,6 @@ impl Catalog {
 impl Record {
     /// A fragment that begins a record, and has none of its data.
     pub const EMPTY_START: Bytes = Bytes::from_static(&[FIRST]);
-
-    /// The record's encoding, cut into entries or parts with at most this much data each. They share one buffer.
-    pub fn fragments(&self, bytes_max: usize) -> Vec<Bytes> {
-        // A record may have megabytes, so it is encoded into one buffer that neither grows nor is copied.
-        let estimate: usize = self.effects.iter().map(Effect::bytes).sum();
-        let mut buffer = Vec::with_capacity(estimate + estimate / 8 + 64);
-        buffer.push(VERSION);
-        let mut buffer = msgpack::encode_after(buffer, self);
-
-        let data_bytes = buffer.len();
-        let count = data_bytes.div_ceil(bytes_max);
-        buffer.resize(data_bytes + count, 0);
-        for index in (0..count).rev() {
-            let start = index * bytes_max;
-            buffer.copy_within(start..data_bytes.min(start + bytes_max), start + index + 1);
-
-            let first = if index == 0 { FIRST } else { 0 };
-            let last = if index + 1 == count { LAST } else { 0 };
-            buffer[start + index] = first | last;
-        }
-
-        let buffer = Bytes::from(buffer);
-        buffer.chunks(bytes_max + 1).map(|fragment| buffer.slice_ref(fragment)).collect()
-    }
 }
 
 /// True if this is the first fragment of its record.

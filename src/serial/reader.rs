@@ -65,7 +65,7 @@ impl RecordReader {
         let mut rest = &self.buffer[..];
         let effect = take_value(&mut rest)?;
         if has_grown && rest.len() < self.buffer.len() / 2 {
-            // The encoding of a large value must be freed before the dataset copies that value.
+            // The encoding of a large value must not stay in memory beside that value.
             self.buffer = Bytes::copy_from_slice(rest);
         } else {
             self.keep_last(rest.len());

@@ -61,7 +61,7 @@ impl Replay {
         let mut outlines = Vec::new();
         for effect in reader {
             let effect = effect?;
-            self.dataset.apply(&effect)?;
+            self.dataset.apply_decoded(&effect)?;
 
             let outline = effect.into_outline();
             if outlines.last() != Some(&outline) || matches!(outline, Effect::Notify { .. }) {

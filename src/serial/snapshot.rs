@@ -2,7 +2,7 @@
 
 use super::members::Member;
 use super::stream::{Fields, StreamChange, StreamId};
-use super::{Dataset, Effect, FormatError, Hold, HoldId, Item, KeyChange, List, Notifications, Record, Replay, Value};
+use super::{Dataset, Effect, FormatError, Fragments, Hold, HoldId, Item, KeyChange, List, Notifications, Record, Replay, Value};
 use crate::sequence::Sequence;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ pub(crate) struct Parts {
     time_ms: u64,
     bytes_max: usize,
     /// The fields from here on are the remaining data, in its order.
-    fragments: VecDeque<Bytes>,
+    fragments: Option<Fragments>,
     effects: VecDeque<Effect>,
     next_keys: VecDeque<(Bytes, Changes)>,
     keys: Sequence<Member<Item>>,
@@ -59,7 +59,7 @@ impl Dataset {
         Parts {
             time_ms: self.time_ms,
             bytes_max,
-            fragments: VecDeque::new(),
+            fragments: None,
             effects,
             next_keys: VecDeque::new(),
             keys: self.keys().0.clone(),
@@ -117,10 +117,11 @@ impl Iterator for Parts {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        if self.fragments.is_empty() {
-            self.fragments = self.next_record()?.fragments(self.bytes_max).into();
+        if let Some(part) = self.fragments.as_mut().and_then(Fragments::next) {
+            return Some(part);
         }
-        self.fragments.pop_front()
+        let record = self.next_record()?;
+        self.fragments.insert(record.fragments(self.bytes_max)).next()
     }
 }
 

@@ -240,7 +240,6 @@ async fn a_stream_with_a_long_key_causes_no_endless_snapshots() {
 }
 
 #[tokio::test]
-#[ignore = "a known fault: the peak can still exceed --memory slightly"]
 async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_replay_of_its_restore() {
     let mut cluster = start("serial-budget-list", 1, &["--memory", "128MiB", "--sync", "never"]).await;
     let mut redis = connect(&cluster, 0).await;
@@ -259,5 +258,23 @@ async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_re
     cluster.peers[0].start().await;
     cluster.linked().await;
     assert_eq!(connect(&cluster, 0).await.call("LLEN jobs").await, length);
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
+}
+
+#[tokio::test]
+async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory() {
+    let mut cluster = start("serial-budget-large", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
+    let mut redis = connect(&cluster, 0).await;
+    let sizes = std::iter::repeat_n(120_000, 300).chain([15 << 20; 3]);
+    for (number, bytes) in sizes.enumerate() {
+        assert_eq!(redis.call_args(&["SET", &number.to_string(), &"x".repeat(bytes), "EX", "3600"]).await, "+OK");
+    }
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
+
+    let keys = redis.call("DBSIZE").await;
+    assert!(cluster.peers[0].stop().await.success());
+    cluster.peers[0].start().await;
+    cluster.linked().await;
+    assert_eq!(connect(&cluster, 0).await.call("DBSIZE").await, keys);
     cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }

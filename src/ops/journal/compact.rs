@@ -153,7 +153,7 @@ impl<B: Backend> Journal<'_, B> {
                 written_parts: catalog.written_parts.max(Some(part_end)),
             };
 
-            let steps = [self.swap(JournalKey::Catalog, catalog, &next), self.put(JournalKey::Part(snapshot.parts.end), &part)];
+            let steps = [self.swap(JournalKey::Catalog, catalog, &next), self.put(JournalKey::Part(snapshot.parts.end), part)];
             if !self.commit(steps).await? {
                 return Ok(None);
             }

@@ -76,9 +76,13 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// Appends the fragments of a record, and returns the new head. `None` if another writer has moved the head, in which case the
     /// record has no effect.
-    pub(crate) async fn append(&self, mut head: Head, fragments: &[Bytes]) -> Result<Option<Head>, RequestError> {
+    pub(crate) async fn append(
+        &self,
+        mut head: Head,
+        fragments: impl IntoIterator<Item = Bytes>,
+    ) -> Result<Option<Head>, RequestError> {
         for fragment in fragments {
-            let next = head.then(fragment);
+            let next = head.then(&fragment);
             let mut steps = [self.swap(JournalKey::Head, &head, &next), self.put(JournalKey::Entry(next.position), fragment)];
             mutant!(JournalGuardsEntry, {
                 steps[0].conditions.clear();
@@ -154,15 +158,14 @@ impl<'a, B: Backend> Journal<'a, B> {
         RequestError::new(FailureKind::Storage, message)
     }
 
-    /// Copies the value, since the store would keep all fragments of a record alive with one.
-    fn put(&self, key: JournalKey, value: &[u8]) -> KeyStep {
-        KeyStep::on(key.of(self.database), Part::Whole).then(Edit::put(Body::Bytes(Bytes::copy_from_slice(value)), Expiry::Never))
+    fn put(&self, key: JournalKey, value: Bytes) -> KeyStep {
+        KeyStep::on(key.of(self.database), Part::Whole).then(Edit::put(Body::Bytes(value), Expiry::Never))
     }
 
     /// A compare-and-swap. Requires: `new` is not the default value.
     fn swap<T: Serialize + Default + PartialEq>(&self, key: JournalKey, old: &T, new: &T) -> KeyStep {
         let condition = if *old == T::default() { Condition::Absent } else { Condition::Equals(serial::encode(old)) };
-        self.put(key, &serial::encode(new)).when(condition)
+        self.put(key, serial::encode(new)).when(condition)
     }
 
     /// Returns false if a condition was false.

@@ -5,8 +5,7 @@ use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
 use crate::message::{Quorum, RequestError};
 use crate::ops::Backend;
-use crate::serial::{Head, Record};
-use bytes::Bytes;
+use crate::serial::{Fragments, Head, Record};
 
 /// The fate of a record.
 pub(crate) enum Resolution {
@@ -20,14 +19,14 @@ pub(crate) enum Resolution {
 
 impl<B: Backend> Journal<'_, B> {
     /// Finds out whether the fragments of a unique record follow `base`, whose time is `time_ms`. A failed call can be repeated.
-    pub(crate) async fn resolve(&self, base: Head, fragments: &[Bytes], time_ms: u64) -> Result<Resolution, RequestError> {
+    pub(crate) async fn resolve(&self, base: Head, fragments: &Fragments, time_ms: u64) -> Result<Resolution, RequestError> {
         let mut head = base;
-        for fragment in fragments {
+        for fragment in fragments.clone() {
             if self.fence(head, time_ms).await? {
                 return Ok(Resolution::Discarded);
             }
 
-            head = head.then(fragment);
+            head = head.then(&fragment);
             match self.read_plain(JournalKey::Entry(head.position), Quorum::Default).await? {
                 Some(entry) if entry == fragment => {}
                 Some(_) => return Ok(Resolution::Discarded),
@@ -41,6 +40,6 @@ impl<B: Backend> Journal<'_, B> {
     async fn fence(&self, head: Head, time_ms: u64) -> Result<bool, RequestError> {
         mutant!(UnknownAppendUnfenced, return Ok(self.read::<Head>(JournalKey::Head).await? == head));
         let empty = Record { time_ms, effects: Vec::new() }.fragments(self.settings.fragment_bytes);
-        Ok(self.append(head, &empty).await?.is_some())
+        Ok(self.append(head, empty).await?.is_some())
     }
 }

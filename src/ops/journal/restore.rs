@@ -50,7 +50,7 @@ impl<B: Backend> Journal<'_, B> {
         }
 
         let fragments = record.fragments(self.settings.fragment_bytes);
-        if self.append(copy.head, &fragments).await?.is_some() {
+        if self.append(copy.head, fragments.clone()).await?.is_some() {
             return Ok(results);
         }
 
@@ -61,23 +61,23 @@ impl<B: Backend> Journal<'_, B> {
         let keys = source.keys().range(first..first + results.len());
         let is_current =
             keys.map(|(key, item)| compare(copy.dataset.get(&key).as_ref(), &item, mode, wall_ms)).eq(results.iter().copied());
-        if is_current && self.append(copy.head, &fragments).await?.is_some() { Ok(results) } else { Err(self.interference()) }
+        if is_current && self.append(copy.head, fragments).await?.is_some() { Ok(results) } else { Err(self.interference()) }
     }
 
     /// Appends effects that fit any dataset, and so needs no copy. `head` is a guess, and the result is the next one.
     pub(crate) async fn overwrite(&self, head: Head, effects: Vec<Effect>) -> Result<Head, RequestError> {
         // The caller's clock may be ahead, and the peers would adopt its time.
         let fragments = Record { time_ms: Dataset::default().time_ms, effects }.fragments(self.settings.fragment_bytes);
-        if let Some(head) = self.append(head, &fragments).await? {
+        if let Some(head) = self.append(head, fragments.clone()).await? {
             return Ok(head);
         }
-        self.append(self.pause_writers().await?, &fragments).await?.ok_or_else(|| self.interference())
+        self.append(self.pause_writers().await?, fragments).await?.ok_or_else(|| self.interference())
     }
 
     /// Makes the other writers wait for a moment, by beginning a record. That needs no current copy, so it is quick to repeat.
     async fn pause_writers(&self) -> Result<Head, RequestError> {
         for _ in 0..PAUSE_ATTEMPTS_MAX {
-            if let Some(head) = self.append(self.read(JournalKey::Head).await?, &[Record::EMPTY_START]).await? {
+            if let Some(head) = self.append(self.read(JournalKey::Head).await?, [Record::EMPTY_START]).await? {
                 return Ok(head);
             }
         }

@@ -112,7 +112,7 @@ impl ImportedRecord {
         let outdated = |_| RequestError::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
 
         for effect in RecordReader::new(self.pieces).map_err(invalid)? {
-            self.dataset.apply(&effect.map_err(invalid)?).map_err(outdated)?;
+            self.dataset.apply_decoded(&effect.map_err(invalid)?).map_err(outdated)?;
             check_size(self.room, before, self.dataset.size())?;
         }
         Ok(())

@@ -13,8 +13,7 @@ use crate::ops::Runtime;
 use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
-use crate::serial::Head;
-use bytes::Bytes;
+use crate::serial::{Fragments, Head};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +29,7 @@ pub(super) fn journal_unavailable() -> RequestError {
 
 impl<B: RedisBackend> Sequencer<'_, B> {
     /// Finds out whether an append after `base` has committed. Tries for as long as a client waits for one of its writes.
-    pub(super) async fn await_resolution(&mut self, base: Head, fragments: &[Bytes], results: &Results) -> Resolution {
+    pub(super) async fn await_resolution(&mut self, base: Head, fragments: &Fragments, results: &Results) -> Resolution {
         let journal = self.journal;
         let time_ms = self.copy.dataset.time_ms;
         let started = self.runtime().monotonic();

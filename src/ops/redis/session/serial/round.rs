@@ -21,8 +21,7 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::lock::Locked;
 use crate::ops::redis::response::Response;
-use crate::serial::{Effect, Head, Replay};
-use bytes::Bytes;
+use crate::serial::{Effect, Fragments, Head, Replay};
 use futures_util::future::{Either, select};
 use std::cell::RefCell;
 use std::pin::pin;
@@ -147,10 +146,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let fragments = batch.record.fragments(journal.settings.fragment_bytes);
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
-        let append = journal.backend.on_behalf_of(writers.clone(), journal.append(base, &fragments));
+        let append = journal.backend.on_behalf_of(writers.clone(), journal.append(base, fragments.clone()));
 
         match self.await_peer(append).await {
-            Ok(Some(head)) => Ok(self.finish_commit(head, batch, &fragments)),
+            Ok(Some(head)) => Ok(self.finish_commit(head, batch, fragments)),
             Ok(None) => Ok(Attempt::Discarded),
             Err(failure) if failure.kind == FailureKind::Unknown => {
                 mutant!(UnknownBatchKept, self.adopt(self.copy.head, &batch));
@@ -158,7 +157,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 self.is_behind = true;
 
                 match Box::pin(self.await_resolution(base, &fragments, &batch.results)).await {
-                    Resolution::Committed(head) => Ok(self.finish_commit(head, batch, &fragments)),
+                    Resolution::Committed(head) => Ok(self.finish_commit(head, batch, fragments)),
                     Resolution::Discarded => Ok(Attempt::Discarded),
                     Resolution::Unknown => {
                         self.report_unknown(batch.results, &failure);
@@ -176,10 +175,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
     }
 
-    fn finish_commit(&mut self, head: Head, batch: Batch, fragments: &[Bytes]) -> Attempt {
+    fn finish_commit(&mut self, head: Head, batch: Batch, fragments: Fragments) -> Attempt {
         self.adopt(head, &batch);
         self.notifier.on_commit(&self.copy, &batch.record.effects);
-        self.announce(fragments.first().filter(|_| fragments.len() == 1).cloned(), Vec::new());
+        self.announce(fragments.into_only(), Vec::new());
         self.finish(batch)
     }
 
