@@ -53,6 +53,12 @@ pub(super) fn is_journal_pointer(key: &[u8]) -> bool {
     })
 }
 
+/// True for an entry of a journal, or a part of its snapshot.
+#[cfg(feature = "server")]
+pub(crate) fn is_journal_fragment(key: &[u8]) -> bool {
+    JournalKey::database(key).is_some() && !is_journal_pointer(key)
+}
+
 /// The refusal of a cluster that does not require [`PROTOCOL_SERIAL`].
 pub(crate) fn needs_upgrade() -> RequestError {
     let remedy = "upgrade every peer, and run `henge cluster upgrade`";

@@ -6,7 +6,7 @@ pub(super) mod budget;
 pub(super) mod collections;
 
 use crate::message::is_chunk_key;
-use crate::message::journal_key::JournalKey;
+use crate::message::journal_key::is_journal_fragment;
 use crate::storage::log::location::Location;
 use alloc::{shared_concat, shared_copy};
 use buckets::{Buckets, hash};
@@ -42,12 +42,9 @@ const SHARDS: usize = 256;
 /// Shards with at most this many buckets are not shrunk.
 const BUCKETS_KEPT: usize = 16;
 
-/// The size from which a journal's entry counts as a chunk, in bytes.
-const JOURNAL_CHUNK_BYTES_MIN: usize = 16 << 10;
-
 /// True for a piece of a large object or of a journal. Those are read once and in order, so they are not cached.
-pub(super) fn is_chunk(key: &[u8], entry: &[u8]) -> bool {
-    is_chunk_key(key) || (entry.len() >= JOURNAL_CHUNK_BYTES_MIN && JournalKey::database(key).is_some())
+pub(super) fn is_chunk(key: &[u8]) -> bool {
+    is_chunk_key(key) || is_journal_fragment(key)
 }
 
 impl Cache {

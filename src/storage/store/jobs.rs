@@ -237,7 +237,7 @@ impl Store {
 
     fn warm(&mut self, location: Location, bytes: &Bytes) -> Result<(), WarmError> {
         match Record::read(bytes)? {
-            (_, Record::Entry { key, entry, .. }) if is_chunk(key, entry) => {
+            (_, Record::Entry { key, entry, .. }) if is_chunk(key) => {
                 self.cache.hold_chunk(location, bytes.slice_ref(entry));
                 Ok(())
             }

@@ -423,7 +423,7 @@ impl Store {
             return Err(StoreError::Cold(location));
         };
         match Record::read(bytes) {
-            Ok((_, Record::Entry { key, entry, .. })) if is_chunk(key, entry) => Ok(Bytes::copy_from_slice(entry)),
+            Ok((_, Record::Entry { key, entry, .. })) if is_chunk(key) => Ok(Bytes::copy_from_slice(entry)),
             Ok((_, Record::Entry { entry, .. } | Record::Hint { entry, .. })) => Ok(self.cache.insert(location, entry)),
             _ => Err(StoreError::Unreadable(format!("the record at {location:?} holds no entry"))),
         }
