@@ -103,7 +103,7 @@ async fn nothing_that_would_change_the_result_is_ignored() {
             ("x-amz-server-side-encryption", "AES256"),
             ("x-amz-object-lock-mode", "COMPLIANCE"),
             ("x-amz-website-redirect-location", "/other"),
-            ("x-amz-acl", "public-read"),
+            ("x-amz-acl", "public-read-write"),
             ("x-amz-write-offset-bytes", "3"),
             ("x-amz-expected-bucket-owner", "1"),
             ("x-amz-not-invented-yet", "1"),

@@ -1,6 +1,6 @@
 //! Public reads of a bucket, by a canned ACL or by a policy. All other rights come from tokens.
 
-use super::headers::take_object_acl;
+use super::headers::{check_object_acl, has_acl};
 use super::policy::parse_policy;
 use super::request::{Request, unsupported};
 use super::response::{Answer, document, empty, no_content, owner};
@@ -33,13 +33,18 @@ pub(super) async fn put_acl(call: &mut Call<'_>) -> Answer {
     call.bucket().await?.configure(|configuration| configuration.is_public = is_public).await.map(|()| empty())
 }
 
-/// Changes nothing, but accepts the ACLs that a put of the object would.
+/// Changes nothing, but accepts an ACL that agrees with the bucket.
 pub(super) async fn put_object_acl(call: &mut Call<'_>) -> Answer {
     let bucket = call.bucket().await?;
     call.client.principal().authorize(Action::Write(&bucket.key(&call.request.name)))?;
 
+    check_object_acl(&call.request, bucket.configuration())?;
+    // A put discards this ACL, but here success would claim that the object has been published.
+    if has_acl(&call.request, "public-read") && !bucket.configuration().is_publicly_readable(&call.request.name) {
+        return Err(Code::NotImplemented.because("an ACL cannot make an object public; allow s3:GetObject in the bucket's policy"));
+    }
+
     let is_canned = call.request.headers.contains_key("x-amz-acl");
-    take_object_acl(&mut call.request, bucket.configuration())?;
     call.request.take_version()?;
     if !call.document(CONFIGURATION_BYTES_MAX).await?.is_empty() || !is_canned {
         return Err(unsupported("an ACL other than private and public-read"));

@@ -6,7 +6,6 @@ use super::signature::unix_ms;
 use super::tags::take_tags;
 use super::xml::Xml;
 use crate::ops::s3::{Algorithm, Checksum, ChecksumKind, Code, Configuration, Error, Expected, Headers, Metadata, Preconditions};
-use axum::http::HeaderValue;
 use axum::response::Response;
 use std::collections::BTreeMap;
 
@@ -17,23 +16,23 @@ pub(super) fn take_metadata(request: &mut Request, bucket: &Configuration) -> Re
     Ok(Metadata { headers: take_stored(request, bucket)?, tags: take_tags(request)? })
 }
 
-/// Takes an object's canned ACL, which must agree with the bucket.
-pub(super) fn take_object_acl(request: &mut Request, bucket: &Configuration) -> Result<(), Error> {
-    match request.headers.get("x-amz-acl").map(HeaderValue::as_bytes) {
-        Some(b"public-read") if bucket.is_publicly_readable(&request.name) => {
-            request.headers.remove("x-amz-acl");
-        }
-        Some(b"public-read") => return Err(unsupported("the ACL public-read for an object that its bucket does not make public")),
-        // A policy overrides an object's ACL on Amazon S3 too, but a bucket's ACL does not.
-        Some(b"private") if bucket.is_public => return Err(unsupported("a private object in a bucket with the ACL public-read")),
-        _ => {}
+/// Fails if an object asks to be private although its bucket's ACL would publish it.
+pub(super) fn check_object_acl(request: &Request, bucket: &Configuration) -> Result<(), Error> {
+    // A policy overrides an object's ACL on Amazon S3 too, but a bucket's ACL does not.
+    if bucket.is_public && has_acl(request, "private") {
+        return Err(unsupported("a private object in a bucket with the ACL public-read"));
     }
     Ok(())
 }
 
-/// Takes the headers that are stored with a new object, and its ACL.
+/// True if the request has this canned ACL.
+pub(super) fn has_acl(request: &Request, acl: &str) -> bool {
+    request.headers.get_all("x-amz-acl").iter().any(|value| value.as_bytes().eq_ignore_ascii_case(acl.as_bytes()))
+}
+
+/// Takes the headers that are stored with a new object, and checks its ACL.
 pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Result<Headers, Error> {
-    take_object_acl(request, bucket)?;
+    check_object_acl(request, bucket)?;
 
     let names: Vec<String> = request.headers.keys().map(|name| name.to_string()).filter(|name| Headers::is_stored(name)).collect();
     let mut stored = BTreeMap::new();

@@ -26,8 +26,10 @@ const OBJECT_LISTING_PARAMETERS: &[&str] = &["delimiter", "encoding-type", "list
 /// Headers that cannot change a result.
 const INFORMATIVE_HEADERS: &[&str] =
     &["x-amz-api-version", "x-amz-optional-object-attributes", "x-amz-request-payer", "x-amz-te", "x-amz-user-agent"];
-/// Headers with a value that asks for what happens anyway.
-const DEFAULTS: &[(&str, &str)] = &[
+/// Headers that are ignored if they have this value. All but the first ask for what happens anyway.
+const IGNORED_VALUES: &[(&str, &str)] = &[
+    // Many applications send this ACL with every upload, and rely on MinIO to discard it. Only its bucket makes an object public.
+    ("x-amz-acl", "public-read"),
     ("x-amz-acl", "private"),
     ("x-amz-acl", "bucket-owner-full-control"),
     ("x-amz-acl", "bucket-owner-read"),
@@ -167,13 +169,13 @@ impl Request {
             let name = name.as_str();
             let matters =
                 ["x-amz-", "if-"].iter().any(|prefix| name.starts_with(prefix)) || ["range", "content-range"].contains(&name);
-            let is_default = || {
-                DEFAULTS
+            let is_ignored = || {
+                IGNORED_VALUES
                     .iter()
-                    .any(|&(header, default)| header == name && default.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
+                    .any(|&(header, ignored)| header == name && ignored.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
             };
             // Metadata that a request does not store is sent by clients that reuse their options.
-            if matters && !INFORMATIVE_HEADERS.contains(&name) && !name.starts_with("x-amz-meta-") && !is_default() {
+            if matters && !INFORMATIVE_HEADERS.contains(&name) && !name.starts_with("x-amz-meta-") && !is_ignored() {
                 return Err(match name {
                     "x-amz-storage-class" => Code::InvalidStorageClass.because("the only storage class is STANDARD"),
                     "x-amz-security-token" => Code::InvalidToken.because("there are no session tokens; unset AWS_SESSION_TOKEN"),

@@ -257,7 +257,7 @@ def test_an_aborted_upload_is_gone(s3, bucket):
 @pytest.mark.parametrize(
     "option",
     [
-        {"ACL": "public-read"},
+        {"ACL": "public-read-write"},
         {"GrantRead": "id=someone"},
         {"ObjectLockLegalHoldStatus": "ON"},
         {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": datetime(2100, 1, 1, tzinfo=UTC)},

@@ -142,7 +142,7 @@ def test_a_bad_form_leaves_the_old_object(cluster, s3, bucket):
         ({"x-amz-checksum-crc32": "AAAAAA=="}, "400 BadDigest"),
         ({"x-amz-meta-note": "a\r\nSet-Cookie: b"}, "400 InvalidArgument"),
         ({"x-amz-server-side-encryption": "AES256"}, "501 NotImplemented"),
-        ({"acl": "public-read"}, "501 NotImplemented"),
+        ({"acl": "public-read-write"}, "501 NotImplemented"),
         ({"KEY": "up/b"}, "400 MalformedPOSTRequest"),
         ({"note": "x" * 32 * KIB}, "400 MaxPostPreDataLengthExceededError"),
         ({str(number): "" for number in range(100)}, "400 MaxPostPreDataLengthExceededError"),
