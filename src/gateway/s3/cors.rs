@@ -1,15 +1,27 @@
-//! Cross-origin resource sharing, by the rules of each bucket.
+//! Cross-origin resource sharing, by the rules of each bucket, or else by a default for signed requests.
 
+use super::form::has_upload_url;
 use super::request::Request;
 use super::response::{Answer, document, empty, set_header};
 use super::routes::{App, Call};
+use super::signature::is_presigned;
 use super::xml::{Element, Xml, malformed};
 use crate::limits::s3::{CONFIGURATION_BYTES_MAX, CORS_RULES_MAX, PREFLIGHT_HEADERS_MAX};
-use crate::ops::s3::{Code, CorsRule, Error};
+use crate::ops::s3::{Bucket, Code, CorsRule, Error};
+use crate::server::LocalClient;
 use axum::http::{HeaderName, HeaderValue, Method};
 use axum::response::Response;
+use std::sync::LazyLock;
 
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
+
+/// The rules for a signed request to a bucket that has none. A browser never adds a signature by itself, so a page that has one
+/// was given it. The origin `*` rules out credentials, such as the cookies of a proxy.
+static DEFAULT_RULES: LazyLock<Vec<CorsRule>> = LazyLock::new(|| {
+    let any = || vec!["*".to_string()];
+    let methods = METHODS.map(String::from).to_vec();
+    vec![CorsRule { origins: any(), methods, headers: any(), exposed_headers: any(), ..CorsRule::default() }]
+});
 
 pub(super) async fn put(call: &mut Call<'_>) -> Answer {
     let rules = parse_cors(&call.document(CONFIGURATION_BYTES_MAX).await?)?;
@@ -85,12 +97,16 @@ pub(super) async fn preflight(app: &App, mut request: Request) -> Answer {
         return Err(Code::BadRequest.because(format!("a request may have at most {PREFLIGHT_HEADERS_MAX} headers")));
     }
 
-    let bucket = app.buckets.open(app.client.clone(), &request.bucket).await?;
+    // A preflight lacks the signed headers and the fields of a form, so only the request that follows it can be verified.
+    let is_signed = is_presigned(&request) || (method == "POST" && has_upload_url(&request));
+    let opened = app.buckets.open(app.client.clone(), &request.bucket).await;
+    let rules = rules_in_force(&opened, is_signed)?;
+
     let allows_headers = |rule: &&CorsRule| {
         let mut names = headers.split(',').map(str::trim).filter(|name| !name.is_empty());
         names.all(|name| rule.headers.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), name)))
     };
-    let rule = bucket.configuration().cors.iter().filter(|rule| allows(rule, &origin, &method)).find(allows_headers);
+    let rule = rules.iter().filter(|rule| allows(rule, &origin, &method)).find(allows_headers);
     let rule =
         rule.ok_or_else(|| Code::AccessForbidden.because("no CORS rule of the bucket allows this origin, method and headers"))?;
 
@@ -103,7 +119,17 @@ pub(super) async fn preflight(app: &App, mut request: Request) -> Answer {
     Ok(response)
 }
 
-/// Adds the headers for any other request.
+/// The rules for a request, given the result of opening its bucket. Fails if they are unknown, since the default may allow more.
+pub(super) fn rules_in_force(opened: &Result<Bucket<LocalClient>, Error>, is_signed: bool) -> Result<&[CorsRule], Error> {
+    match opened {
+        Ok(bucket) if is_signed && bucket.configuration().cors.is_empty() => Ok(DEFAULT_RULES.as_slice()),
+        Ok(bucket) => Ok(bucket.configuration().cors.as_slice()),
+        Err(error) if is_signed && error.code == Code::NoSuchBucket => Ok(DEFAULT_RULES.as_slice()),
+        Err(error) => Err(error.clone()),
+    }
+}
+
+/// Adds the headers for a request other than a preflight.
 pub(super) fn add_headers(response: &mut Response, rules: &[CorsRule], origin: Option<&HeaderValue>, method: &Method) {
     // A cache must not give a script the response to a request without an origin.
     if !rules.is_empty() {

@@ -118,7 +118,8 @@ impl App {
         let origin = request.headers.get(ORIGIN).cloned();
         let bucket = request.bucket.clone();
         let method = request.method.clone();
-        let answer = match self.dispatch(request, incoming).await {
+        let mut is_verified = false;
+        let answer = match self.dispatch(request, incoming, &mut is_verified).await {
             // Clients do not retry after a 403.
             Err(error) if error.code == Code::InvalidAccessKeyId && self.may_lack_tokens().await => {
                 Err(Code::ServiceUnavailable.because("this peer has yet to receive the tokens of its cluster; use another peer"))
@@ -131,24 +132,31 @@ impl App {
             response::error(&error)
         });
 
-        if (origin.is_some() || response.status().is_success())
-            && let Ok(bucket) = self.buckets.open(self.client.clone(), &bucket).await
-        {
-            cors::add_headers(&mut response, &bucket.configuration().cors, origin.as_ref(), &method);
-            self.due_buckets.observe(&bucket);
+        if origin.is_some() || response.status().is_success() {
+            let opened = self.buckets.open(self.client.clone(), &bucket).await;
+            if let Ok(rules) = cors::rules_in_force(&opened, is_verified) {
+                cors::add_headers(&mut response, rules, origin.as_ref(), &method);
+            }
+            if let Ok(bucket) = &opened {
+                self.due_buckets.observe(bucket);
+            }
+        } else {
+            // Caches also keep errors. Reading the rules could delay this one, so assume that there are some.
+            set_header(&mut response, "vary", "Origin");
         }
         response
     }
 
-    async fn dispatch(&self, request: Request, incoming: &mut Incoming) -> Answer {
+    /// Runs a request. Sets `is_verified` if its signature is right, whatever the answer.
+    async fn dispatch(&self, request: Request, incoming: &mut Incoming, is_verified: &mut bool) -> Answer {
         // A form has its credentials in its body.
         if form::is_upload(&request) {
-            return Box::pin(form::upload(self, request, incoming)).await;
+            return Box::pin(form::upload(self, request, incoming, is_verified)).await;
         }
 
         let decoded_length = request.headers.get("x-amz-decoded-content-length").and_then(|text| text.to_str().ok()?.parse().ok());
         let length = decoded_length.or(incoming.size_hint().exact());
-        let mut call = self.authenticate(request, incoming)?;
+        let mut call = self.authenticate(request, incoming, is_verified)?;
         let _body_memory = self.budget.admit_body(length).await?;
         call.route_within_budget().await
     }
@@ -159,10 +167,16 @@ impl App {
         self.client.access().report().tokens == 0 && self.client.ring_report().await.is_none_or(is_unlinked)
     }
 
-    fn authenticate<'a>(&'a self, mut request: Request, incoming: &'a mut Incoming) -> Result<Call<'a>, Error> {
+    fn authenticate<'a>(
+        &'a self,
+        mut request: Request,
+        incoming: &'a mut Incoming,
+        is_verified: &mut bool,
+    ) -> Result<Call<'a>, Error> {
         let access = self.client.access();
         let secrets = |key: &str| access.s3_secrets(key);
-        let found = authenticate(&mut request, wall_ms(), secrets).inspect_err(|_| access.count_failed_authentication())?;
+        let found =
+            authenticate(&mut request, wall_ms(), is_verified, secrets).inspect_err(|_| access.count_failed_authentication())?;
 
         let is_anonymous = found.identity.is_none();
         let client = self.client.acting_as(found.identity.unwrap_or_else(|| access.anonymous(None)));

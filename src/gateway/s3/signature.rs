@@ -15,6 +15,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const CONTENT_HASH: &str = "x-amz-content-sha256";
+/// The parameters by which presigned URLs of each version are recognized.
+const PRESIGNED_V4: &str = "X-Amz-Algorithm";
+const PRESIGNED_V2: &str = "AWSAccessKeyId";
 pub(super) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 pub(super) const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 /// The parameters of a presigned URL, once they have become headers, and the headers that only serve the signature.
@@ -72,14 +75,17 @@ enum ClaimError {
 }
 
 /// Verifies a request's signature, if it has one, and takes all that belongs to it. `secrets` gives those of an access key.
+///
+/// Sets `is_verified` if the signature is right, even if the request is then refused, such as for its age.
 pub(super) fn authenticate<T>(
     request: &mut Request,
     now_ms: u64,
+    is_verified: &mut bool,
     secrets: impl FnOnce(&str) -> Vec<(String, T)>,
 ) -> Result<Authenticated<T>, Error> {
     let secrets = |access_key: &str| known(secrets(access_key));
-    let is_presigned_v4 = request.parameter("X-Amz-Algorithm").is_some();
-    let is_presigned_v2 = request.parameter("AWSAccessKeyId").is_some();
+    let is_presigned_v4 = request.parameter(PRESIGNED_V4).is_some();
+    let is_presigned_v2 = request.parameter(PRESIGNED_V2).is_some();
     let claim = match request.take_header("authorization") {
         Some(header) if !is_presigned_v4 && !is_presigned_v2 => Some(Claim::of_header(&header, request)?),
         None if is_presigned_v4 && !is_presigned_v2 => Some(Claim::of_query(request)?),
@@ -95,10 +101,18 @@ pub(super) fn authenticate<T>(
     let (identity, chain) = match claim {
         Some(claim) => {
             let (identity, chain) = claim.verify(request, &content_hash, secrets(&claim.access_key)?)?;
+            *is_verified = true;
             claim.check_time(now_ms)?;
             (Some(identity), Some(Box::new(chain)))
         }
-        None if is_presigned_v2 => (Some(signature_v2::verify(request, now_ms, secrets)?), None),
+        None if is_presigned_v2 => {
+            let (identity, expires_seconds) = signature_v2::verify(request, secrets)?;
+            *is_verified = true;
+            if now_ms / 1_000 >= expires_seconds {
+                return Err(expired());
+            }
+            (Some(identity), None)
+        }
         None => (None, None),
     };
 
@@ -113,6 +127,11 @@ pub(super) fn authenticate<T>(
         request.headers.remove(name);
     }
     Ok(Authenticated { identity, content_hash, chain })
+}
+
+/// True if the request's URL claims a signature, so that [`authenticate`] either verifies one or fails.
+pub(super) fn is_presigned(request: &Request) -> bool {
+    request.parameter(PRESIGNED_V4).is_some() || request.parameter(PRESIGNED_V2).is_some()
 }
 
 /// Verifies the signature of a form's policy, which may have either version.
@@ -163,7 +182,7 @@ pub fn check_request_head(target: &[u8], headers: &[(&[u8], &[u8])], secret: &st
     if let Some(bucket) = subdomain(&request.headers, &Domain::local()) {
         request.set_virtual_bucket(bucket);
     }
-    Ok(authenticate(&mut request, now_ms, |_| vec![(secret.to_string(), ())])?.identity.is_some())
+    Ok(authenticate(&mut request, now_ms, &mut false, |_| vec![(secret.to_string(), ())])?.identity.is_some())
 }
 
 impl Claim {
@@ -332,7 +351,7 @@ pub(super) fn mismatch() -> Error {
     Code::SignatureDoesNotMatch.because("the signature is wrong: check the secret key, and that no proxy changes the request")
 }
 
-pub(super) fn expired() -> Error {
+fn expired() -> Error {
     Code::AccessDenied.because("the presigned URL has expired, or is not valid yet")
 }
 

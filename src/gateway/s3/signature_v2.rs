@@ -1,7 +1,7 @@
 //! Presigned URLs of signature version 2, which boto3 makes unless it is configured otherwise.
 
 use super::request::Request;
-use super::signature::{expired, mismatch};
+use super::signature::mismatch;
 use crate::ops::s3::{Code, Error};
 use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 use axum::http::HeaderValue;
@@ -16,12 +16,11 @@ const SIGNED_PARAMETERS: &[&str] = &[
     "requestPayment", "tagging", "torrent", "uploadId", "uploads", "versionId", "versioning", "versions", "website",
 ];
 
-/// Verifies the signature, and takes its parameters.
+/// Verifies the signature, and takes its parameters. Returns the signer, and the URL's expiry in Unix seconds, or 0 if invalid.
 pub(super) fn verify<T>(
     request: &mut Request,
-    now_ms: u64,
     secrets: impl FnOnce(&str) -> Result<Vec<(String, T)>, Error>,
-) -> Result<T, Error> {
+) -> Result<(T, u64), Error> {
     let [Some(access_key), Some(expires), Some(signature)] =
         ["AWSAccessKeyId", "Expires", "Signature"].map(|name| request.take_parameter(name))
     else {
@@ -48,7 +47,7 @@ pub(super) fn verify<T>(
         slashes.iter().any(|slash| signs(secret, &text(slash), &signature))
     };
     let (_, identity) = secrets(&access_key)?.into_iter().find(has_signed).ok_or_else(mismatch)?;
-    if expires.parse().is_ok_and(|seconds: u64| now_ms / 1_000 < seconds) { Ok(identity) } else { Err(expired()) }
+    Ok((identity, expires.parse().unwrap_or(0)))
 }
 
 /// True if the signature, in base64, is that of this text with this secret.

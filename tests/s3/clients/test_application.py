@@ -31,6 +31,18 @@ FETCH_FORM = """async () => {
     const response = await fetch(form.action, { method: "POST", body: new FormData(form) });
     return response.status;
 }"""
+# A listener for progress makes the browser send a preflight, which a form otherwise lacks.
+POST_WITH_PROGRESS = """() => new Promise((resolve) => {
+    const request = new XMLHttpRequest();
+    request.upload.onprogress = () => {};
+    request.onloadend = () => resolve(request.status);
+    request.open("POST", document.forms[0].action);
+    request.send(new FormData(document.forms[0]));
+})"""
+FETCH_URL = """([url, options]) => fetch(url, options).then(
+    async (response) => [response.status, response.headers.get("ETag"), await response.text()],
+    () => "blocked",
+)"""
 
 
 @pytest.fixture
@@ -72,6 +84,10 @@ class Site:
         """Uploads from a script, which sees the status only if CORS allows it."""
         self.fill_form(s3, name, content)
         return self.page.evaluate(FETCH_FORM)
+
+    def request(self, url, **options):
+        """The status, ETag and body that a script sees, or "blocked"."""
+        return self.page.evaluate(FETCH_URL, [url, options])
 
 
 @pytest.fixture
@@ -132,6 +148,32 @@ def test_uploads_and_expiry_continue_through_a_rolling_restart(deployment, site)
         wait_until("links between all members", deployment.is_healthy)
         mc("ready", peer.name)
         assert read_bucket(client(peer), BUCKET) == expected
+
+
+def test_without_cors_rules_a_page_can_do_only_what_was_signed(deployment, site):
+    deployment.form_from(deployment.started)
+    s3 = client(deployment.started[0])
+    s3.create_bucket(Bucket=BUCKET, ACL="public-read")
+    target = {"Bucket": BUCKET, "Key": "k"}
+
+    site.fill_form(s3, "a.png", b"picture")
+    assert site.page.evaluate(POST_WITH_PROGRESS) == 204
+    put = s3.generate_presigned_url("put_object", target | {"ContentType": "image/png"})
+    upload = partial(site.request, method="PUT", headers={"Content-Type": "image/png"})
+    status, etag, _ = upload(put, body="value")
+    assert (status, etag) == (200, s3.head_object(**target)["ETag"])
+
+    # The first response enters the browser's cache without CORS headers, as that for an image does.
+    get = s3.generate_presigned_url("get_object", target | {"ResponseCacheControl": "max-age=3600"})
+    site.request(get, mode="no-cors")
+    assert site.request(get) == [200, etag, "value"]
+
+    # The cluster has no tokens, and the bucket is public. Neither opens it to a page.
+    unsigned = get.partition("?")[0]
+    for url in [unsigned, f"{unsigned}?AWSAccessKeyId=any&Expires=9999999999&Signature=any"]:
+        assert site.request(url) == upload(url, body="other") == "blocked"
+    assert site.request(get, credentials="include") == upload(put, body="other", credentials="include") == "blocked"
+    assert read_bucket(s3, BUCKET) == {"k": b"value", "uploads/a.png": b"picture"}
 
 
 def test_health_routes_follow_the_majority(deployment):

@@ -38,11 +38,16 @@ const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
 const WORD_TEXT_BYTES_MAX: usize = 45;
 
 pub(super) fn is_upload(request: &Request) -> bool {
-    let is_for_bucket = !request.bucket.is_empty() && request.name.is_empty() && !request.has_subresource();
-    request.method == Method::POST && is_for_bucket && !request.headers.contains_key(AUTHORIZATION)
+    request.method == Method::POST && has_upload_url(request) && !request.headers.contains_key(AUTHORIZATION)
 }
 
-pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incoming) -> Answer {
+/// True if the request's URL is one to which forms are posted.
+pub(super) fn has_upload_url(request: &Request) -> bool {
+    !request.bucket.is_empty() && request.name.is_empty() && !request.has_subresource()
+}
+
+/// Stores the file of a form. Sets `is_verified` if the signature of its policy is right.
+pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incoming, is_verified: &mut bool) -> Answer {
     let content_type = request.take_header("content-type").unwrap_or_default();
     let body_bytes = incoming.size_hint().lower();
     request.finish()?;
@@ -53,6 +58,8 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
 
     let access = app.client.access();
     let signer = authenticate_form(&fields, |key| access.s3_secrets(key)).inspect_err(|_| access.count_failed_authentication())?;
+    *is_verified = true;
+
     let name = fields.get("key").filter(|name| !name.is_empty());
     request.name = name.ok_or_else(|| Code::InvalidArgument.because("a form needs a key before its file"))?.clone().into();
     note_principal(&signer);
