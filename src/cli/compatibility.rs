@@ -6,15 +6,15 @@ use super::GlobalArgs;
 use super::load_input::{Content, Record};
 use crate::auth::is_bucket_key;
 use crate::client::Admin;
-use crate::membership::{AdminReply, AdminRequest};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL};
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{Body, DatabaseId, Failure, FailureKind, KeySnapshot, PROTOCOL_ATTRIBUTES, Value};
-use crate::ops::s3::{Attributes, Configuration};
+use crate::ops::s3::{Attributes, Configuration, StoredFeature};
 use crate::vclock::{KeyType, Outline, Typed};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// The protocol that introduced all of these features.
-const PROTOCOL: u16 = 6;
+const SORTED_SETS: StoredFeature = StoredFeature { name: "sorted sets", protocol: 6 };
+const DATABASES: StoredFeature = StoredFeature { name: "databases other than 0", protocol: 6 };
 
 /// The kinds of data that a cluster can hold.
 #[derive(Clone, Copy)]
@@ -52,21 +52,24 @@ impl Compatibility {
     pub fn check_record(self, Record { key, content, .. }: &Record) -> Result<(), Failure> {
         self.check(key, || match content {
             Content::Body(Body::Typed(typed)) if is_bucket_key(key) => new_bucket_feature(typed),
-            Content::Body(Body::Json(json)) => Value::Json(json.clone()).is_sorted_set().then_some("sorted sets"),
+            Content::Body(Body::Json(json)) => Value::Json(json.clone()).is_sorted_set().then_some(SORTED_SETS),
             _ => None,
         })
     }
 
-    fn check(self, key: &[u8], find_feature: impl FnOnce() -> Option<&'static str>) -> Result<(), Failure> {
+    fn check(self, key: &[u8], find_feature: impl FnOnce() -> Option<StoredFeature>) -> Result<(), Failure> {
+        if self.protocol >= Some(PROTOCOL) {
+            return Ok(());
+        }
+
+        let feature = if DatabaseId::of(key).is_default() { find_feature() } else { Some(DATABASES) };
+        let Some(StoredFeature { name, protocol }) = feature else { return Ok(()) };
         let remedy = match self.protocol {
-            Some(PROTOCOL..) => return Ok(()),
+            Some(required) if required >= protocol => return Ok(()),
             Some(_) => "upgrade every peer, run `henge cluster upgrade`, and repeat this command",
             None => "no peer has reported the protocol, so check --peer and repeat this command",
         };
-
-        let feature = if DatabaseId::of(key).is_default() { find_feature() } else { Some("databases other than 0") };
-        let Some(feature) = feature else { return Ok(()) };
-        Err(Failure::new(FailureKind::BadRequest, format!("{feature} need a cluster of protocol {PROTOCOL}: {remedy}")))
+        Err(Failure::new(FailureKind::BadRequest, format!("{name} need a cluster of protocol {protocol}: {remedy}")))
     }
 }
 
@@ -80,24 +83,24 @@ async fn protocol_at(address: &str, global: &GlobalArgs) -> Option<u16> {
     Some(report.ring?.config.protocol)
 }
 
-fn new_feature(key: &[u8], snapshot: &KeySnapshot) -> Option<&'static str> {
+fn new_feature(key: &[u8], snapshot: &KeySnapshot) -> Option<StoredFeature> {
     let mut typed = snapshot.live().iter().filter_map(Typed::stored_in);
     if is_bucket_key(key) {
         typed.find_map(|typed| new_bucket_feature(&typed))
     } else if is_sorted_set(snapshot) {
-        Some("sorted sets")
+        Some(SORTED_SETS)
     } else {
-        typed.any(|typed| Attributes::decode(&typed.attributes()).is_some_and(|it| it.was_tagged())).then_some("object tags")
+        typed
+            .any(|typed| Attributes::decode(&typed.attributes()).is_some_and(|it| it.was_tagged()))
+            .then_some(StoredFeature::OBJECT_TAGS)
     }
 }
 
-fn new_bucket_feature(value: &Typed) -> Option<&'static str> {
+fn new_bucket_feature(value: &Typed) -> Option<StoredFeature> {
     let configuration: Configuration = serde_json::from_slice(&value.bytes()).ok()?;
-    if configuration.lifecycle.is_some() {
-        Some("lifecycle rules")
-    } else {
-        configuration.policy.is_some_and(|policy| !policy.listable.is_empty()).then_some("policy conditions")
-    }
+    let of_lifecycle = configuration.lifecycle.is_some().then_some(StoredFeature::LIFECYCLE_RULES);
+    let of_policy = configuration.policy.and_then(|policy| policy.newest_feature());
+    of_policy.into_iter().chain(of_lifecycle).max_by_key(|feature| feature.protocol)
 }
 
 fn is_sorted_set(snapshot: &KeySnapshot) -> bool {

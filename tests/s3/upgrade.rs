@@ -6,6 +6,8 @@ use crate::resp_client::Redis;
 
 const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>9</Days></Expiration></Rule>\
                      </LifecycleConfiguration>";
+const POLICY: &str =
+    r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::named/a"}}"#;
 
 #[tokio::test]
 async fn a_restore_rejects_what_an_older_peer_would_misread_and_adds_it_after_the_upgrade() {
@@ -20,6 +22,9 @@ async fn a_restore_rejects_what_an_older_peer_would_misread_and_adds_it_after_th
         Request::new("PUT /plain/small").header("x-amz-tagging", "state=draft"),
         Request::new("PUT /ruled"),
         Request::new("PUT /ruled?lifecycle=").body(RULES),
+        Request::new("PUT /named"),
+        Request::new("PUT /named?lifecycle=").body(RULES),
+        Request::new("PUT /named?policy=").body(POLICY),
     ] {
         s3.send(request).ok();
     }
@@ -35,8 +40,13 @@ async fn a_restore_rejects_what_an_older_peer_would_misread_and_adds_it_after_th
     outsider.start().await;
     let first = henge(&["restore", &file, "--peer", &format!("{},{peer}", outsider.address)]).await;
     assert_eq!(first.code, Some(4), "{first:?}");
-    assert_contains(&first.stdout, &["3 created", "5 rejected"]);
+    assert_contains(&first.stdout, &["3 created", "6 rejected"]);
     assert_contains(&first.stderr, &["sorted sets", "object tags", "lifecycle rules", "databases", "henge cluster upgrade"]);
+    assert_contains(&first.stderr, &["single objects need a cluster of protocol 8"]);
+
+    let s3 = S3::clients(&target).await.remove(0);
+    let put_policy = Request::new("PUT /plain?policy=").body(POLICY.replace("named", "plain"));
+    assert_eq!(s3.send(put_policy.clone()).outcome(), "501 NotImplemented");
 
     let export = format!("{file}.jsonl");
     for (prefix, feature) in [("scores", "sorted sets"), (".buckets/ruled", "lifecycle rules")] {
@@ -48,9 +58,9 @@ async fn a_restore_rejects_what_an_older_peer_would_misread_and_adds_it_after_th
     assert_contains(&henge(&["load", &export, "--peer", peer]).await.stderr, &["databases other than 0", "repeat this command"]);
 
     assert_eq!(henge(&["cluster", "upgrade", "--yes", "--peer", peer]).await.code, Some(0));
-    assert_contains(&henge(&["restore", &file, "--peer", peer]).await.stdout, &["5 created", "3 already matching"]);
+    assert_contains(&henge(&["restore", &file, "--peer", peer]).await.stdout, &["6 created", "3 already matching"]);
 
-    let s3 = S3::clients(&target).await.remove(0);
+    s3.send(put_policy).ok();
     assert_eq!(s3.call("GET /plain/large?tagging=").fields("Value"), ["draft"]);
     assert!(s3.call("GET /plain/large").body == large);
 }

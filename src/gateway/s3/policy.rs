@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 const ACTIONS: [&str; 3] = ["s3:GetObject", "s3:ListBucket", "s3:GetBucketLocation"];
 
-/// Parses a policy of this bucket whose statements allow anyone to get or list objects by prefix.
+/// Parses a policy of this bucket whose statements allow anyone to get objects by name or prefix, or to list them.
 ///
 /// # Errors
 /// `NotImplemented` for any other policy, so that none is enforced in part. `MalformedPolicy` if it is none at all.
@@ -30,7 +30,7 @@ fn add_statement(policy: &mut Policy, statement: &Value, bucket: &str) -> Result
 
     let actions = texts(statement, "Action")?;
     if let Some(action) = actions.iter().find(|action| !ACTIONS.contains(action)) {
-        return Err(unsupported(format_args!("the action {action}")));
+        return Err(unsupported_action(action));
     }
     let prefixes = statement.get("Condition").map(parse_condition).transpose()?;
     if prefixes.is_some() && actions != ["s3:ListBucket"] {
@@ -40,8 +40,9 @@ fn add_statement(policy: &mut Policy, statement: &Value, bucket: &str) -> Result
     let mut names_bucket = false;
     for resource in texts(statement, "Resource")? {
         match parse_resource(resource, bucket)? {
-            Some(prefix) if actions.contains(&"s3:GetObject") => policy.readable.push(prefix),
-            Some(_) => {}
+            Some(_) if !actions.contains(&"s3:GetObject") => {}
+            Some(Pattern::StartsWith(prefix)) => policy.readable.push(prefix),
+            Some(Pattern::Equals(name)) => policy.readable_names.push(name),
             None => names_bucket = true,
         }
     }
@@ -55,18 +56,15 @@ fn add_statement(policy: &mut Policy, statement: &Value, bucket: &str) -> Result
     Ok(())
 }
 
-/// The prefix of a resource's objects, or `None` for the bucket itself.
-fn parse_resource(resource: &str, bucket: &str) -> Result<Option<String>, Error> {
+/// The names of a resource's objects, or `None` for the bucket itself.
+fn parse_resource(resource: &str, bucket: &str) -> Result<Option<Pattern>, Error> {
     let rest = resource.strip_prefix("arn:aws:s3:::").and_then(|rest| rest.strip_prefix(bucket));
     if rest == Some("") {
         return Ok(None);
     }
 
     let names = rest.and_then(|rest| rest.strip_prefix('/')).ok_or_else(|| malformed("it names another bucket"))?;
-    match parse_wildcard(names) {
-        Some(Pattern::StartsWith(prefix)) => Ok(Some(prefix)),
-        _ => Err(unsupported("a resource other than BUCKET or BUCKET/PREFIX*")),
-    }
+    parse_wildcard(names).map(Some).ok_or_else(|| unsupported("a resource other than BUCKET, BUCKET/NAME or BUCKET/PREFIX*"))
 }
 
 /// The patterns of which a listing's prefix must match one.
@@ -108,6 +106,15 @@ pub(super) fn allows_location(policy: &Policy, bucket: &str) -> bool {
     one_or_more(&json["Statement"]).iter().any(|statement| {
         one_or_more(&statement["Action"]).contains(&action) && one_or_more(&statement["Resource"]).contains(&resource)
     })
+}
+
+/// Setup scripts often run `mc anonymous set public`, which also allows writes, when they need only public reads.
+fn unsupported_action(action: &str) -> Error {
+    Code::NotImplemented.because(format!(
+        "the action {action:.100} is not supported, and nothing was done: a policy can allow only anonymous reads ({}), as \
+         `mc anonymous set download` does; for uploads without credentials, use presigned URLs",
+        ACTIONS.join(", ")
+    ))
 }
 
 fn malformed(reason: &str) -> Error {
@@ -152,6 +159,21 @@ mod tests {
     }
 
     #[test]
+    fn a_name_is_stored_apart_from_the_prefixes_as_specified() {
+        const STORED: &str = r#"{"text":"…","readable":["img/"],"readable_names":["a.txt"],"is_listable":false}"#;
+        assert!(include_str!("../../../spec/storage-format.md").contains(STORED));
+
+        let resources = ["arn:aws:s3:::b/a.txt", "arn:aws:s3:::b/img/*"];
+        let document = json!({ "Statement": [
+            { "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resources },
+            { "Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::b/secret" },
+        ] });
+        let policy = Policy { text: "…".into(), ..parse_policy(document.to_string().as_bytes(), "b").unwrap() };
+        assert_eq!(serde_json::to_string(&policy).unwrap(), STORED);
+        assert_eq!(serde_json::from_str::<Policy>(STORED).unwrap(), policy);
+    }
+
+    #[test]
     fn a_policy_is_enforced_entirely_or_refused() {
         for change in [
             json!({ "Effect": "Deny" }),
@@ -163,6 +185,7 @@ mod tests {
             json!({ "Action": "s3:ListBucket", "Condition": { "StringNotLike": { "s3:prefix": "a*" } } }),
             json!({ "Action": "s3:ListBucket", "Condition": { "StringEquals": { "s3:prefix": "a", "s3:delimiter": "/" } } }),
             json!({ "Resource": "arn:aws:s3:::b/*.png" }),
+            json!({ "Resource": "arn:aws:s3:::b/a?.png" }),
             json!({ "Resource": "arn:aws:s3:::b/${aws:username}/*" }),
         ] {
             assert_eq!(parse(change.clone()), Err(Code::NotImplemented), "{change}");

@@ -1,6 +1,6 @@
 //! The backend of the S3 operations, and their retries.
 
-use super::{Algorithm, Code, Digests, Error};
+use super::{Algorithm, Code, Digests, Error, StoredFeature};
 use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::S3_INLINE_BYTES_MAX;
@@ -10,10 +10,6 @@ use crate::object::writer::ChunkWriter;
 use crate::ops::{Backend, Retry};
 use bytes::Bytes;
 use std::time::Duration;
-
-/// The first protocol whose peers know tags, lifecycle rules and policy conditions. An older peer would take a tagged object for
-/// one from another frontend, and would drop the new fields of a bucket whenever it changes another.
-pub(super) const PROTOCOL_TAGS: u16 = 6;
 
 /// A [`Backend`] with the rights of one user.
 pub trait S3Backend: Backend + Clone {
@@ -63,13 +59,13 @@ impl Default for Sizes {
     }
 }
 
-/// Refuses a feature of [`PROTOCOL_TAGS`] while an older release may still run a member.
-pub(super) fn require_upgrade(backend: &impl S3Backend, feature: &str) -> Result<(), Error> {
+/// Refuses a feature while an older release may still run a member.
+pub(super) fn require_upgrade(backend: &impl S3Backend, StoredFeature { name, protocol }: StoredFeature) -> Result<(), Error> {
     mutant!(LifecycleUngated, return Ok(()));
     match backend.cluster_protocol() {
-        Some(PROTOCOL_TAGS..) => Ok(()),
+        Some(required) if required >= protocol => Ok(()),
         Some(_) => Err(Code::NotImplemented.because(format!(
-            "{feature} need a cluster of protocol {PROTOCOL_TAGS}; upgrade every peer, and then run `henge cluster upgrade`"
+            "{name} need a cluster of protocol {protocol}; upgrade every peer, and then run `henge cluster upgrade`"
         ))),
         None => Err(Code::ServiceUnavailable.because("this peer is not serving its cluster; use another peer")),
     }

@@ -167,8 +167,8 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     pub async fn set_policy(&self, policy: &Policy) -> Result<(), Error> {
-        if !policy.listable.is_empty() {
-            require_upgrade(&self.backend, "policy conditions")?;
+        if let Some(feature) = policy.newest_feature() {
+            require_upgrade(&self.backend, feature)?;
         }
         self.configure(|configuration| configuration.policy = Some(policy.clone())).await
     }

@@ -1,6 +1,6 @@
 //! The configuration of a bucket, which is stored as JSON.
 
-use super::{BucketTags, Lifecycle};
+use super::{BucketTags, Lifecycle, StoredFeature};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -29,6 +29,9 @@ pub struct Policy {
     pub text: String,
     /// The prefixes of the names that anyone may read.
     pub readable: Vec<String>,
+    /// The whole names that anyone may read. A release that does not know this field keeps those objects private.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readable_names: Vec<String>,
     /// Whether anyone may list all names.
     pub is_listable: bool,
     /// The prefixes with which anyone may list.
@@ -58,13 +61,31 @@ pub struct CorsRule {
 impl Configuration {
     /// True if anyone may read the object of this name.
     pub fn is_publicly_readable(&self, name: &[u8]) -> bool {
-        self.is_public || self.policy.iter().flat_map(|policy| &policy.readable).any(|prefix| name.starts_with(prefix.as_bytes()))
+        self.is_public || self.policy.as_ref().is_some_and(|policy| policy.allows_reading(name))
     }
 
     /// True if anyone may request a listing with this prefix.
     pub fn is_publicly_listable(&self, prefix: &[u8]) -> bool {
         let allows = |policy: &Policy| policy.is_listable || policy.listable.iter().any(|pattern| pattern.matches(prefix));
         self.is_public || self.policy.as_ref().is_some_and(allows)
+    }
+}
+
+impl Policy {
+    /// The newest feature that the policy uses, unless every release with S3 understands all of it.
+    pub(crate) fn newest_feature(&self) -> Option<StoredFeature> {
+        if !self.readable_names.is_empty() {
+            Some(StoredFeature::POLICY_NAMES)
+        } else if !self.listable.is_empty() {
+            Some(StoredFeature::POLICY_CONDITIONS)
+        } else {
+            None
+        }
+    }
+
+    fn allows_reading(&self, name: &[u8]) -> bool {
+        self.readable.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+            || self.readable_names.iter().any(|readable| name == readable.as_bytes())
     }
 }
 

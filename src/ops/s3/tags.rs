@@ -3,7 +3,7 @@
 use super::backend::require_upgrade;
 use super::copy::in_place_attempts;
 use super::write::conflict;
-use super::{Attributes, Bucket, Code, Error, S3Backend};
+use super::{Attributes, Bucket, Code, Error, S3Backend, StoredFeature};
 use crate::auth::Action;
 use crate::limits::s3::{BUCKET_TAGS_MAX, TAG_KEY_UNITS_MAX, TAG_VALUE_UNITS_MAX, TAGS_MAX};
 use crate::message::Expiry;
@@ -123,6 +123,6 @@ impl<B: S3Backend> Bucket<B> {
 
     /// Fails if a member might be unable to read these tags.
     pub(super) fn admit_tags(&self, tags: &Tags) -> Result<(), Error> {
-        if tags.is_empty() { Ok(()) } else { require_upgrade(&self.backend, "tags") }
+        if tags.is_empty() { Ok(()) } else { require_upgrade(&self.backend, StoredFeature::OBJECT_TAGS) }
     }
 }

@@ -6,8 +6,7 @@ use crate::limits::s3::{LIFECYCLE_TAKEOVER_MS, PAGE_ENTRIES_MAX};
 use crate::message::{ETag, PlainReply, PlainRequest, ViewState};
 use crate::object::Backend as _;
 use crate::ops::Runtime;
-use crate::ops::s3::backend::PROTOCOL_TAGS;
-use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend};
+use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend, StoredFeature};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,7 +164,7 @@ impl<B: S3Backend> Expirer<B> {
     }
 
     fn is_upgraded(&self) -> bool {
-        self.backend.cluster_protocol() >= Some(PROTOCOL_TAGS)
+        self.backend.cluster_protocol() >= Some(StoredFeature::LIFECYCLE_RULES.protocol)
     }
 
     fn next_survey_at(&self) -> Duration {

@@ -13,7 +13,7 @@ pub use pass::PageReport;
 pub use rule::{Candidate, Expiration, Filter, LifecycleRule, UploadRule};
 
 use super::backend::require_upgrade;
-use super::{Bucket, Code, Error, S3Backend};
+use super::{Bucket, Code, Error, S3Backend, StoredFeature};
 use crate::broken::mutant;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::vclock::CheckedTime;
@@ -105,7 +105,7 @@ impl Lifecycle {
 impl<B: S3Backend> Bucket<B> {
     /// Replaces the lifecycle rules, which makes a new pass due.
     pub async fn set_lifecycle(&self, rules: impl Into<Lifecycle>) -> Result<(), Error> {
-        require_upgrade(&self.backend, "lifecycle rules")?;
+        require_upgrade(&self.backend, StoredFeature::LIFECYCLE_RULES)?;
 
         let lifecycle = Lifecycle { pass: Pass::default(), ..rules.into() };
         self.configure(|configuration| configuration.lifecycle = Some(lifecycle.clone())).await

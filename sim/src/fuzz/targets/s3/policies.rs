@@ -10,6 +10,7 @@ const BUCKET_ARN: &str = "arn:aws:s3:::b";
 
 const POLICIES: &str = r#"{"Statement":[]}
 {"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::b/pictures/of/2024/*"}}
+{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":["arn:aws:s3:::b/a.txt","arn:aws:s3:::b/a/*"]}}
 {"Id":"any text that a tool has put here","Statement":[{"Sid":"list","Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:ListBucket","s3:GetBucketLocation"],"Resource":["arn:aws:s3:::b","arn:aws:s3:::b/a/*"]}]}
 {"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:ListBucket","Resource":"arn:aws:s3:::b","Condition":{"StringLike":{"s3:prefix":["","pictures/of/2024/*"]}}}}
 {"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"AWS":"*"},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::b","arn:aws:s3:::b/*"]}]}"#;
@@ -71,6 +72,7 @@ fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         && statements.iter().all(is_unrestricted)
         && policy.is_listable == grants("s3:ListBucket", BUCKET_ARN)
         && policy.listable.iter().all(is_granted)
+        && policy.readable_names.iter().all(|name| grants("s3:GetObject", &format!("{BUCKET_ARN}/{name}")))
         && policy.readable.iter().all(|prefix| grants("s3:GetObject", &format!("{BUCKET_ARN}/{prefix}*")));
     let class = outcome_class("policy", &[statements.len(), policy.readable.len(), policy.is_listable.into()]);
     if is_sound { Ok(Outcome::Accepted(class)) } else { Err(format!("it was accepted as {policy:?}")) }
