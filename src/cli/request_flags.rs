@@ -113,7 +113,7 @@ pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     let ms = number.parse::<u64>().ok().zip(unit).and_then(|(number, unit)| number.checked_mul(unit));
     match ms {
         Some(ms @ 1..=TTL_MS_MAX) => Ok(ms),
-        _ => Err("expected a duration from 1ms to 36500d, such as 30s (units: ms, s, m, h, d)".to_string()),
+        _ => Err("expected a duration from 1ms to 2920000d, such as 30s (units: ms, s, m, h, d)".to_string()),
     }
 }
 
@@ -146,8 +146,8 @@ mod tests {
         assert_eq!(parse_ttl("30s"), Ok(30_000));
         assert_eq!(parse_ttl("15m"), Ok(900_000));
         assert_eq!(parse_ttl("12h"), Ok(43_200_000));
-        assert_eq!(parse_ttl("36500d"), Ok(TTL_MS_MAX));
-        for invalid in ["", "30", "0s", "s", "-1s", "1.5s", "36501d", "99999999999999999999d", "5 m", "5w"] {
+        assert_eq!(parse_ttl("2920000d"), Ok(TTL_MS_MAX));
+        for invalid in ["", "30", "0s", "s", "-1s", "1.5s", "2920001d", "99999999999999999999d", "5 m", "5w"] {
             assert!(parse_ttl(invalid).is_err(), "{invalid}");
         }
     }

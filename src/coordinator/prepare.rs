@@ -4,7 +4,6 @@
 //! from. Superseding a concurrent version, as other writes without a context do, would undo an edit of another element.
 
 use super::draft::{Draft, DraftError, Intent, View, check_seen};
-use crate::limits::TTL_MS_MAX;
 use crate::message::{FailureKind, RequestError};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::version::Version;
@@ -39,7 +38,7 @@ pub(crate) enum PrepareError {
     CounterChanged,
     #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
     Overflow { sum: i128, amount: i64 },
-    #[error("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000))]
+    #[error("a TTL must be at most 8,000 years, or 100 until `henge cluster upgrade`; omit it for a value that never expires")]
     TtlTooLong,
 }
 

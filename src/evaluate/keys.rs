@@ -9,8 +9,8 @@ use crate::vclock::{Contents, Outline, Path};
 use bytes::Bytes;
 
 #[inline]
-pub(super) fn put(key: &KeyView<'_>, value: &Bytes, expiry: Expiry) -> Evaluation {
-    Evaluation::write(Change::Put(Body::Bytes(value.clone())), expiry.clamped(key.wall_ms), Outcome::Stored)
+pub(super) fn put(value: &Bytes, expiry: Expiry) -> Evaluation {
+    Evaluation::write(Change::Put(Body::Bytes(value.clone())), expiry, Outcome::Stored)
 }
 
 /// A delete writes even if the key is missing, which removes the versions that have expired.
@@ -51,7 +51,7 @@ pub(super) fn write_if(key: &KeyView<'_>, conditional: &Conditional) -> Result<E
     }
 
     let Evaluation { edit, .. } = match action {
-        Action::Put(value, expiry) => put(key, value, *expiry),
+        Action::Put(value, expiry) => put(value, *expiry),
         Action::Delete => delete(key),
         Action::Expire(Expiry::Never) => persist(key)?,
         Action::Expire(expiry) => expire(key, *expiry),

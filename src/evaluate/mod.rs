@@ -35,7 +35,7 @@ use crate::vclock::{Path, Selection};
 #[inline]
 pub(crate) fn evaluate(operation: &Operation, key: &KeyView<'_>) -> Result<Evaluation, OperationError> {
     match operation {
-        Operation::Put(value, expiry) => Ok(keys::put(key, value, *expiry)),
+        Operation::Put(value, expiry) => Ok(keys::put(value, *expiry)),
         Operation::Delete => Ok(keys::delete(key)),
         Operation::ExpireAfter(ttl_ms) => Ok(keys::expire(key, Expiry::After(*ttl_ms))),
         Operation::ExpireAt { at_ms, .. } => Ok(keys::expire(key, Expiry::At(*at_ms))),

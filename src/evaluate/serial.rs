@@ -5,7 +5,7 @@
 
 use super::condition::satisfies_on_contents;
 use super::{hashes, sorted_sets, strings};
-use crate::limits::{RESP_COMMAND_BYTES_MAX, TTL_MS_MAX};
+use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::operation::{Action, Conditional, Field, Operation, OperationError, OperationResult, Outcome, ScoreOptions};
 use crate::message::{Expiry, FailureKind, RequestError};
 use crate::serial::{Item, KeyChange, MemberValue, Members, Value};
@@ -40,9 +40,9 @@ impl<'a> Key<'a> {
         Ok(match operation {
             Operation::Put(value, expiry) => self.put(value, *expiry),
             Operation::Delete => self.delete(),
-            Operation::ExpireAfter(ttl_ms) => self.expire(Expiry::After(*ttl_ms))?,
-            Operation::ExpireAt { at_ms, .. } => self.expire(Expiry::At(*at_ms))?,
-            Operation::Persist => self.expire(Expiry::Never)?,
+            Operation::ExpireAfter(ttl_ms) => self.expire(Expiry::After(*ttl_ms)),
+            Operation::ExpireAt { at_ms, .. } => self.expire(Expiry::At(*at_ms)),
+            Operation::Persist => self.expire(Expiry::Never),
             Operation::If(conditional) => self.write_if(conditional)?,
 
             Operation::Add(amount) => {
@@ -99,7 +99,7 @@ impl<'a> Key<'a> {
     fn put(&mut self, value: &Bytes, expiry: Expiry) -> Outcome {
         self.changes.push(KeyChange::Put(value.clone()));
         if expiry != Expiry::Keep {
-            self.set_expiry(expiry.clamped(self.wall_ms));
+            self.set_expiry(expiry);
         }
         Outcome::Stored
     }
@@ -109,14 +109,8 @@ impl<'a> Key<'a> {
         self.write(KeyChange::Delete, Outcome::Flag(self.item.is_some()))
     }
 
-    fn expire(&mut self, expiry: Expiry) -> OperationResult {
-        if self.item.is_none() {
-            return Ok(Outcome::Flag(false));
-        }
-        if expiry.resolve(None, self.wall_ms).exceeds_ttl(TTL_MS_MAX, self.wall_ms) {
-            return Err(RequestError::new(FailureKind::BadRequest, "invalid expire time: a TTL is at most 100 years").into());
-        }
-        Ok(Outcome::Flag(self.set_expiry(expiry)))
+    fn expire(&mut self, expiry: Expiry) -> Outcome {
+        Outcome::Flag(self.item.is_some() && self.set_expiry(expiry))
     }
 
     /// Returns false if the key had no expiry, and gets none.
@@ -139,7 +133,7 @@ impl<'a> Key<'a> {
         match action {
             Action::Put(value, expiry) => self.put(value, *expiry),
             Action::Delete => self.delete(),
-            Action::Expire(expiry) => self.expire(*expiry)?,
+            Action::Expire(expiry) => self.expire(*expiry),
         };
         Ok(returns.outcome(true))
     }

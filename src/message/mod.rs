@@ -7,6 +7,7 @@ pub(crate) mod channel;
 mod compat;
 mod etag;
 mod exchange;
+pub(crate) mod expiry_limit;
 mod extent;
 mod fence;
 pub(crate) mod folders;

@@ -301,9 +301,9 @@ impl Conditional {
     }
 
     /// The step of a transaction that does the same, except that it cannot require a string.
-    pub(crate) fn to_step(&self, key: &Bytes, wall_ms: u64) -> KeyStep {
+    pub(crate) fn to_step(&self, key: &Bytes) -> KeyStep {
         let edit = match &self.action {
-            Action::Put(value, expiry) => Edit::put(Body::Bytes(value.clone()), expiry.clamped(wall_ms)),
+            Action::Put(value, expiry) => Edit::put(Body::Bytes(value.clone()), *expiry),
             Action::Delete => Edit::DELETE_KEY,
             Action::Expire(expiry) => Edit { change: Change::Expire, expiry: *expiry },
         };

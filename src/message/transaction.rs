@@ -3,7 +3,6 @@
 use super::operation::OperationResult;
 use super::transaction_request::{KeyStep, OVERHEAD, TransactionRequest};
 use super::{Body, ETag, Failure, Found, ObjectId, Receipt, RestoreMode, Value};
-use crate::limits::TTL_MS_MAX;
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -288,15 +287,6 @@ impl Expiry {
     /// The expiry for a time to live in milliseconds, where 0 means never.
     pub fn from_ttl(ttl_ms: u64) -> Expiry {
         if ttl_ms == 0 { Expiry::Never } else { Expiry::After(ttl_ms) }
-    }
-
-    /// Limits an absolute time to the longest TTL.
-    #[inline]
-    pub(crate) fn clamped(self, wall_ms: u64) -> Expiry {
-        match self {
-            Expiry::At(at_ms) if at_ms.saturating_sub(wall_ms) >= TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
-            other => other,
-        }
     }
 
     /// The expiry that sets exactly this time.

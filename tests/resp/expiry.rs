@@ -1,9 +1,10 @@
 //! Expiry over RESP where timing matters, which the differential test avoids.
 
-use super::{assert_replies, last_reply};
+use super::{assert_replies, last_reply, serial};
 use crate::harness::{Cluster, Frontend, until};
 use crate::resp_client::Redis;
 use henge::message::{PatchBody, TTL_ABSOLUTE, Update};
+use std::time::UNIX_EPOCH;
 
 #[tokio::test]
 async fn pipelined_expiry_is_exact_and_expired_keys_are_absent() {
@@ -89,17 +90,58 @@ async fn a_key_expires_with_the_last_of_its_members() {
 }
 
 #[tokio::test]
-async fn a_ttl_beyond_the_limit_is_refused_only_for_a_key_that_exists() {
-    let cluster = Cluster::new("resp-expiry-limit", 1).serving(&[Frontend::Resp]).form().await;
-    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+async fn every_command_takes_a_distant_expiry_at_both_ports() {
+    const END_OF_9999: u64 = 253_402_300_799;
+    let cluster = serial::start("resp-expiry-distant", 3, &["--resp-allow", "scripts"]).await;
+    let relative = [
+        "SET k v EX #",
+        "SET k v XX GET PX #000",
+        "SETEX k # v; APPEND k w; SET k v KEEPTTL",
+        "PSETEX k #000 v",
+        "GETEX k EX #",
+        "EXPIRE k #; INCR k",
+        "PEXPIRE k #000 NX",
+        "MULTI; SADD {k}s a; EXPIRE {k}s #; EXEC; SADD {k}s b; RENAME {k}s k",
+        "EVAL redis.call('RESTORE',KEYS[1],ARGV[1],redis.call('DUMP',KEYS[1]),'REPLACE') 1 k #000",
+    ];
+    let absolute = ["SET k v EXAT #", "GETEX k PXAT #000", "EXPIREAT k #", "PEXPIREAT k #000 LT"];
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let started = now();
 
-    for command in ["EXPIRE k 1000000000000", "EXPIREAT k 1000000000000"] {
-        assert_eq!(last_reply(&mut redis, &format!("DEL k; {command}")).await, ":0");
-        assert_eq!(last_reply(&mut redis, &format!("MULTI; {command}; EXEC")).await, "[:0]");
+    for (frontend, latest) in [(Frontend::Resp, END_OF_9999), (Frontend::Serial, u64::MAX)] {
+        let mut redis = Redis::connect(cluster.peers[0].address_of(frontend)).await;
+        for seconds in [9_999_999_999_u64, 9_000_000_000_000_000] {
+            let mut expiry_after = async |commands: &str| {
+                let commands = format!("SET k 1; {}; EXPIRETIME k", commands.replace('#', &seconds.to_string()));
+                last_reply(&mut redis, &commands).await[1..].parse::<u64>().expect(&commands)
+            };
 
-        // The later time must not hide the error.
-        let replies = redis.pipeline(&["SET k v", command, "EXPIRE k 5000"].map(String::from)).await;
-        assert!(replies[1].starts_with("-ERR a TTL must be at most") && replies[2] == ":1", "{replies:?}");
-        assert_eq!(last_reply(&mut redis, &format!("MULTI; {command}; EXEC")).await, replies[1]);
+            for commands in absolute {
+                assert_eq!(expiry_after(commands).await, seconds.min(latest), "{commands}");
+            }
+            for commands in relative {
+                let expiry = expiry_after(commands).await;
+                let expected = latest.min(started + seconds)..=latest.min(now() + seconds + 1);
+                assert!(expected.contains(&expiry), "{commands}: {expiry} is not in {expected:?}");
+            }
+        }
     }
+}
+
+#[tokio::test]
+async fn a_backup_keeps_distant_expiries() {
+    let cluster = serial::start("resp-expiry-backup", 1, &[]).await;
+    let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
+    let mut serial = serial::connect(&cluster, 0).await;
+    for redis in [&mut sharded, &mut serial] {
+        assert_eq!(redis.call("SET k v PXAT 9223372036854775807").await, "+OK");
+    }
+    serial::run(&cluster, "backup $/backup", 0).await;
+    for redis in [&mut sharded, &mut serial] {
+        assert_eq!(redis.call("DEL k").await, ":1");
+    }
+
+    serial::run(&cluster, "restore $/backup", 0).await;
+    assert_eq!(sharded.call("PEXPIRETIME k").await, ":253402300799000");
+    assert_eq!(serial.call("PEXPIRETIME k").await, ":9223372036854775807");
 }

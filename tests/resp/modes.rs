@@ -29,11 +29,11 @@ const VALUES: &[&str] = &[
 
 const COMMANDS: &[&str] = &[
     "DEL #; DEL # #2; UNLINK #; EXISTS # #2 #; TOUCH #; TYPE #; RENAME # #2; RENAME # #; RENAMENX # #2",
-    "TTL #; PTTL #; EXPIRETIME #; PEXPIRETIME #; PERSIST #; EXPIRE # 1000000; EXPIRE # 0; EXPIRE # 1000000000000",
+    "TTL #; PTTL #; EXPIRETIME #; PEXPIRETIME #; PERSIST #; EXPIRE # 1000000; EXPIRE # 0; EXPIRE # 9999999999",
     "EXPIRE # 1000000 NX; EXPIRE # 1000000 GT; PEXPIRE # 1000000000 LT; EXPIREAT # 4100000000; EXPIREAT # 1",
-    "EXPIREAT # 9000000000000; PEXPIREAT # 4100000000000 XX",
+    "EXPIREAT # 90000000000; PEXPIREAT # 4100000000000 XX",
     "GET #; MGET # #2; STRLEN #; GETRANGE # 1 2; SUBSTR # 0 -2; GETDEL #; GETSET # v; GETEX #; GETEX # EX 1000000; GETEX # PERSIST",
-    "SET # v; SET # v NX; SET # v XX GET; SET # v KEEPTTL; SET # v IFEQ 7; SET # v PXAT 1; SET # v EXAT 9000000000000",
+    "SET # v; SET # v NX; SET # v XX GET; SET # v KEEPTTL; SET # v IFEQ 7; SET # v PXAT 1; SET # v EXAT 90000000000",
     "SETNX # v; SETEX # 1000000 v; PSETEX # 1000000000 v; MSET # v #2 w; MSETNX # v #2 w; APPEND # 0; DELEX # IFEQ 7; DELIFEQ # 7",
     "INCR #; DECR #; INCRBY # 0; DECRBY # -9223372036854775808; INCRBYFLOAT # 0.5",
     "SADD # a z; SREM # a z; SCARD #; SISMEMBER # a; SMISMEMBER # a z; SMEMBERS #; SSCAN # 0",
@@ -138,7 +138,6 @@ fn ports_agree(command: &str, sharded: &[String], serial: &[String]) -> bool {
         "MGET # #2" if has_document => serial[0] == "[nil nil]",
         "SPOP # 9" | "SRANDMEMBER # 9" | "HRANDFIELD # 9" | "ZRANDMEMBER # 9" => sorted(&sharded[0]) == sorted(&serial[0]),
         "MEMORY USAGE #" if sharded[0].starts_with(':') => serial[0].starts_with(':'),
-        _ if sharded[0].starts_with("-ERR a TTL must be at most") => serial[0].starts_with("-ERR invalid expire time"),
         _ => is_same(&sharded[0], &serial[0]),
     };
 

@@ -121,12 +121,12 @@ async fn snapshots_without_usable_keys_and_extreme_expiries_are_loaded() {
 
     // Without active expiry, Redis saves a key whose time has passed.
     let expire = "redis DEBUG SET-ACTIVE-EXPIRE 0; redis RPUSH gone a; redis PEXPIRE gone 500; sleep 0.5";
-    let fill = format!("{expire}; redis SET far v EX 9999999999; redis SET t v");
+    let fill = format!("{expire}; redis SET far v EX 999999999999; redis SET t v");
     let loaded = servers.shell(&format!("{fill}; redis SAVE; henge load dump.rdb; henge load dump.rdb --verify"), 0).await;
     assert_contains(&loaded.stdout, &["3 keys: 2 acknowledged, 1 expired"]);
-    assert_contains(&loaded.stderr, &["1 key with over 100 years to live"]);
+    assert_contains(&loaded.stderr, &["1 key with too distant an expiry"]);
 
     let mut first = servers.connect(Frontend::Resp).await;
-    assert_replies(&mut first, &[("EXPIRETIME far", ":4733510400"), ("EXPIRE t 999", ":1")]).await;
+    assert_replies(&mut first, &[("EXPIRETIME far", ":253402300799"), ("EXPIRE t 999", ":1")]).await;
     assert_contains(&servers.shell("henge load dump.rdb --verify", 4).await.stderr, &["t: expected no expiry"]);
 }

@@ -10,6 +10,7 @@ mod step;
 use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
+use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::writes::{MergeResult, MergedWrite};
 use crate::message::{
     Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
@@ -26,6 +27,7 @@ const TOKENS_PER_MS: u64 = 1_000;
 /// The proposer's inputs to an evaluation.
 pub(crate) struct Environment<'a> {
     pub time: CheckedTime,
+    pub expiry_limit: ExpiryLimit,
     pub clock: &'a mut HybridClock,
     pub signing_keys: SigningKeys,
     pub coordinator: Attempt,

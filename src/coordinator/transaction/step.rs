@@ -6,7 +6,7 @@ use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
-use crate::limits::TTL_MS_MAX;
+use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
     Acks, Change, Detail, Expiry, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RequestError,
@@ -36,15 +36,20 @@ struct Write {
 
 impl Write {
     /// `current` is the expiry of the key, if it exists.
-    fn of(Edit { change, expiry }: Edit, current: Option<ExpiresAt>, wall_ms: u64) -> Result<Write, PrepareError> {
+    fn of(
+        Edit { change, expiry }: Edit,
+        current: Option<ExpiresAt>,
+        limit: ExpiryLimit,
+        wall_ms: u64,
+    ) -> Result<Write, PrepareError> {
         let expires_at = expiry.resolve(current, wall_ms);
-        if expiry != Expiry::Keep && expires_at.exceeds_ttl(TTL_MS_MAX, wall_ms) {
+        if expiry != Expiry::Keep && expires_at.exceeds_ttl(limit.ttl_ms_max(), wall_ms) {
             return Err(PrepareError::TtlTooLong);
         }
 
         let intent = match change {
             Change::Expire if expires_at.has_passed(wall_ms) => {
-                return Write::of(Edit::DELETE_KEY, current, wall_ms);
+                return Write::of(Edit::DELETE_KEY, current, limit, wall_ms);
             }
             Change::Expire => Intent::Expire { never: expires_at.is_never() },
             change => Intent::of(change, WriteExpiry::Unset)?,
@@ -107,7 +112,8 @@ impl Evaluator<'_> {
             StepWrite::Operation(operation) => match evaluate(operation, &key) {
                 Ok(Evaluation { edit, outcome }) => {
                     self.report(outcome, &mut result);
-                    edit
+                    // The frontend of release 0.5.0 leaves it to the proposer to shorten the time of `SET … NX EXAT`.
+                    edit.map(|edit| Edit { expiry: self.env.expiry_limit.shorten(edit.expiry, wall_ms), ..edit })
                 }
                 Err(error) if self.detail == Detail::Outcome && !matches!(error, OperationError::Failed(_)) => {
                     return Ok((KeyResult { outcome: Some(Err(error)), ..result }, Some(0)));
@@ -130,8 +136,8 @@ impl Evaluator<'_> {
         let kept = if edit.expiry == Expiry::Keep { key.expires_at() } else { None };
         // Native and HTTP clients, which get the full detail, can still read the losers.
         let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
-        let written =
-            self.write(&step.key, entry, Write { signed, last_writer_wins, ..Write::of(edit, kept, wall_ms)? }, changes)?;
+        let write = Write { signed, last_writer_wins, ..Write::of(edit, kept, self.env.expiry_limit, wall_ms)? };
+        let written = self.write(&step.key, entry, write, changes)?;
 
         if self.detail == Detail::Full {
             result.receipt = Some(self.receipt(&step.key, written, changes)?);
@@ -287,7 +293,8 @@ impl Evaluator<'_> {
     ) -> Result<Restored, RequestError> {
         let wall_ms = self.env.time.unix_ms();
         let first_dot = self.dot_at(changes.dots);
-        let (restored, delta) = restore(entry, packed, mode, Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms })?;
+        let stamp = Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms };
+        let (restored, delta) = restore(entry, packed, mode, stamp, self.env.expiry_limit)?;
 
         if let Some(delta) = delta {
             changes.dots += delta.live().len() as u32;

@@ -1,7 +1,6 @@
 //! The steps of single updates, with scripted answers.
 
 use super::*;
-use crate::limits::TTL_MS_MAX;
 use crate::vclock::{Contents, ExpiresAt, Outline};
 
 const NOW_MS: u64 = 5_000;
@@ -36,11 +35,10 @@ fn a_delete_counts_the_value_that_it_read_even_if_its_coordinator_lacks_it() {
 }
 
 #[test]
-fn a_time_beyond_the_longest_ttl_becomes_that_ttl() {
-    for (at_ms, expiry) in [(1, WriteExpiry::At(1)), (15_000, WriteExpiry::At(15_000)), (u64::MAX, WriteExpiry::After(TTL_MS_MAX))]
-    {
+fn a_put_keeps_its_absolute_time() {
+    for at_ms in [1, 15_000] {
         let put = start(Operation::Put("v".into(), Expiry::At(at_ms)), Isolation::Locked, Quorum::Default);
-        assert!(matches!(put.step(), Step::Write(write) if write.expiry == expiry), "{at_ms}");
+        assert!(matches!(put.step(), Step::Write(write) if write.expiry == WriteExpiry::At(at_ms)), "{at_ms}");
     }
 }
 

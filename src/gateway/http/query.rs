@@ -174,10 +174,10 @@ mod tests {
         }
         assert!(query("lww=yes").unwrap().flag("lww").is_err());
         assert!(!query("lww=false").unwrap().flag("lww").unwrap());
-        for ttl in ["0", "", "-1", "1s", "99999999999999999999", "3153600001"] {
+        for ttl in ["0", "", "-1", "1s", "99999999999999999999", "252288000001"] {
             assert!(query(&format!("ttl={ttl}")).unwrap().expiry().is_err(), "{ttl}");
         }
-        assert!(query("ttl=3153600000").unwrap().expiry().is_ok());
+        assert!(query("ttl=252288000000").unwrap().expiry().is_ok());
         assert!(query("deadline=60001").unwrap().deadline_ms().is_err());
     }
 }

@@ -18,6 +18,7 @@ mod tests;
 
 use super::{Now, PeerConfig};
 use crate::membership::{Phase, Topology};
+use crate::message::expiry_limit::ExpiryLimit;
 use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
@@ -116,6 +117,11 @@ impl Cluster {
     #[inline]
     pub fn allows_eviction(&self) -> bool {
         self.topology.as_ref().is_some_and(|topology| topology.config().has_lives())
+    }
+
+    #[inline]
+    pub fn expiry_limit(&self) -> ExpiryLimit {
+        ExpiryLimit::of_protocol(self.topology().map(|topology| topology.config().protocol))
     }
 
     pub fn phase(&self) -> Option<Phase> {

@@ -457,6 +457,7 @@ impl Rounds {
         let now_ms = cx.now.monotonic_ms;
         let env = Environment {
             time,
+            expiry_limit: cx.cluster.expiry_limit(),
             clock: cx.clock,
             signing_keys: cx.cluster.signing_keys(),
             coordinator: Attempt { member: store.member(), start: store.generation() },

@@ -52,7 +52,7 @@ impl Sink for Survey {
             if entry.has_expired(batch.source_ms) {
                 self.expired += 1;
             } else {
-                self.add(entry, batch.source_ms);
+                self.add(entry);
             }
         }
         Ok(())
@@ -69,9 +69,9 @@ impl Survey {
         }
     }
 
-    fn add(&mut self, entry: Entry, now_ms: u64) {
+    fn add(&mut self, entry: Entry) {
         let key = KeyName::of(&entry);
-        match sharded_port_record(&entry, now_ms) {
+        match sharded_port_record(&entry) {
             Ok(record) => {
                 let expiry_bytes = if entry.expiry_ms.is_some() { INDEX_EXPIRY_BYTES } else { 0 };
                 self.sharded_port.memory_bytes += (INDEX_BYTES_PER_KEY + record.key.len() + expiry_bytes) as u64;

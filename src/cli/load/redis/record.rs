@@ -4,7 +4,7 @@ use super::KeyName;
 use crate::cli::load_input::{Content, Record};
 use crate::cli::load_lines::{check_key, push_string};
 use crate::cli::output::key_label;
-use crate::limits::{PATH_BYTES_MAX, RESP_COMMAND_BYTES_MAX, SERIAL_KEY_BYTES_MAX, TTL_MS_MAX};
+use crate::limits::{PATH_BYTES_MAX, RESP_COMMAND_BYTES_MAX, SERIAL_KEY_BYTES_MAX};
 use crate::message::{Body, DatabaseId, is_reserved_name};
 use crate::ops::replace::{check_set, leaves_of_long_text};
 use crate::rdb::{Contents, Entry, Unsupported};
@@ -14,8 +14,6 @@ use crate::vclock::{Path, element_text};
 use crate::wire::escaped;
 use bytes::Bytes;
 
-/// The start of 2120, for expiries beyond the longest TTL. It is fixed so that `--verify` finds it again.
-pub(super) const DISTANT_EXPIRY_MS: u64 = 4_733_510_400_000;
 const EXCEEDS_LIMITS: &str = "the value or one of its members is too large for the sharded port";
 
 impl KeyName {
@@ -50,7 +48,7 @@ impl KeyName {
     }
 }
 
-pub(super) fn sharded_port_record(entry: &Entry, wall_ms: u64) -> Result<Record, String> {
+pub(super) fn sharded_port_record(entry: &Entry) -> Result<Record, String> {
     let key = KeyName::of(entry).sharded_port_key()?;
     let content = match &entry.contents {
         Ok(Contents::String(bytes)) if bytes.len() > RESP_COMMAND_BYTES_MAX => Err(string_too_long()),
@@ -60,9 +58,7 @@ pub(super) fn sharded_port_record(entry: &Entry, wall_ms: u64) -> Result<Record,
         Err(unsupported) => Err(unsupported.to_string()),
     }?;
 
-    let expiry_ms =
-        entry.expiry_ms.map_or(0, |at_ms| if at_ms > wall_ms.saturating_add(TTL_MS_MAX) { DISTANT_EXPIRY_MS } else { at_ms });
-    Ok(Record { line: 0, key, content, expiry_ms })
+    Ok(Record { line: 0, key, content, expiry_ms: entry.expiry_ms.unwrap_or(0) })
 }
 
 pub(super) fn serial_item(entry: Entry) -> Result<(DatabaseId, Item), String> {

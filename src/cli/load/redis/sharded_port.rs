@@ -1,7 +1,7 @@
 //! Writes, compares and lists the keys of the sharded port.
 
 use super::destination::compare_expiries;
-use super::record::{DISTANT_EXPIRY_MS, sharded_port_record};
+use super::record::sharded_port_record;
 use super::summary::Summary;
 use super::{Exit, KeyName};
 use crate::auth::BucketKey;
@@ -34,25 +34,26 @@ enum Update {
     Delete(Bytes),
 }
 
-/// The records of the keys that fit.
-fn convert(entries: Vec<Entry>, now_ms: u64, summary: &mut Summary) -> Vec<(KeyName, Record)> {
-    let mut records = Vec::with_capacity(entries.len());
-    for entry in entries {
-        match sharded_port_record(&entry, now_ms) {
-            Ok(record) => {
-                summary.shortened_expiries += u64::from(record.expiry_ms == DISTANT_EXPIRY_MS);
-                records.push((KeyName::of(&entry), record));
-            }
-            Err(reason) => summary.unsupported.add(&KeyName::of(&entry), &reason),
-        }
-    }
-    records
-}
-
 impl ShardedPort {
+    /// The records of the keys that fit.
+    fn convert(&self, entries: Vec<Entry>, summary: &mut Summary) -> Vec<(KeyName, Record)> {
+        let now_ms = self.clock.earliest_ms();
+        let mut records = Vec::with_capacity(entries.len());
+        for entry in entries {
+            match sharded_port_record(&entry) {
+                Ok(record) => {
+                    let expiry_ms = self.compatibility.expiry_limit().shorten_time(record.expiry_ms, now_ms);
+                    summary.shortened_expiries += u64::from(expiry_ms < record.expiry_ms);
+                    records.push((KeyName::of(&entry), Record { expiry_ms, ..record }));
+                }
+                Err(reason) => summary.unsupported.add(&KeyName::of(&entry), &reason),
+            }
+        }
+        records
+    }
+
     pub async fn write(&self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
-        let puts =
-            convert(entries, self.clock.earliest_ms(), summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
+        let puts = self.convert(entries, summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
         let deletes = missing.into_iter().filter_map(|name| name.sharded_port_key().ok().map(|key| (name, Update::Delete(key))));
 
         let send = async |(name, update): (KeyName, Update)| {
@@ -87,8 +88,7 @@ impl ShardedPort {
             let result = verify::compare(&self.client, self.r, &record.key, "", &verify::expected_value(&record.content)).await;
             (name, record, result)
         };
-        let mut results =
-            stream::iter(convert(entries, self.clock.earliest_ms(), summary)).map(read).buffer_unordered(self.in_flight);
+        let mut results = stream::iter(self.convert(entries, summary)).map(read).buffer_unordered(self.in_flight);
 
         let expiry = |at_ms: u64| (at_ms != 0).then_some(at_ms);
         while let Some((name, record, result)) = results.next().await {

@@ -125,7 +125,7 @@ impl Summary {
         let mut notes = [notes, &self.notes].concat();
         if self.shortened_expiries > 0 {
             notes.push(format!(
-                "{} with over 100 years to live will expire in 2120 instead",
+                "{} with too distant an expiry will expire in the year 9999, or in 2120 if the cluster is not upgraded yet",
                 plural(self.shortened_expiries, "key")
             ));
         }

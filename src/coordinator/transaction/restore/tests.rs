@@ -22,7 +22,8 @@ impl Key {
         self.writes += 1;
         // Later writes get lower dots, as they may from another proposer.
         let first_dot = Dot { actor: Actor(1_000 - self.writes), counter: 1 };
-        let (restored, delta) = restore(&self.entry, &snapshot.encode(), mode, Stamp { first_dot, time, wall_ms })?;
+        let stamp = Stamp { first_dot, time, wall_ms };
+        let (restored, delta) = restore(&self.entry, &snapshot.encode(), mode, stamp, ExpiryLimit::Millennia)?;
         assert_eq!(delta.is_some(), matches!(restored, Restored::Created | Restored::Replaced));
         self.entry.merge(delta.unwrap_or_default());
         Ok(restored)

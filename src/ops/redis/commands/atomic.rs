@@ -41,9 +41,7 @@ pub(crate) fn getdel(_: &[Bytes]) -> Result<Operation, Response> {
 pub(crate) async fn getex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     match GetexOptions::parse(&args[2..])?.expiry {
         None => get(db, args).await,
-        Some(Ok(expiry)) => {
-            db.run(&args[1], exchange(Some(Condition::Present), Action::Expire(expiry.clamped(db.wall_ms())))).await
-        }
+        Some(Ok(expiry)) => db.run(&args[1], exchange(Some(Condition::Present), Action::Expire(expiry))).await,
         Some(Err(invalid)) => {
             let found = db.get_string(&args[1]).await?;
             found.map_or(Ok(Response::Null), |_| Err(invalid))

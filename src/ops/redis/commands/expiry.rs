@@ -1,6 +1,5 @@
 //! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
-use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Expiry};
 use crate::ops::redis::arguments::parse_integer;
@@ -11,6 +10,8 @@ use crate::ops::redis::response::{CommandResult, Response};
 use bytes::Bytes;
 
 pub(crate) const WRONG_CLOCK: &str = "this peer cannot tell the time. Correct its clock, or use another peer";
+/// Redis refuses a TTL whose sum with the current time overflows. Parsing has no clock, so this leaves room for any until 2109.
+pub(super) const REDIS_TTL_MS_MAX: u64 = i64::MAX.unsigned_abs() - (1 << 42);
 
 /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
@@ -21,13 +22,10 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
 
     if unit.ends_with(b"AT") {
         Ok(Expiry::At(ms))
-    } else if ms <= TTL_MS_MAX {
+    } else if ms <= REDIS_TTL_MS_MAX {
         Ok(Expiry::After(ms))
-    } else if ms > i64::MAX.unsigned_abs() - TTL_MS_MAX {
-        // Redis's sum of the TTL and the current time overflows.
-        Err(invalid(command))
     } else {
-        Err(Response::error(format!("invalid expire time in '{command}' command")))
+        Err(invalid(command))
     }
 }
 
@@ -59,9 +57,8 @@ fn expire_after(args: &[Bytes], unit_ms: i64, command: &str) -> Result<Operation
     let options = ExpireOptions::parse(&args[3..])?;
     Ok(match parse_ms(&args[2], unit_ms, command)? {
         0 => options.in_the_past(),
-        // Redis adds the current time, and refuses a sum that overflows.
-        ttl_ms if ttl_ms > i64::MAX.unsigned_abs() - TTL_MS_MAX => return Err(invalid(command)),
-        ttl_ms if options.is_plain(ttl_ms) => Operation::ExpireAfter(ttl_ms),
+        ttl_ms if ttl_ms > REDIS_TTL_MS_MAX => return Err(invalid(command)),
+        ttl_ms if options.is_empty() => Operation::ExpireAfter(ttl_ms),
         ttl_ms => options.conditional(Expiry::After(ttl_ms)),
     })
 }
@@ -70,7 +67,7 @@ fn expire_at(args: &[Bytes], unit_ms: i64, command: &str, wall_ms: u64) -> Resul
     let options = ExpireOptions::parse(&args[3..])?;
     Ok(match parse_ms(&args[2], unit_ms, command)? {
         0 => options.in_the_past(),
-        at_ms if options.is_plain(at_ms.saturating_sub(wall_ms)) => Operation::ExpireAt { at_ms, is_past: at_ms <= wall_ms },
+        at_ms if options.is_empty() => Operation::ExpireAt { at_ms, is_past: at_ms <= wall_ms },
         at_ms => options.conditional(Expiry::At(at_ms)),
     })
 }
@@ -112,21 +109,19 @@ impl ExpireOptions {
         Ok(options)
     }
 
-    /// A transaction refuses too long a TTL only if the key exists. A plain write could also be combined with a later one, and
-    /// succeed.
-    fn is_plain(&self, ttl_ms: u64) -> bool {
-        *self == ExpireOptions::default() && ttl_ms <= TTL_MS_MAX
+    fn is_empty(&self) -> bool {
+        *self == ExpireOptions::default()
     }
 
     /// A time that has passed on every peer's clock deletes the key, as in Redis.
     fn in_the_past(&self) -> Operation {
-        if self.is_plain(0) { Operation::Delete } else { self.conditional(Expiry::At(1)) }
+        if self.is_empty() { Operation::Delete } else { self.conditional(Expiry::At(1)) }
     }
 
     /// The operation that sets an expiry under these options. Each of its conditions is false for a missing key.
     fn conditional(&self, new: Expiry) -> Operation {
         let conditions = [
-            (*self == ExpireOptions::default()).then_some(Condition::Present),
+            self.is_empty().then_some(Condition::Present),
             self.nx.then_some(Condition::Persistent),
             self.xx.then_some(Condition::ExpiresBefore(Expiry::Never)),
             self.gt.then_some(Condition::ExpiresBefore(new)),
@@ -204,7 +199,8 @@ mod tests {
     fn expiry_times_must_be_positive_and_in_range() {
         assert_eq!(parse_expiry(b"EX", b"2", "set"), Ok(Expiry::After(2_000)));
         assert_eq!(parse_expiry(b"PXAT", b"2", "set"), Ok(Expiry::At(2)));
-        for (unit, time) in [(&b"EX"[..], "0"), (b"PX", "-1"), (b"EX", "9223372036854775807"), (b"EX", "3153600001"), (b"PX", "x")]
+        for (unit, time) in
+            [(&b"EX"[..], "0"), (b"PX", "-1"), (b"EX", "9223372036854775807"), (b"EX", "9223372036854775"), (b"PX", "x")]
         {
             assert!(parse_expiry(unit, time.as_bytes(), "set").is_err(), "{time}");
         }

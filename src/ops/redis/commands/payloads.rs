@@ -1,6 +1,7 @@
 //! DUMP and RESTORE, with the payloads of Redis.
 
-use crate::limits::{RESP_COMMAND_BYTES_MAX, TTL_MS_MAX};
+use super::expiry::REDIS_TTL_MS_MAX;
+use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::Expiry;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
@@ -38,7 +39,7 @@ pub(crate) async fn restore(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
         ..0 => return Err(Response::invalid("Invalid TTL value, must be >= 0")),
         0 => Expiry::Never,
         at_ms if is_absolute => Expiry::At(at_ms.unsigned_abs()),
-        ttl_ms => Expiry::After(ttl_ms.unsigned_abs().min(TTL_MS_MAX)),
+        ttl_ms => Expiry::After(ttl_ms.unsigned_abs().min(REDIS_TTL_MS_MAX)),
     };
 
     if db.restore(&args[1], decode(db, &args[3]).await?, expiry, may_replace).await? {

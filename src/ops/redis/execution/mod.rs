@@ -17,6 +17,7 @@ pub(super) mod database;
 pub(super) mod document_limits;
 pub(super) mod documents;
 pub(super) mod events;
+mod expiry;
 pub(super) mod failures;
 pub(super) mod flush;
 pub(super) mod keys;

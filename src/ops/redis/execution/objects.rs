@@ -41,7 +41,7 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
     }
 
     let conditional = operation.to_conditional().expect("any other large operation is on the whole key");
-    let mut step = conditional.to_step(key, db.wall_ms());
+    let mut step = conditional.to_step(key);
     if !conditional.needs_string {
         return Ok(conditional.returns.outcome(write(db, step).await?.is_met).into());
     }

@@ -22,7 +22,7 @@ const MEMBER_BYTES: usize = 64;
 
 pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation: Operation) -> CommandResult {
     if let Some(conditional) = operation.to_conditional().filter(|conditional| !conditional.needs_string) {
-        let applied = db.apply(conditional.to_step(key, db.wall_ms())).await?;
+        let applied = db.apply(conditional.to_step(key)).await?;
         return Ok(conditional.returns.outcome(applied.is_met).into());
     }
 

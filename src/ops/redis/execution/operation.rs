@@ -13,11 +13,12 @@ use bytes::Bytes;
 
 impl<B: RedisBackend> Database<B> {
     /// Runs an operation in the order of the key's writes, and returns its command's reply.
-    pub(crate) async fn run(&self, key: &Bytes, operation: Operation) -> CommandResult {
+    pub(crate) async fn run(&self, key: &Bytes, mut operation: Operation) -> CommandResult {
         if let Some(mut workspace) = self.workspace() {
             return workspace.run(key, &operation);
         }
         document_limits::check(&operation)?;
+        self.limit_expiry(&mut operation);
 
         // The rare branches are boxed, so that the future of a plain write stays small.
         if objects::is_large(&operation) {

@@ -54,7 +54,6 @@ impl<B: RedisBackend> Database<B> {
         expiry: Expiry,
         may_replace: bool,
     ) -> Result<bool, Response> {
-        let expiry = expiry.clamped(self.wall_ms());
         if let Some(mut workspace) = self.workspace() {
             let mut changes = contents.into_changes().map_err(|unsupported| Response::error(unsupported.to_string()))?;
             if !may_replace && workspace.item(key).is_some() {

@@ -134,8 +134,7 @@ impl<B: RedisBackend> Database<B> {
             return self.run(key, create(value).into()).await;
         }
 
-        let wall_ms = self.wall_ms();
-        let steps = pairs.into_iter().map(|(key, value)| create(value).to_step(key, wall_ms));
+        let steps = pairs.into_iter().map(|(key, value)| create(value).to_step(key));
         let outcome = self.transact(TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values)).await?;
         Ok(Response::Integer(outcome.succeeded().into()))
     }

@@ -47,8 +47,9 @@ impl Plain {
             PlainForm::Get(read_as) => db.batches_read(&args[1]).then(|| Plain::Get(take(&mut args[1]), read_as)),
             PlainForm::Update(_) if !db.batches_write(&args[1]) => None,
             PlainForm::Update(parse) => {
-                let operation = parse(args).ok().filter(|operation| operation.is_plain() && !objects::is_large(operation))?;
+                let mut operation = parse(args).ok().filter(|operation| operation.is_plain() && !objects::is_large(operation))?;
                 document_limits::check(&operation).ok()?;
+                db.limit_expiry(&mut operation);
                 Some(Plain::Update(KeyUpdate { key: take(&mut args[1]), operation }))
             }
         }

@@ -234,3 +234,14 @@ fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
         assert_eq!(entry.live().len(), versions_left, "{content_type}");
     }
 }
+
+#[test]
+fn a_ttl_of_centuries_waits_for_the_upgrade_of_the_cluster() {
+    let ttl_ms = 9_999_999_999_000;
+    assert_eq!(failed(TestCluster::new(3).request(0, put_with_ttl("k", "1", ttl_ms))).kind, FailureKind::BadRequest);
+
+    let mut cluster = TestCluster::upgraded(3);
+    let expiry_ms = cluster.now.wall_ms + ttl_ms;
+    written(cluster.request(0, put_with_ttl("k", "1", ttl_ms)));
+    assert_eq!(cluster.found(1, "k").expiry_ms, expiry_ms);
+}
