@@ -34,3 +34,22 @@ impl Runtime for SystemRuntime {
 pub(crate) fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
+
+/// The processor time of all threads of this process.
+pub(crate) struct CpuTime {
+    pub user_seconds: f64,
+    pub system_seconds: f64,
+}
+
+impl CpuTime {
+    /// `None` on systems without `/proc`.
+    pub fn of_process() -> Option<CpuTime> {
+        let text = std::fs::read_to_string("/proc/self/stat").ok()?;
+        // The parenthesised command name may contain spaces. User and system time are the 12th and 13th fields after it, in
+        // hundredths of a second.
+        let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
+        let user_seconds = fields.next()?.parse::<f64>().ok()? / 100.0;
+        let system_seconds = fields.next()?.parse::<f64>().ok()? / 100.0;
+        Some(CpuTime { user_seconds, system_seconds })
+    }
+}

@@ -484,6 +484,11 @@ impl Peer {
         self.replica.store_mut().take_costly_key()
     }
 
+    /// The number of expired keys that this peer has reclaimed from its replicas since its start.
+    pub(crate) fn expired_keys(&self) -> u64 {
+        self.replica.expiry.expired_keys
+    }
+
     /// The underlying store, for the simulator's checkers.
     pub fn store(&self) -> &Store {
         self.replica.store()

@@ -129,6 +129,8 @@ pub struct Usage {
     pub expiring_keys: u64,
     /// True if the peer syncs each write before it acknowledges it.
     pub(crate) syncs_writes: bool,
+    /// See `Peer::expired_keys`.
+    pub(crate) expired_keys: u64,
     /// See `Peer::evicted_keys`.
     pub(crate) evicted_keys: Option<u64>,
     pub(crate) databases: [DatabaseSize; DatabaseId::COUNT],

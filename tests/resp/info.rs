@@ -1,6 +1,6 @@
 //! The INFO fields that monitoring tools read.
 
-use super::{assert_replies, info_number, serial};
+use super::{assert_replies, info_number, last_reply, serial};
 use crate::harness::process::run;
 use crate::harness::{Cluster, Frontend, assert_contains, tools, until};
 use crate::resp_client::Redis;
@@ -70,4 +70,37 @@ async fn the_serial_port_counts_each_hit_and_miss_once() {
         assert_eq!(info_number(&mut redis, "keyspace_hits").await - earlier_hits, hits, "{commands}");
         assert_eq!(info_number(&mut redis, "keyspace_misses").await - earlier_misses, misses, "{commands}");
     }
+}
+
+#[tokio::test]
+async fn both_ports_report_what_the_prometheus_exporter_reads() {
+    let cluster = serial::start("resp-info-exporter", 1, &["--resp-allow", "scripts"]).await;
+    for frontend in [Frontend::Resp, Frontend::Serial] {
+        let mut redis = Redis::connect(cluster.peers[0].address_of(frontend)).await;
+        for commands in [
+            "LATENCY LATEST; LATENCY HISTOGRAM; SET a v; GET; SADD a m; EVAL return{err=ARGV[1]} 0 LOCKED",
+            "MULTI; GET a; GET {a}x; SADD a m; GETSET a w; EXEC",
+            "EVAL return(redis.call('GET',KEYS[1])) 1 a; RENAME a {a}b",
+        ] {
+            last_reply(&mut redis, commands).await;
+        }
+
+        let info = redis.call("INFO").await;
+        assert_contains(&info, &["keyspace_hits:3\r", "keyspace_misses:1\r", "expired_keys:0\r", "total_error_replies:4\r"]);
+        assert_contains(&info, &["# Errorstats\r\nerrorstat_ERR:count=1\r", "_LOCKED:count=1\r", "_WRONGTYPE:count=2\r"]);
+        if cfg!(target_os = "linux") {
+            assert_contains(&info, &["# CPU\r\nused_cpu_sys:", "used_cpu_user:"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_serial_port_counts_keys_that_expire_whether_or_not_they_are_read() {
+    let cluster = serial::start("resp-info-expired", 1, &[]).await;
+    let mut redis = serial::connect(&cluster, 0).await;
+    last_reply(&mut redis, "SET deleted v EX 1000; DEL deleted; SET read v PX 1; SET unread v PX 1").await;
+
+    until("a key has expired", async || (redis.call("GET read").await == "nil").then_some(())).await;
+    until("both are deleted", async || redis.call("INFO keyspace").await.contains("db0:keys=0,").then_some(())).await;
+    assert_eq!(info_number(&mut redis, "expired_keys").await, 2);
 }

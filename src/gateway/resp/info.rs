@@ -7,6 +7,7 @@ use crate::gateway::json::quorum_text;
 use crate::message::{DatabaseId, MemberStatus, Reply, Request};
 use crate::ops::redis::{Args, CommandResult, Quorums, Response};
 use crate::server::{Ability, LocalClient, Usage};
+use crate::system::CpuTime;
 use bytes::Bytes;
 use std::fmt::Display;
 use std::rc::Rc;
@@ -72,6 +73,7 @@ pub(super) async fn info(
     };
     if let Some(serial) = &shared.serial {
         let databases = serial.usage.databases();
+        usage.expired_keys = databases.iter().map(|database| database.expired_keys).sum();
         usage.evicted_keys = Some(databases.iter().map(|database| database.evicted_keys).sum());
         for (size, database) in usage.databases.iter_mut().zip(databases) {
             size.keys = database.keys as u64;
@@ -143,19 +145,33 @@ fn describe_process(
 }
 
 fn describe_activity(report: &mut Report<'_>, shared: &Shared, usage: &Usage) {
+    let errors = shared.stats.errors.counts();
+
     report.section("Stats");
     report.line("total_connections_received", shared.stats.connections.load(Relaxed));
     report.line("total_commands_processed", shared.stats.commands.load(Relaxed));
-    report.line("total_error_replies", shared.stats.errors.load(Relaxed));
+    report.line("total_error_replies", errors.values().sum::<u64>());
     report.line("keyspace_hits", shared.commands.reads.hits.load(Relaxed));
     report.line("keyspace_misses", shared.commands.reads.misses.load(Relaxed));
     report.line("client_output_buffer_limit_disconnections", shared.stats.slow_subscribers.load(Relaxed));
     report.line("conflicts_resolved", shared.commands.reads.resolved.load(Relaxed));
     report.line("conflicts_hidden_siblings", shared.commands.reads.hidden.load(Relaxed));
+    report.line("expired_keys", usage.expired_keys);
     report.line("evicted_keys", usage.evicted_keys.unwrap_or(0));
+
+    report.section("CPU");
+    if let Some(time) = CpuTime::of_process() {
+        report.line("used_cpu_sys", format!("{:.6}", time.system_seconds));
+        report.line("used_cpu_user", format!("{:.6}", time.user_seconds));
+    }
 
     report.section(COMMANDS);
     for (name, value) in shared.command_stats.lines() {
         report.line(&name, value);
+    }
+
+    report.section("Errorstats");
+    for (code, count) in errors {
+        report.line(&format!("errorstat_{code}"), format!("count={count}"));
     }
 }

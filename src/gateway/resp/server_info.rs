@@ -49,6 +49,20 @@ pub(super) fn role() -> Response {
     Response::Array(vec![Response::bulk("master"), Response::Integer(0), Response::Array(Vec::new())])
 }
 
+/// `LATENCY LATEST | HISTORY event | HISTOGRAM [command …] | RESET [event …]`, as Redis answers with its latency monitoring turned
+/// off. The Prometheus exporter asks in every scrape, so a refusal would show as a steady rate of errors.
+pub(super) fn latency(args: &Args) -> CommandResult {
+    match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
+        (b"LATEST", []) | (b"HISTORY", [_]) => Ok(Response::Array(Vec::new())),
+        (b"HISTOGRAM", _) => Ok(Response::Map(Vec::new())),
+        (b"RESET", _) => Ok(Response::Integer(0)),
+        _ => Err(Response::error(format!(
+            "unknown subcommand or wrong number of arguments for '{}'. For latencies, see SLOWLOG GET or `henge top`",
+            args[1].escape_ascii()
+        ))),
+    }
+}
+
 /// `TIME`.
 pub(super) fn time() -> Response {
     Response::time(wall_ms())

@@ -3,7 +3,7 @@
 
 use super::buffer::ChunkedBuffer;
 use super::encoding::{Protocol, put_length};
-use super::frontend::{Stats, add};
+use super::frontend::Stats;
 use crate::message::Failure;
 use crate::ops::redis::{ErrorCode, Response};
 use crate::server::{LocalClient, ObjectStream};
@@ -81,8 +81,9 @@ impl StreamedReply {
                     }
                 }
                 (Err(failure), Some(_)) => {
-                    add(&stats.errors, 1);
-                    unreadable(failure).write(self.protocol, out);
+                    let error = unreadable(failure);
+                    stats.errors.count(&error);
+                    error.write(self.protocol, out);
                     self.current = None;
                 }
                 (Err(failure), None) => return Poll::Ready(Err(failure)),

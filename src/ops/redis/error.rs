@@ -92,6 +92,12 @@ impl ErrorCode {
 }
 
 impl ErrorReply {
+    /// The code as the client sees it.
+    pub(crate) fn first_word(&self) -> &str {
+        let start: &str = if self.code == ErrorCode::Verbatim { &self.message } else { self.code.prefix() };
+        start.split_once(' ').map_or(start, |(word, _)| word)
+    }
+
     /// True if Redis would have failed in the same place, so that applications are prepared for the error.
     pub(crate) fn occurs_in_redis(&self) -> bool {
         use ErrorCode::{BusyGroup, BusyKey, Invalid, InvalidObject, NoGroup, NoScript, NotBusy, Verbatim, WrongType};

@@ -44,6 +44,8 @@ pub(in crate::peer) struct ExpirySweep {
     blocked: BTreeMap<PartitionId, u64>,
     /// Like `blocked`, as far as the running sweep has come.
     still_blocked: BTreeMap<PartitionId, u64>,
+    /// The keys that sweeps have reclaimed entirely, not counting internal ones.
+    pub expired_keys: u64,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,7 @@ impl ExpirySweep {
             lagging: BTreeSet::new(),
             blocked: BTreeMap::new(),
             still_blocked: BTreeMap::new(),
+            expired_keys: 0,
         }
     }
 
@@ -220,9 +223,10 @@ impl Replica {
     /// Drops the key's versions that expired by `cutoff`.
     pub fn expire(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: Bytes, cutoff: CheckedTime) {
         let ready = self.check_ready(partition, &key);
-        if let Err(blocked) = ready.and_then(|()| Ok(self.store.expire(partition, &key, cutoff.unix_ms())?)) {
+        match ready.and_then(|()| Ok(self.store.reclaim_key(partition, &key, cutoff.unix_ms())?)) {
+            Ok(keys) => self.expiry.expired_keys += keys,
             // After a failure the expired version stays hidden, and a later sweep retries.
-            let _ = self.defer(cx, partition, Task::Expire(key, cutoff), blocked);
+            Err(blocked) => _ = self.defer(cx, partition, Task::Expire(key, cutoff), blocked),
         }
     }
 }

@@ -370,6 +370,7 @@ impl Driver {
             keys: store.keys(),
             expiring_keys: store.expiring_keys(),
             syncs_writes: store.sync_mode() == crate::message::SyncMode::Always,
+            expired_keys: self.peer.expired_keys(),
             evicted_keys: self.peer.evicted_keys(),
             databases: store.database_sizes(),
         }

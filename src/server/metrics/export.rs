@@ -16,6 +16,7 @@ use crate::server::access::Access;
 use crate::server::disk::DiskMetrics;
 use crate::server::names::DisplayNames;
 use crate::storage::Store;
+use crate::system::CpuTime;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
@@ -506,7 +507,8 @@ fn process() -> String {
     if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
         append("process_open_fds", "gauge", "Open file handles", "", descriptors.count() as f64);
     }
-    if let Some(seconds) = cpu_seconds() {
+    if let Some(time) = CpuTime::of_process() {
+        let seconds = time.user_seconds + time.system_seconds;
         append("process_cpu_seconds", "counter", "CPU time used by this process", "_total", seconds);
     }
     text
@@ -517,14 +519,4 @@ pub(in crate::server) fn resident_bytes() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0)
-}
-
-fn cpu_seconds() -> Option<f64> {
-    let text = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The parenthesised command name may contain spaces. User and system time are the 12th and 13th fields after it, in hundredths
-    // of a second.
-    let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let user = fields.next()?.parse::<f64>().ok()?;
-    let system = fields.next()?.parse::<f64>().ok()?;
-    Some((user + system) / 100.0)
 }

@@ -94,12 +94,20 @@ impl Store {
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
+        self.reclaim_key(partition, key, by_ms).map(drop)
+    }
+
+    /// Like [`Store::expire`]. Returns 1 if that drops the last value of a user's key, and otherwise 0.
+    pub(crate) fn reclaim_key(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<u64, StoreError> {
         if !self.is_key_due(partition, key, by_ms) {
-            return Ok(());
+            return Ok(0);
         }
+
+        let earlier_keys = self.index.partition(partition).user_keys();
+        let removed_keys = |store: &Store| earlier_keys.saturating_sub(store.index.partition(partition).user_keys());
         if let Some(gone) = self.expired_collection(partition, key, by_ms)? {
             self.put(partition, key, &self.read_context(partition, key), &gone, None);
-            return Ok(());
+            return Ok(removed_keys(self));
         }
 
         // A plain version's dot is in its slot, so it needs no disk read.
@@ -107,18 +115,19 @@ impl Store {
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
 
         let expiries = entry.expiries();
-        let is_all_gone = is_plain || entry.has_only_key_expiries();
+        let was_emptied = entry.has_only_key_expiries();
+        let is_all_gone = is_plain || was_emptied;
         let is_gone = |version: &&Version| is_all_gone || expiries.obsolete_at(entry.live(), version).has_passed(by_ms);
         let mut gone: DotSet = entry.live().iter().filter(is_gone).map(|version| version.dot).collect();
         mutant!(ExpireAll, gone = entry.live().iter().map(|version| version.dot).collect());
         if gone.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
 
         let (mut kept, context) = entry.split();
         kept.retain(|version| !gone.contains(version.dot));
         self.put(partition, key, &Entry::of(kept, context), &gone, None);
-        Ok(())
+        Ok(if was_emptied { 0 } else { removed_keys(self) })
     }
 
     /// The dots of a collection, if all of its versions may be reclaimed.

@@ -2,7 +2,6 @@
 
 use super::Connection;
 use crate::gateway::resp::encoding::Protocol;
-use crate::gateway::resp::frontend::add;
 use crate::gateway::resp::script_host::Output;
 use crate::gateway::resp::streamed::StreamedReply;
 use crate::ops::redis::Response;
@@ -71,10 +70,8 @@ impl Connection {
             self.watch.on_progress();
             self.scripts.on_reply();
             self.session.large_reads.on_reply();
+            self.count_errors(&response);
             self.unanswered.on_reply(&response, &self.session, &self.shared);
-            if let Response::Error(_) = response {
-                add(&self.shared.stats.errors, 1);
-            }
             if let Some(address) = self.shared.commands.serial_address.get() {
                 response.add_serial_address(address);
             }
@@ -95,6 +92,16 @@ impl Connection {
             }
             // The client may be blocked in a write until its earlier commands have run.
             self.blocked_since = None;
+        }
+    }
+
+    #[inline]
+    fn count_errors(&self, response: &Response) {
+        let errors = &self.shared.stats.errors;
+        match response {
+            Response::Error(_) => errors.count(response),
+            Response::Array(replies) if self.unanswered.is_exec_next() => replies.iter().for_each(|reply| errors.count(reply)),
+            _ => {}
         }
     }
 

@@ -151,6 +151,11 @@ impl Unanswered {
         self.streaks.push_back(self.next_streak(session));
     }
 
+    /// True if the next reply is that of an EXEC.
+    pub fn is_exec_next(&self) -> bool {
+        self.streaks.front().and_then(|oldest| oldest.command).is_some_and(Command::runs_block)
+    }
+
     pub fn end_batch(&mut self) {
         self.is_open = false;
     }

@@ -12,6 +12,7 @@
 use super::database::{Database, Mode};
 use super::staging::StagingArea;
 use super::watch::Watched;
+use super::workspace::Lookups;
 use crate::broken::mutant;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{
@@ -83,6 +84,15 @@ struct Staged<T> {
     output: T,
     writes: Vec<(Bytes, StepWrite)>,
     has_error: bool,
+    lookups: Lookups,
+}
+
+impl<T> Staged<T> {
+    /// Makes this run the one whose output the client gets.
+    fn finish(self, db: &Database<impl RedisBackend>) -> T {
+        db.listener.reads.record(self.lookups);
+        self.output
+    }
 }
 
 /// Runs one command on a copy of a part of its key, and commits its writes.
@@ -139,18 +149,18 @@ pub(crate) async fn run<B: RedisBackend, T>(
             return Err(NotRun::Tripped);
         }
 
-        let Staged { output, writes, has_error } = match stage(db, &snapshot, &program).await {
+        let mut staged = match stage(db, &snapshot, &program).await {
             Ok(staged) if !staged.writes.is_empty() => staged,
-            result if is_confirmed => return result.map(|staged| staged.output),
+            result if is_confirmed => return result.map(|staged| staged.finish(db)),
             // Without a write, no commit confirms that the snapshot is current, so read it again in a transaction.
             _ => continue,
         };
 
         // A command that failed on this value might succeed on another of the same type, so the value must be guarded.
-        let guards_types = may_guard_types && !has_error;
-        match commit(db, &snapshot, &sample, writes, guards_types).await {
+        let guards_types = may_guard_types && !staged.has_error;
+        match commit(db, &snapshot, &sample, std::mem::take(&mut staged.writes), guards_types).await {
             Ok(Some(found)) if found.iter().zip(&snapshot).all(|((_, now), (_, read))| now.previous_etag == read.previous_etag) => {
-                return Ok(output);
+                return Ok(staged.finish(db));
             }
             Ok(Some(found)) => {
                 let lost = |_| {
@@ -160,7 +170,7 @@ pub(crate) async fn run<B: RedisBackend, T>(
                     staging.mark_committed();
                     program(copy, staging).await
                 };
-                return Ok(stage(db, &found, &replay).await.map_err(lost)?.output);
+                return Ok(stage(db, &found, &replay).await.map_err(lost)?.finish(db));
             }
             Ok(None) if is_confirmed => Box::pin(db.lock_again()).await,
             Ok(None) => {}
@@ -211,7 +221,9 @@ async fn stage<B: RedisBackend, T>(
     let output = program(&Rc::new(db.in_mode(Mode::Staged(staging.clone()))), &staging).await;
     match staging.refusal() {
         Some(reason) => Err(NotRun::TooLarge(reason.clone())),
-        None => Ok(Staged { output, writes: staging.take_writes(), has_error: staging.has_error() }),
+        None => {
+            Ok(Staged { output, writes: staging.take_writes(), has_error: staging.has_error(), lookups: staging.lookups.get() })
+        }
     }
 }
 

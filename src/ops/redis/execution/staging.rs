@@ -1,5 +1,6 @@
 //! Replaces the backend while the commands of a block run on a copy of their keys, and records their writes.
 
+use super::workspace::Lookups;
 use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::evaluate::Evaluation;
@@ -43,6 +44,10 @@ pub(crate) struct StagingArea {
     read_bytes: Cell<usize>,
     /// The cost of the commands since the last turn of other tasks.
     turn_bytes: Cell<usize>,
+    /// The keyspace hits and misses. Commands may run on several copies, so only those of the last reach the statistics.
+    pub(super) lookups: Cell<Lookups>,
+    /// True if the current command only reads. The lookups of a command such as RENAME are neither hits nor misses.
+    pub(super) is_reading: Cell<bool>,
     has_error: Cell<bool>,
     is_committed: Cell<bool>,
     /// The local time at which the attempt began, in Unix milliseconds, or the last at which all its values were live.
@@ -63,6 +68,7 @@ pub(crate) struct Origin {
 pub(crate) struct StagedWrites {
     writes: Vec<(Bytes, StepWrite)>,
     refusal: Option<String>,
+    lookups: Lookups,
 }
 
 /// The number of writes and messages at some point.
@@ -71,6 +77,7 @@ pub(crate) struct Savepoint {
     /// The last of those writes, if a later one may be merged into it.
     last_put: Option<(Bytes, StepWrite)>,
     messages: usize,
+    lookups: Lookups,
 }
 
 impl Origin {
@@ -98,6 +105,8 @@ impl StagingArea {
             refusal: OnceCell::new(),
             read_bytes: Cell::new(0),
             turn_bytes: Cell::new(0),
+            lookups: Cell::default(),
+            is_reading: Cell::new(false),
             has_error: Cell::new(false),
             is_committed: Cell::new(false),
             wall_ms,
@@ -122,12 +131,13 @@ impl StagingArea {
     }
 
     pub(crate) fn take_effects(&self) -> StagedWrites {
-        StagedWrites { writes: self.writes.take(), refusal: self.refusal().cloned() }
+        StagedWrites { writes: self.writes.take(), refusal: self.refusal().cloned(), lookups: self.lookups.take() }
     }
 
     /// Takes over the effects of the staging area that was made from [`StagingArea::hand_over`].
     pub(crate) fn adopt(&self, effects: StagedWrites) {
         self.writes.replace(effects.writes);
+        self.lookups.set(effects.lookups);
         if let Some(reason) = effects.refusal {
             self.refuse(reason);
         }
@@ -140,12 +150,13 @@ impl StagingArea {
     pub(crate) fn savepoint(&self) -> Savepoint {
         let writes = self.writes.borrow();
         let last_put = writes.last().filter(|(_, write)| puts_string(write)).cloned();
-        Savepoint { writes: writes.len(), last_put, messages: self.messages.borrow().len() }
+        Savepoint { writes: writes.len(), last_put, messages: self.messages.borrow().len(), lookups: self.lookups.get() }
     }
 
     /// Undoes the writes since a savepoint, by replaying the earlier writes on a new copy. Rollbacks are too rare for an undo log.
     pub(crate) fn roll_back(&self, savepoint: Savepoint) {
         self.messages.borrow_mut().truncate(savepoint.messages);
+        self.lookups.set(savepoint.lookups);
 
         let mut writes = self.writes.borrow_mut();
         if writes.len() == savepoint.writes && savepoint.last_put.as_ref().is_none_or(|put| writes.last() == Some(put)) {
@@ -172,7 +183,9 @@ impl StagingArea {
     }
 
     /// Returns true if other tasks should run before a command on these keys.
-    pub(crate) fn begin_command<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> bool {
+    pub(crate) fn begin_command<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, may_write: bool) -> bool {
+        self.is_reading.set(!may_write);
+
         let is_due = self.turn_bytes.get() + self.read_bytes.take() >= TURN_BYTES;
         let earlier = if is_due { 0 } else { self.turn_bytes.get() };
 

@@ -31,6 +31,8 @@ pub(crate) struct Workspace {
     decoded_name: Vec<u8>,
     effects: Vec<Effect>,
     effect_bytes: usize,
+    /// The number of effects that delete an expired key.
+    expired_keys: u64,
     /// Earlier states, each with its number of effects. The first has none.
     checkpoints: Vec<(Dataset, usize)>,
     /// If set, the next pop is held under this id.
@@ -63,6 +65,12 @@ pub(crate) struct Lookups {
     pub(super) misses: u64,
 }
 
+impl Lookups {
+    pub(super) fn plus(self, is_hit: bool) -> Lookups {
+        Lookups { hits: self.hits + u64::from(is_hit), misses: self.misses + u64::from(!is_hit) }
+    }
+}
+
 /// The state of a workspace between two commands.
 #[derive(Clone, Copy)]
 pub(crate) struct Savepoint {
@@ -70,6 +78,7 @@ pub(crate) struct Savepoint {
     pub effect_bytes: usize,
     pub size: Size,
     messages: usize,
+    expired_keys: u64,
 }
 
 impl Workspace {
@@ -83,6 +92,7 @@ impl Workspace {
             decoded_name: Vec::new(),
             effects: Vec::new(),
             effect_bytes: 0,
+            expired_keys: 0,
             checkpoints,
             next_hold: None,
             hits: None,
@@ -112,6 +122,10 @@ impl Workspace {
 
     pub(crate) fn effect_bytes(&self) -> usize {
         self.effect_bytes
+    }
+
+    pub(crate) fn expired_keys(&self) -> u64 {
+        self.expired_keys
     }
 
     /// Ends the batch, and returns its record and the dataset after it.
@@ -284,6 +298,7 @@ impl Workspace {
     fn expire(&mut self, name: Bytes) {
         self.apply(Effect::Key(name.clone(), KeyChange::Delete));
         self.notify(Event::EXPIRED, &name);
+        self.expired_keys += 1;
     }
 
     /// Deletes a key to free its memory. The event of one that has expired already says so.
@@ -403,6 +418,7 @@ impl Workspace {
             effect_bytes: self.effect_bytes,
             size: self.dataset.size(),
             messages: self.outputs.messages.len(),
+            expired_keys: self.expired_keys,
         }
     }
 
@@ -411,6 +427,7 @@ impl Workspace {
         self.outputs.messages.truncate(savepoint.messages);
         self.effects.truncate(savepoint.effects);
         self.effect_bytes = savepoint.effect_bytes;
+        self.expired_keys = savepoint.expired_keys;
         self.checkpoints.retain(|(_, effects)| *effects <= savepoint.effects);
 
         let (checkpoint, applied) = self.checkpoints.last().expect("the first checkpoint precedes every savepoint");

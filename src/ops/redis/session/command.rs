@@ -132,6 +132,7 @@ pub enum Local {
     Echo,
     Hello,
     Info,
+    Latency,
     Ping,
     Psubscribe,
     Punsubscribe,

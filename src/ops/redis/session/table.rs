@@ -343,7 +343,7 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("json.type", Json, unsupported::JSON),
         command("keys", Generic, 2, Keys::None, Scan(run!(scan::keys)), "Returns all keys that match a pattern."),
         refuse("lastsave", unsupported::SERVER),
-        refuse("latency", unsupported::SERVER),
+        local("latency", Server, -2, Local::Latency, "Replies as Redis does with latency monitoring turned off."),
         refuse("lcs", unsupported::LCS),
         serial("lindex", Lists, 3, First, Read(on_workspace!(lists::lindex)), "Returns the element at an index."),
         serial("linsert", Lists, 5, First, Write(on_workspace!(lists::linsert)), "Inserts an element beside another."),

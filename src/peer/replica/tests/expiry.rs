@@ -197,6 +197,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
         // The TTL, and the period of a partition with 1,250 keys.
         run_timers(&mut cluster, 4_000);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![0], 0), "{value}");
+        assert_eq!(cluster.peer(0).expired_keys(), 10_000, "{value}");
         assert!(cluster.peer(0).store().trie_bytes() < bytes_before / 10);
     }
 }

@@ -163,7 +163,7 @@ impl Block {
             };
 
             // Staged commands on keys never wait, so without a yield they would starve the thread's other tasks.
-            if staging.begin_command(command.keys(args)) {
+            if staging.begin_command(command.keys(args), command.may_write()) {
                 copy.runtime().yield_now().await;
             }
             let reply = run(copy.clone(), args.clone()).await.unwrap_or_else(|error| staging.record_error(error));

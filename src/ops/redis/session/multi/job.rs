@@ -152,7 +152,7 @@ impl ScriptJob {
 
             let command = Command::<Detached>::of(args);
             if let Handler::Read(run) | Handler::Write(run) | Handler::Channel(run) = command.handler {
-                staging.begin_command(command.keys(args));
+                staging.begin_command(command.keys(args), command.may_write());
                 replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error))?;
                 continue;
             }

@@ -126,7 +126,7 @@ impl Invocation {
             return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
         }
 
-        staging.begin_command(command.keys(&args));
+        staging.begin_command(command.keys(&args), command.may_write());
         let result = Detached::complete(run(self.db.clone(), args));
         staging.refusal().map_or(Ok(result), |reason| Err(Abort::TooLarge(reason.clone())))
     }

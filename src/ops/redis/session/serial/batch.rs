@@ -65,6 +65,7 @@ pub(super) struct Results {
     /// The clients of the requests that have effects.
     pub writers: Vec<SharedRequester>,
     pub returned_pops: u64,
+    pub expired_keys: u64,
     /// The batch's position, if the next request of the queue has more jobs to return before it can be refused.
     pub deferred_refusal: Option<u64>,
     pub has_upkeep_left: bool,
@@ -172,6 +173,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         builder.make_record_unique();
+        builder.results.expired_keys = builder.workspace.borrow().expired_keys();
         let (record, dataset) = builder.workspace.borrow_mut().finish();
         Batch { record, dataset, results: builder.results }
     }

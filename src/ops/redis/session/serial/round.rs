@@ -199,6 +199,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.copy = Replay::at(head, batch.dataset.clone());
         self.confirmed_at = self.runtime().monotonic();
         self.returned_pops += batch.results.returned_pops;
+        self.expired_keys += batch.results.expired_keys;
         self.holds.prune(&self.copy);
         self.report_usage();
     }

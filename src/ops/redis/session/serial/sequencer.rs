@@ -71,6 +71,7 @@ pub(super) struct Sequencer<'a, B> {
     /// True if keys are to be deleted or holds to be ended, even if no request writes.
     pub needs_upkeep: bool,
     pub returned_pops: u64,
+    pub expired_keys: u64,
     /// Set by a failure. Until the next tick, only a new request starts a round.
     pub is_backing_off: bool,
     is_stopping: bool,
@@ -112,6 +113,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             damaged_snapshot: None,
             needs_upkeep: false,
             returned_pops: 0,
+            expired_keys: 0,
             is_backing_off: false,
             is_stopping: false,
         }
@@ -386,6 +388,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             evictable_bytes: if self.copy.position() == 0 { 0 } else { self.evictor.evictable_bytes() },
             awaited_total: self.evictor.awaited_total(),
             evicted_keys: self.evictor.evicted_keys,
+            expired_keys: self.expired_keys,
             blocked_clients: self.waiters.len(),
             held_pops: dataset.holds().len(),
             returned_pops: self.returned_pops,

@@ -30,6 +30,8 @@ pub(crate) struct DatabaseUsage {
     pub awaited_total: Option<usize>,
     /// The keys that this process has evicted.
     pub evicted_keys: u64,
+    /// The expired keys whose deletion this process has committed.
+    pub expired_keys: u64,
     pub blocked_clients: usize,
     pub held_pops: usize,
     /// The pops that this process has undone.
