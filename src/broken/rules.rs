@@ -789,6 +789,12 @@ rules! {
     PublishedBeforeCommit("published_before_commit", "ops", Gate),
     /// A pipelined message does not wait for the writes before it.
     MessageOvertakesWrite("message_overtakes_write", "ops", Gate),
+    /// A peer keeps its scripts when it learns of another peer's SCRIPT FLUSH.
+    ScriptFlushStaysLocal("script_flush_stays_local", "ops", Gate),
+    /// A script is cached although a flush has overtaken the answer that brings it.
+    FlushedScriptAdopted("flushed_script_adopted", "ops", Gate),
+    /// An inquiry waits until its timeout for a peer that sends no heartbeats.
+    InquiryAwaitsFrozenPeer("inquiry_awaits_frozen_peer", "ops", Gate),
     /// A collection's age is that of its newest member, even if another has just been removed.
     LifecycleAgesCollections("lifecycle_ages_collections", "ops", Gate),
     /// A lifecycle pass that only a dead peer knew of waits for the next day.

@@ -64,6 +64,8 @@ pub enum ChannelCall {
     CountReceivers(Vec<Bytes>),
     /// Like `CountReceivers`, without subscriptions to patterns.
     CountSubscribers(Vec<Bytes>),
+    /// Like `CountSubscribers`, for one channel and without the members whose heartbeats are late.
+    CountResponsive(Bytes),
     /// Returns the topics that have subscribers.
     ListTopics,
 }

@@ -1,17 +1,22 @@
-//! `CLIENT LIST` and `CLIENT KILL`, on the connections of this port of this peer.
+//! `CLIENT LIST` and `CLIENT KILL`. At the serial port they cover all linked peers, and at the sharded port only this one.
 
 use super::client_info::ClientInfo;
 use super::frontend::Shared;
 use crate::auth::Action;
-use crate::ops::redis::{CommandResult, Response, Step, parse_integer, syntax_error};
-use crate::server::Principal;
+use crate::limits::RESP_RESPONSE_BYTES_MAX;
+use crate::ops::redis::{Answer, Clients, KeyAccess, Question, Response, Step, parse_integer, syntax_error};
+use crate::server::LocalClient;
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// A condition of `CLIENT KILL`.
+/// Bounds the question to the other peers, in bytes.
+const FILTER_BYTES_MAX: usize = 64 << 10;
+
+/// A condition on connections.
 enum Filter<'a> {
-    Id(i64),
+    Ids(BTreeSet<i64>),
     Address(&'a [u8]),
     LocalAddress(&'a [u8]),
     User(&'a [u8]),
@@ -50,7 +55,7 @@ impl Filter<'_> {
             number.ok_or_else(|| Response::error(format!("{what} should be greater than 0")))
         };
         Ok(match &name.to_ascii_uppercase()[..] {
-            b"ID" => Filter::Id(positive("client-id")?),
+            b"ID" => Filter::Ids([positive("client-id")?].into()),
             b"ADDR" => Filter::Address(value),
             b"LADDR" => Filter::LocalAddress(value),
             b"USER" => Filter::User(value),
@@ -62,7 +67,7 @@ impl Filter<'_> {
 
     fn matches(&self, client: &ClientInfo) -> bool {
         match *self {
-            Filter::Id(id) => client.id == id,
+            Filter::Ids(ref ids) => ids.contains(&client.id),
             Filter::Address(address) => client.address.as_bytes() == address,
             Filter::LocalAddress(address) => client.local.as_bytes() == address,
             Filter::User(user) => client.details().user_name().as_bytes() == user,
@@ -73,56 +78,137 @@ impl Filter<'_> {
 }
 
 /// `CLIENT LIST [TYPE type | ID id …]`.
-pub(super) fn list(shared: &Shared, me: &ClientInfo, principal: &Principal, filter: &[Bytes]) -> CommandResult {
-    let clients = shared.clients().clone();
-    let ids: BTreeSet<i64> = match filter {
-        [] => clients.keys().copied().collect(),
-        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => {
-            let kind = Kind::parse(kind)?;
-            clients.values().filter(|client| Kind::of(client) == kind).map(|client| client.id).collect()
-        }
-        [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
-            ids.iter().map(|id| parse_integer(id)).collect::<Result<_, _>>().map_err(|_| Response::error("Invalid client ID"))?
-        }
-        _ => return Err(syntax_error()),
-    };
+pub(super) fn list(shared: &Arc<Shared>, client: &LocalClient, args: &[Bytes]) -> Result<Step, Response> {
+    parse_list_filters(args)?;
 
     // Other applications' addresses and client names are for admins only.
-    let is_admin = principal.may(Action::Supervise);
-    let user = me.details().user.clone();
-    let is_visible = |client: &&Arc<ClientInfo>| is_admin || client.details().user == user;
-    Ok(Response::Text(ids.iter().filter_map(|id| clients.get(id)).filter(is_visible).map(|client| client.line()).collect()))
+    let principal = client.principal();
+    let user = if principal.may(Action::Supervise) { None } else { Some(principal.name().to_string()) };
+    if shared.serial.is_none() {
+        return Ok(Step::Response(Response::Text(shared.list(user.as_deref(), args))));
+    }
+
+    let args = copy_filters(args)?;
+    let shared = shared.clone();
+    let client = client.clone();
+    let gather = async move {
+        let mut lines = shared.list(user.as_deref(), &args);
+        let visit = |answer: Answer| {
+            if let Answer::Clients(more) = answer {
+                lines.push_str(&more);
+            }
+            if lines.len() > RESP_RESPONSE_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        shared.commands.inquiries.ask(&client, Question::ListClients { user, args }, visit).await;
+
+        if lines.len() > RESP_RESPONSE_BYTES_MAX {
+            return Err(Response::error("the cluster has too many clients to list; select some with TYPE or ID"));
+        }
+        Ok(Response::Text(lines))
+    };
+    // As a barrier, a connection gathers one list at a time.
+    Ok(Step::Async(Box::pin(gather), KeyAccess::All { writes: false }))
 }
 
-/// `CLIENT KILL address`, and `CLIENT KILL filter value [filter value …]`.
-pub(super) fn kill(shared: &Shared, me: &ClientInfo, principal: &Principal, args: &[Bytes]) -> Result<Step, Response> {
-    principal.authorize(Action::Supervise)?;
-    let (filters, skips_me) = match args {
-        [address] => (vec![Filter::Address(address)], false),
-        _ => parse_filters(args)?,
-    };
+/// `CLIENT KILL address`, and `CLIENT KILL filter value [filter value …]`. Sets `is_leaving` if the caller is among the victims.
+pub(super) fn kill(
+    shared: &Arc<Shared>,
+    me: &Arc<ClientInfo>,
+    client: &LocalClient,
+    args: &[Bytes],
+    is_leaving: &mut bool,
+) -> Result<Step, Response> {
+    client.principal().authorize(Action::Supervise)?;
+    let question = Question::KillClients { args: copy_filters(args)? };
+    let (filters, skips_me) = parse_kill_filters(args)?;
 
-    let mut victims = Vec::from_iter(shared.clients().values().cloned());
-    victims.retain(|client| !(skips_me && client.id == me.id) && filters.iter().all(|filter| filter.matches(client)));
-    for victim in victims.iter().filter(|victim| victim.id != me.id) {
-        // It leaves the list before its task has noticed.
-        shared.clients().remove(&victim.id);
+    let kills_me = !skips_me && filters.iter().all(|filter| filter.matches(me));
+    *is_leaving |= kills_me;
+    let mut victims = matching(shared, &filters);
+    victims.retain(|victim| victim.id != me.id);
+    let mut count = close(shared, &victims) + usize::from(kills_me);
+
+    let is_by_address = args.len() == 1;
+    let shared = shared.clone();
+    let me = me.clone();
+    let client = client.clone();
+    let run = async move {
+        if shared.serial.is_some() {
+            let visit = |answer: Answer| {
+                if let Answer::Killed(more) = answer {
+                    count = count.saturating_add(more);
+                }
+                ControlFlow::Continue(())
+            };
+            shared.commands.inquiries.ask(&client, question, visit).await;
+        }
+
+        if count > 0 {
+            tracing::info!(count, by = %client.principal().name(), address = %me.address, "killed Redis clients");
+        }
+        match (is_by_address, count) {
+            (true, 0) => Err(Response::error("No such client")),
+            (true, _) => Ok(Response::OK),
+            (false, _) => Ok(Response::count(count)),
+        }
+    };
+    Ok(Step::Async(Box::pin(run), KeyAccess::All { writes: true }))
+}
+
+impl Clients for Shared {
+    fn list(&self, user: Option<&str>, args: &[Bytes]) -> String {
+        let Ok(filters) = parse_list_filters(args) else { return String::new() };
+        let is_visible = |client: &Arc<ClientInfo>| user.is_none_or(|user| client.details().user == user);
+        matching(self, &filters).into_iter().filter(is_visible).map(|client| client.line()).collect()
+    }
+
+    fn kill(&self, args: &[Bytes]) -> usize {
+        parse_kill_filters(args).map_or(0, |(filters, _)| close(self, &matching(self, &filters)))
+    }
+}
+
+/// This peer's connections that match all filters, in the order of their ids.
+fn matching(shared: &Shared, filters: &[Filter<'_>]) -> Vec<Arc<ClientInfo>> {
+    let mut clients = Vec::from_iter(shared.clients().values().cloned());
+    clients.retain(|client| filters.iter().all(|filter| filter.matches(client)));
+    clients
+}
+
+/// Returns the number of connections that were still open.
+fn close(shared: &Shared, victims: &[Arc<ClientInfo>]) -> usize {
+    let mut count = 0;
+    for victim in victims {
+        // A victim leaves the list before its task has noticed.
+        count += usize::from(shared.clients().remove(&victim.id).is_some());
         victim.kill();
     }
-    if !victims.is_empty() {
-        tracing::info!(count = victims.len(), by = %principal.name(), address = %me.address, "killed Redis clients");
-    }
+    count
+}
 
-    let reply = match args {
-        [_] if victims.is_empty() => return Err(Response::error("No such client")),
-        [_] => Response::OK,
-        _ => Response::count(victims.len()),
-    };
-    Ok(if victims.iter().any(|victim| victim.id == me.id) { Step::Close(reply) } else { Step::Response(reply) })
+fn copy_filters(args: &[Bytes]) -> Result<Vec<Bytes>, Response> {
+    if args.iter().map(Bytes::len).sum::<usize>() > FILTER_BYTES_MAX {
+        return Err(Response::error(format!("the filters of CLIENT must be at most {FILTER_BYTES_MAX} bytes")));
+    }
+    Ok(args.to_vec())
+}
+
+fn parse_list_filters(args: &[Bytes]) -> Result<Vec<Filter<'_>>, Response> {
+    match args {
+        [] => Ok(Vec::new()),
+        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => Ok(vec![Filter::Kind(Kind::parse(kind)?)]),
+        [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
+            let ids: Result<BTreeSet<i64>, _> = ids.iter().map(|id| parse_integer(id)).collect();
+            Ok(vec![Filter::Ids(ids.map_err(|_| Response::error("Invalid client ID"))?)])
+        }
+        _ => Err(syntax_error()),
+    }
 }
 
 /// Also returns whether the caller is spared.
-fn parse_filters(args: &[Bytes]) -> Result<(Vec<Filter<'_>>, bool), Response> {
+fn parse_kill_filters(args: &[Bytes]) -> Result<(Vec<Filter<'_>>, bool), Response> {
+    if let [address] = args {
+        return Ok((vec![Filter::Address(address)], false));
+    }
     let (pairs @ [_, ..], []) = args.as_chunks::<2>() else { return Err(syntax_error()) };
 
     let mut filters = Vec::new();

@@ -9,12 +9,17 @@ use crate::limits;
 use crate::ops::redis::{self, Policy};
 use crate::server::{LocalClient, Monitor};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore};
+
+/// A port counts its client ids from a random start, so they almost surely differ from those of other peers and earlier runs. They
+/// stay below 2^53, so that languages without integers keep them exact.
+const FIRST_CLIENT_IDS: Range<i64> = 1..(1 << 52);
 
 /// The state of all threads.
 pub(super) struct Shared {
@@ -47,7 +52,8 @@ pub(super) struct Shared {
     /// Notified repeatedly while a reply waits for any of those.
     pub(super) overdraft_wanted: Notify,
     last_http_warning: Mutex<Option<Instant>>,
-    last_client_id: AtomicI64,
+    pub(super) first_client_id: i64,
+    issued_client_ids: AtomicI64,
 }
 
 /// The state of one thread's connections.
@@ -99,7 +105,7 @@ impl Shared {
         sentinel: Sentinel,
         serial: Option<Arc<redis::SerialDatabases>>,
     ) -> Arc<Shared> {
-        let commands = Arc::new(redis::Global::new(rand::random(), client.monitor().scripts.clone()));
+        let commands = Arc::new(redis::Global::new(policy, rand::random(), client.monitor().scripts.clone()));
         let bytes_max = client.bytes_max();
         let budget = limits::UNSENT_BYTES_MAX.min(bytes_max);
         Arc::new(Shared {
@@ -122,7 +128,8 @@ impl Shared {
             value_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
             overdraft_wanted: Notify::new(),
             last_http_warning: Mutex::new(None),
-            last_client_id: AtomicI64::new(0),
+            first_client_id: rand::random_range(FIRST_CLIENT_IDS),
+            issued_client_ids: AtomicI64::new(0),
         })
     }
 
@@ -131,9 +138,9 @@ impl Shared {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Allocates a client id, from 1.
+    /// Allocates a client id.
     pub(super) fn next_client_id(&self) -> i64 {
-        self.last_client_id.fetch_add(1, Relaxed) + 1
+        self.first_client_id + self.issued_client_ids.fetch_add(1, Relaxed)
     }
 
     /// Bytes buffered by all connections.

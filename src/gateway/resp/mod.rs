@@ -18,6 +18,7 @@ mod frontend;
 mod info;
 mod inline;
 mod input;
+mod inquiries;
 mod large_reads;
 mod script_host;
 mod script_pool;
@@ -115,6 +116,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
 
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
         let global = shared.commands.clone();
+        let inquiries = inquiries::serve(shared.clone(), client.clone(), policy.clone());
         let serial_policy = policy.clone();
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
 
@@ -144,6 +146,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
             tokio::select! {
                 () = serving => {}
                 never = monitor => match never {},
+                never = inquiries => match never {},
             }
         })
     })

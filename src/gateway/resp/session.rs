@@ -33,6 +33,8 @@ pub(super) struct Session {
     last_command: Cell<&'static str>,
     pub(super) protocol: Protocol,
     is_authenticated: bool,
+    /// True once the client has killed its own connection, which closes after the reply.
+    pub(super) is_leaving: bool,
     /// The name under which the monitor counts new commands.
     pub(super) token: Rc<str>,
     pub(super) large_reads: Arc<LargeReads>,
@@ -71,8 +73,12 @@ impl Connection for Session {
         let result = match command {
             Local::Auth => self.auth(&args),
             Local::Client if args[1].eq_ignore_ascii_case(b"KILL") => {
-                let principal = self.local_client().principal();
-                return clients::kill(&self.thread.shared, &self.info, principal, &args[2..]).unwrap_or_else(Step::Response);
+                return clients::kill(&self.thread.shared, &self.info, self.commands.backend(), &args[2..], &mut self.is_leaving)
+                    .unwrap_or_else(Step::Response);
+            }
+            Local::Client if args[1].eq_ignore_ascii_case(b"LIST") => {
+                self.record_activity();
+                return clients::list(&self.thread.shared, self.local_client(), &args[2..]).unwrap_or_else(Step::Response);
             }
             Local::Client => {
                 let result = self.client(&args);
@@ -150,6 +156,7 @@ impl Session {
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
+            is_leaving: false,
             token: Rc::default(),
             large_reads,
             since: Instant::now(),
@@ -158,7 +165,7 @@ impl Session {
         if let Some(databases) = &thread.shared.serial {
             session.commands.set_serial_databases(databases.clone());
             // The memory limit covers all databases, also those that no client selects.
-            if session.info.id == 1 {
+            if session.info.id == thread.shared.first_client_id {
                 databases.refresh();
             }
         }
@@ -370,7 +377,6 @@ impl Session {
                 Ok(Response::OK)
             }
             (b"INFO", []) => Ok(Response::Text(info.line())),
-            (b"LIST", filter) => clients::list(&self.thread.shared, info, self.local_client().principal(), filter),
             (b"NO-EVICT" | b"NO-TOUCH", [switch]) if is_switch(switch) => Ok(Response::OK),
             (b"REPLY", [mode]) if mode.eq_ignore_ascii_case(b"ON") => Ok(Response::OK),
             (b"TRACKING", [switch, ..]) if switch.eq_ignore_ascii_case(b"OFF") => Ok(Response::OK),

@@ -2,7 +2,7 @@
 //!
 //! There are four layers. Each imports only those before it, which `tests/layers.rs` checks:
 //!
-//! 1. The files of this directory: arguments, responses and the backend.
+//! 1. The files of this directory: arguments, responses, the backend, and inquiries of other peers.
 //! 2. `execution`: a `Database` reads keys and commits operations. Only its methods differ between the two ports.
 //! 3. `commands`: one function for each command.
 //! 4. `session`: the command table, a connection's queue, blocks and scripts, and the serial databases.
@@ -13,6 +13,7 @@ mod backend;
 mod error;
 mod feature;
 pub mod glob;
+mod inquiry;
 pub mod json_path;
 mod receipt;
 mod reply_budget;
@@ -38,10 +39,14 @@ pub use execution::listener::Policy;
 pub use execution::quorums::Quorums;
 pub(crate) use execution::values::{SHARDED_VALUE_BYTES_MAX, to_item};
 pub use feature::{Feature, ParseFeatureError};
+pub(crate) use inquiry::PROTOCOL_INQUIRIES;
+pub use inquiry::message::reencode_inquiry;
+pub(crate) use inquiry::message::{Answer, Question};
 pub use receipt::Receipt;
 pub(crate) use reply_budget::{ReplyBudget, ReplyCharge};
 pub(crate) use response::syntax_error;
 pub use response::{CommandFuture, CommandResult, Response};
+pub use session::answers::Clients;
 pub(crate) use session::command::Command;
 pub use session::command::{Args, Local};
 pub(crate) use session::dispatch::dispatch_found;

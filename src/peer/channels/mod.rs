@@ -147,6 +147,11 @@ impl Channels {
                 let count = |channel| self.topics.get(&Topic::Channel(channel)).map_or(0, |audience| audience.count(cluster));
                 respond(cx, origin, ChannelReport::of_counts(channels.into_iter().map(count).collect()));
             }
+            ChannelCall::CountResponsive(channel) => {
+                let is_responsive = |member| cx.health().meets(member, Criterion::Responsive);
+                let count = self.topics.get(&Topic::Channel(channel)).map_or(0, |audience| audience.count_at(is_responsive));
+                respond(cx, origin, ChannelReport::of_counts(vec![count]));
+            }
             ChannelCall::ListTopics => {
                 let topics = self.topics.select(|audience| audience.count(cluster) > 0).into_iter().collect();
                 respond(cx, origin, ChannelReport { topics, ..ChannelReport::default() });

@@ -7,6 +7,7 @@ use super::{Channels, respond, send};
 use crate::broken::mutant;
 use crate::limits::{CHANNEL_UNACKNOWLEDGED_BYTES_MAX, CHANNEL_WINDOW_BYTES};
 use crate::message::channel::{ChannelReport, Delivery, Fanout, Published, Topic};
+use crate::message::is_reserved_name;
 use crate::message::reserved_channels::is_sentinel_channel;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
@@ -128,6 +129,7 @@ impl Channels {
             return None;
         }
 
+        let is_from_client = !is_reserved_name(&message.channel);
         let mut receivers = 0;
         for (id, member) in &mut self.members {
             let is_linked = cx.cluster.links().contains_key(id);
@@ -140,7 +142,7 @@ impl Channels {
                 receivers += subscribers;
                 member.outbound.push(message.clone(), topics);
             } else {
-                self.stats.skipped += 1;
+                self.stats.skipped += u64::from(is_from_client);
                 for topic in topics {
                     member.announcer.on_skipped(topic);
                 }
@@ -148,7 +150,7 @@ impl Channels {
         }
 
         receivers += deliveries.add(audiences, message.clone());
-        self.stats.published += 1;
+        self.stats.published += u64::from(is_from_client);
         Some(receivers)
     }
 

@@ -29,8 +29,13 @@ pub(super) struct Audience {
 impl Audience {
     /// The subscribers here and at linked members.
     pub fn count(&self, cluster: &Cluster) -> u64 {
-        let linked = self.remote.iter().filter(|(member, _)| cluster.links().contains_key(member));
-        self.local.len() as u64 + linked.map(|(_, count)| u64::from(*count)).sum::<u64>()
+        self.count_at(|member| cluster.links().contains_key(&member))
+    }
+
+    /// The subscribers here and at the selected members.
+    pub fn count_at(&self, is_selected: impl Fn(MemberId) -> bool) -> u64 {
+        let selected = self.remote.iter().filter(|(member, _)| is_selected(**member));
+        self.local.len() as u64 + selected.map(|(_, count)| u64::from(*count)).sum::<u64>()
     }
 }
 

@@ -36,7 +36,8 @@ class Peer:
 
     def databases_in_use(self):
         """Omits database 0, which has only the driver's connections and those to sentinels."""
-        return {int(number) for number in re.findall(r" db=(\d+)", self.ask("CLIENT LIST"))} - {0}
+        at_this_peer = rf" laddr=\S+:{self.serial_port} .* db=(\d+)"
+        return {int(number) for number in re.findall(at_this_peer, self.ask("CLIENT LIST"))} - {0}
 
     def evicted_keys(self) -> int:
         return int(re.findall(r"^evicted_keys:(\d+)", self.ask("INFO"), re.MULTILINE)[0])

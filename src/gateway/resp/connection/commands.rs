@@ -87,6 +87,7 @@ impl Connection {
             self.unanswered.reject_last(&self.session);
         }
 
+        self.closing |= self.session.is_leaving;
         self.pipeline.record(&step);
         match step {
             Step::Response(response) => self.queue.push_response(response, self.session.protocol),

@@ -34,6 +34,13 @@ impl Cursors {
         self.tables.get_mut(user)?.get(&cursor).map(|position| position.after.clone())
     }
 
+    /// Like [`Cursors::resume_key`], for a scan that continues at another peer, and so is complete here.
+    pub(crate) fn hand_over(&mut self, user: &str, cursor: Cursor) -> Option<Bytes> {
+        let after = self.resume_key(user, cursor);
+        self.finish(user, cursor);
+        after
+    }
+
     /// Issues the successor of cursor `from` (0 for a new scan), which resumes after the key `after`.
     pub(crate) fn advance(&mut self, user: &str, from: Cursor, after: Bytes) -> Cursor {
         let positions = self.tables.entry(user.to_string()).or_insert_with(LruCache::unbounded);

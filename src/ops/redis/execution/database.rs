@@ -110,7 +110,7 @@ impl<B: RedisBackend> Database<B> {
     /// A database with a listener of its own.
     #[cfg(test)]
     pub(crate) fn with_policy(backend: B, policy: super::listener::Policy) -> Database<B> {
-        Database::new(backend, Rc::new(Listener::new(policy, super::listener::Reads::new(0).into())))
+        Database::new(backend, Rc::new(Listener::new(policy, super::listener::Reads::new(0).into(), Default::default())))
     }
 
     #[inline]

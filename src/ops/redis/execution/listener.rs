@@ -7,6 +7,7 @@ use super::update::Updates;
 use super::workspace::Lookups;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::feature::Feature;
+use crate::ops::redis::inquiry::Inquiries;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,6 +42,7 @@ pub(crate) struct Listener {
     pub(super) updates: Updates,
     pub(super) unproposed: Groups<Unproposed>,
     pub(crate) reads: Arc<Reads>,
+    pub(crate) inquiries: Arc<Inquiries>,
 }
 
 /// The cursors and the statistics of all threads.
@@ -60,8 +62,15 @@ pub(crate) struct Reads {
 }
 
 impl Listener {
-    pub(crate) fn new(policy: Policy, reads: Arc<Reads>) -> Listener {
-        Listener { policy, replicas: ReplicaCount::default(), updates: Updates::default(), unproposed: Groups::default(), reads }
+    pub(crate) fn new(policy: Policy, reads: Arc<Reads>, inquiries: Arc<Inquiries>) -> Listener {
+        Listener {
+            policy,
+            replicas: ReplicaCount::default(),
+            updates: Updates::default(),
+            unproposed: Groups::default(),
+            reads,
+            inquiries,
+        }
     }
 }
 

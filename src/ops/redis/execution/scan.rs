@@ -11,10 +11,12 @@ use crate::limits::{KEY_BYTES_MAX, RESP_COUNTED_KEYS_MAX};
 use crate::message::{DatabaseId, INTERNAL_PREFIX, RequestError, is_reserved_name, key_name};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::inquiry::message::{Answer, Question};
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Page, Runtime, Scan};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
+use std::ops::ControlFlow;
 
 /// RANDOMKEY chooses among this many consecutive keys.
 const WINDOW_KEYS: usize = 100;
@@ -35,16 +37,7 @@ impl<B: RedisBackend> Database<B> {
             return Ok(self.serial_page(&mut workspace, prefix, PageRequest { from: cursor, members: count as u32 }));
         }
 
-        let after = match cursor {
-            0 => Bytes::new(),
-            _ => self.listener.reads.cursors().resume_key(self.backend.user(), cursor).ok_or_else(|| {
-                Response::error(
-                    "invalid cursor: it has expired, predates a restart or belongs to another peer or token; restart the scan at 0 \
-                     and stay on one peer",
-                )
-            })?,
-        };
-
+        let after = if cursor == 0 { Bytes::new() } else { self.resume_key(cursor).await? };
         if cursor != 0 && DatabaseId::of(&after) != self.selected {
             return Err(Response::error("invalid cursor: it belongs to another database"));
         }
@@ -57,6 +50,24 @@ impl<B: RedisBackend> Database<B> {
             0
         };
         Ok((page.keys, next))
+    }
+
+    /// The key after which a cursor of the sharded port resumes. Any linked peer may have issued the cursor.
+    async fn resume_key(&self, cursor: u64) -> Result<Bytes, Response> {
+        let user = self.backend.user();
+        let mut after = self.listener.reads.cursors().resume_key(user, cursor);
+        if after.is_none() {
+            let visit = |answer: Answer| {
+                let Answer::Cursor(Some(key)) = answer else { return ControlFlow::Continue(()) };
+                after = Some(key);
+                ControlFlow::Break(())
+            };
+            self.listener.inquiries.ask(&*self.backend, Question::Cursor { user: user.to_string(), cursor }, visit).await;
+        }
+
+        let refusal = "invalid cursor: it has expired, predates a restart, or belongs to another token or an unreachable peer; \
+             restart the scan at 0";
+        after.ok_or_else(|| Response::error(refusal))
     }
 
     /// A page of a listing that needs no cursor, and the start of the next one. The caller must filter the keys.

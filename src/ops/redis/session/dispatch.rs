@@ -5,6 +5,7 @@ use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
 use super::property::Flag;
 use super::queue::KeyAccess;
+use super::script::sharing::Sharing;
 use super::script::{self, Host};
 use super::select::{parse_database, qualify_keys};
 use super::serial::SerialDatabases;
@@ -57,6 +58,7 @@ pub struct Session<B: RedisBackend> {
     /// The turn of the connection's queue.
     pub(crate) turn: Arc<Turn>,
     pub(super) awaited_writes: AwaitedWrites,
+    pub(super) script_sharing: Sharing,
     /// Pipelines tend to repeat a command, so this saves searches of the table.
     last_command: Option<&'static Command<B>>,
 }
@@ -84,6 +86,7 @@ impl<B: RedisBackend> Session<B> {
             env: Environment { shared, script_host: None, serial: None },
             multi: Multi::default(),
             turn: Arc::default(),
+            script_sharing: Sharing::default(),
             last_command: None,
         }
     }
@@ -268,13 +271,23 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
             let db = multi.attach_watches(db);
             Step::Async(multi::wrap_in_block(env, &db, command, &args).unwrap_or_else(|| run_alone(db, command, run, args)), access)
         }
-        Handler::Script => {
-            let Session { db, env, multi, .. } = connection.session();
-            let access = command.access(&env.shared, db, &args);
-            Step::Async(script::start(env, multi.attach_watches(db), command, args), access)
-        }
+        Handler::Script => start_script(connection.session(), command, args),
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
     }
+}
+
+fn start_script<B: RedisBackend>(session: &Session<B>, command: &Command<B>, args: Args) -> Step {
+    let Session { db, env, multi, script_sharing, .. } = session;
+    let watching = multi.attach_watches(db);
+    let detour = script_sharing.detour(&env.shared, std::iter::once((command, &args[..])));
+    let Some(detour) = detour else {
+        let access = command.access(&env.shared, db, &args);
+        return Step::Async(script::start(env, watching, command, args), access);
+    };
+
+    let env = env.clone();
+    let run = async move { script::start(&env, watching, Command::of(&args), args).await };
+    Step::Async(detour.around(db.clone(), run), KeyAccess::All { writes: true })
 }
 
 /// Creates the future of a command that needs no block. A write that returns a large value waits for memory at the peer's port.

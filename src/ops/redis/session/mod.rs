@@ -4,6 +4,7 @@
 //! `script` run commands of the same table on a copy of their keys, and `serial` on that of a whole database.
 
 mod access;
+pub(super) mod answers;
 pub(super) mod command;
 pub(super) mod dispatch;
 #[cfg(test)]

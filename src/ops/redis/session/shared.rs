@@ -6,6 +6,7 @@ use super::serial::client::SerialClient;
 use crate::ops::redis::allowance::{Allowance, ScriptUsage};
 use crate::ops::redis::execution::combine::Groups;
 use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
+use crate::ops::redis::inquiry::Inquiries;
 use crate::ops::redis::response::Response;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -32,6 +33,7 @@ pub struct Shared {
 /// The state of all threads.
 pub(crate) struct Global {
     pub(crate) reads: Arc<Reads>,
+    pub(crate) inquiries: Arc<Inquiries>,
     /// The address that refusals recommend. Set only for the sharded port of a peer that also has a serial port.
     pub(crate) serial_address: OnceLock<Arc<str>>,
     scripts: Mutex<Cache>,
@@ -39,13 +41,14 @@ pub(crate) struct Global {
 }
 
 impl Shared {
-    /// The state of a listener with one thread. `random` makes the cursors of SCAN distinct from those of other peers.
+    /// The state of a listener with one thread. `random` makes its cursors and inquiries distinct from those of other peers.
     pub fn new(policy: Policy, random: u64) -> Shared {
-        Shared::for_thread(policy, Arc::new(Global::new(random, Arc::default())))
+        let global = Arc::new(Global::new(&policy, random, Arc::default()));
+        Shared::for_thread(policy, global)
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
-        let listener = Rc::new(Listener::new(policy, global.reads.clone()));
+        let listener = Rc::new(Listener::new(policy, global.reads.clone(), global.inquiries.clone()));
         Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), global }
     }
 
@@ -83,7 +86,13 @@ impl Shared {
 
 impl Global {
     /// See [`Shared::new`] for `random`.
-    pub(crate) fn new(random: u64, usage: Arc<ScriptUsage>) -> Global {
-        Global { reads: Arc::new(Reads::new(random)), serial_address: OnceLock::new(), scripts: Mutex::default(), usage }
+    pub(crate) fn new(policy: &Policy, random: u64, usage: Arc<ScriptUsage>) -> Global {
+        Global {
+            reads: Arc::new(Reads::new(random)),
+            inquiries: Arc::new(Inquiries::new(random, policy.is_serial)),
+            serial_address: OnceLock::new(),
+            scripts: Mutex::default(),
+            usage,
+        }
     }
 }

@@ -275,6 +275,21 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 
 /// `EXEC`.
 fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
+    let Session { env, multi, script_sharing, .. } = connection.session();
+    let detour = match &multi.block {
+        State::Open(commands) => script_sharing.detour(&env.shared, commands.iter().map(|(command, args)| (*command, &args[..]))),
+        State::Closed | State::Aborted => None,
+    };
+
+    Ok(match (start_block(connection)?, detour) {
+        (Step::Block(run, _, bytes), Some(detour)) => {
+            Step::Block(detour.around(connection.session().db.clone(), run), KeyAccess::All { writes: true }, bytes)
+        }
+        (step, _) => step,
+    })
+}
+
+fn start_block(connection: &mut impl Connection) -> Result<Step, Response> {
     let session = connection.session();
     let db = session.db.clone();
     let env = session.env.clone();
@@ -324,7 +339,7 @@ fn failed_watch() -> Response {
 /// A command of a block, or the future of one that concerns the server.
 enum Started<B: 'static> {
     Item(Item<B>),
-    Local(CommandFuture),
+    Local { future: CommandFuture, is_info: bool },
 }
 
 fn start_all<C: Connection>(connection: &mut C, commands: Vec<(&'static Command<C::Backend>, Args)>) -> Vec<Started<C::Backend>> {
@@ -345,14 +360,12 @@ fn start<C: Connection>(
 
     let is_info = command.has(Flag::Introspection);
     if is_info && *info_bytes > RESP_BLOCK_INFO_BYTES_MAX {
-        return Started::Item(Item::Done(Response::error(
-            "not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
-        )));
+        return Started::Item(Item::Done(too_much_info()));
     }
 
     let (bytes, started) = match dispatch::start(connection, command, args) {
         Step::Response(response) | Step::Close(response) => (response.bytes(), Started::Item(Item::Done(response))),
-        Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local(future)),
+        Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local { future, is_info }),
         Step::Plain(..) => unreachable!("a command on keys is pending"),
     };
     if is_info {
@@ -361,12 +374,23 @@ fn start<C: Connection>(
     started
 }
 
+fn too_much_info() -> Response {
+    Response::error("not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block")
+}
+
 async fn finish_local<B>(started: Vec<Started<B>>) -> Vec<Item<B>> {
     let mut items = Vec::with_capacity(started.len());
+    // A list of the cluster's clients can be far larger than `INFO_BYTES`.
+    let mut info_bytes = 0;
     for command in started {
         items.push(match command {
             Started::Item(item) => item,
-            Started::Local(future) => Item::Done(future.await.unwrap_or_else(|error| error)),
+            Started::Local { is_info: true, .. } if info_bytes > RESP_BLOCK_INFO_BYTES_MAX => Item::Done(too_much_info()),
+            Started::Local { future, .. } => {
+                let response = future.await.unwrap_or_else(|error| error);
+                info_bytes += response.bytes();
+                Item::Done(response)
+            }
         });
     }
     items

@@ -1,5 +1,6 @@
-//! The scripts that a peer knows by their digests. Clients send a script again after `-NOSCRIPT`, so none is stored or replicated.
+//! The scripts that a peer knows by their digests. Clients send a script again after `-NOSCRIPT`, so none is stored on disk.
 
+use crate::broken::mutant;
 use crate::limits::{RESP_SCRIPT_BYTES_MAX, RESP_SCRIPT_CACHE_BYTES_MAX};
 use crate::ops::redis::response::Response;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -9,6 +10,8 @@ use std::sync::atomic::AtomicBool;
 
 /// Approximate memory of an entry, besides its source.
 const OVERHEAD_BYTES: usize = 256;
+/// The length of a SHA-1 in hex.
+const DIGEST_BYTES: usize = 40;
 
 /// A script, ready to be compiled.
 pub(in crate::ops::redis::session) struct Script {
@@ -32,6 +35,18 @@ pub(in crate::ops::redis::session) struct Cache {
     by_use: BTreeMap<u64, Arc<Script>>,
     uses: u64,
     bytes: usize,
+    /// Rises with each flush in the cluster; see `sharing`.
+    epoch: u64,
+}
+
+pub(super) fn is_digest(text: &[u8]) -> bool {
+    text.len() == DIGEST_BYTES && text.iter().all(u8::is_ascii_hexdigit)
+}
+
+fn to_lowercase_digest(sha1: &[u8]) -> Option<[u8; DIGEST_BYTES]> {
+    let mut digest: [u8; DIGEST_BYTES] = sha1.try_into().ok()?;
+    digest.make_ascii_lowercase();
+    Some(digest)
 }
 
 pub(super) fn sha1_hex(bytes: &[u8]) -> String {
@@ -99,10 +114,33 @@ fn allows_writes(header: &str) -> Result<bool, Response> {
 }
 
 impl Cache {
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Empties the cache. The clock puts the new epoch above those of earlier flushes that this peer has not heard of.
+    pub(super) fn flush(&mut self, wall_ms: u64) {
+        *self = Cache { epoch: wall_ms.max(self.epoch.saturating_add(1)), ..Cache::default() };
+    }
+
+    /// Empties the cache if another peer's epoch shows a later flush.
+    pub(super) fn advance_to(&mut self, epoch: u64) {
+        mutant!(ScriptFlushStaysLocal, return);
+        if epoch > self.epoch {
+            *self = Cache { epoch, ..Cache::default() };
+        }
+    }
+
+    /// Like [`Cache::get`], but does not count as a use.
+    pub(super) fn contains(&self, sha1: &[u8]) -> bool {
+        let Some(sha1) = to_lowercase_digest(sha1) else { return false };
+        std::str::from_utf8(&sha1).is_ok_and(|sha1| self.scripts.contains_key(sha1))
+    }
+
     /// `sha1` may be in either case.
     pub(super) fn get(&mut self, sha1: &[u8]) -> Option<Arc<Script>> {
-        let sha1 = std::str::from_utf8(sha1).ok().filter(|sha1| sha1.len() == 40)?.to_ascii_lowercase();
-        let (script, last_use) = self.scripts.get_mut(&sha1)?;
+        let sha1 = to_lowercase_digest(sha1)?;
+        let (script, last_use) = self.scripts.get_mut(std::str::from_utf8(&sha1).ok()?)?;
         self.uses += 1;
         self.by_use.remove(&std::mem::replace(last_use, self.uses));
         self.by_use.insert(self.uses, script.clone());

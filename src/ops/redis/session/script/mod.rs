@@ -22,6 +22,7 @@ pub mod pattern;
 mod raised;
 mod random;
 mod run;
+pub(super) mod sharing;
 mod values;
 mod vm;
 
@@ -195,7 +196,7 @@ fn manage(shared: &Shared, db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
         (b"FLUSH", modes) if modes.len() <= 1 && modes.iter().all(is_mode) => {
             // The cache is that of all clients.
             db.backend.authorize(Action::Unlimited(Rights::Write))?;
-            *shared.scripts() = Cache::default();
+            shared.scripts().flush(db.runtime().wall_ms());
             Ok(Response::OK)
         }
         (b"FLUSH", _) => Err(Response::invalid("SCRIPT FLUSH only support SYNC|ASYNC option")),
