@@ -11,6 +11,7 @@ mod failover;
 mod fairness;
 mod frontends;
 mod handovers;
+mod inquiries;
 mod installs;
 mod isolation;
 mod journal_damage;

@@ -8,6 +8,7 @@ mod etag;
 mod frames;
 mod glob;
 mod hosts;
+mod inquiries;
 mod journal;
 mod json_path;
 mod load_input;
@@ -42,6 +43,7 @@ pub fn all() -> Vec<Target> {
         collections::targets(),
         etag::targets(),
         hosts::targets(),
+        inquiries::targets(),
         journal::targets(),
         redis_data::targets(),
         json_path::targets(),

@@ -5,12 +5,12 @@ use super::{
     retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward,
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
-use crate::scenarios::journal_damage;
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, handovers, installs,
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
+use crate::scenarios::{inquiries, journal_damage};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -844,6 +844,9 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::SkippedMessageUnreported],
     },
     Directed { name: "links break under publishers", run: channels::links_break_under_publishers, detects: &[] },
+    Directed { name: "a peer misses a script flush", run: inquiries::peer_misses_flush, detects: &[Rule::ScriptFlushStaysLocal] },
+    Directed { name: "a flush overtakes a script", run: inquiries::flush_overtakes_answer, detects: &[Rule::FlushedScriptAdopted] },
+    Directed { name: "an asked peer freezes", run: inquiries::asked_peer_freezes, detects: &[Rule::InquiryAwaitsFrozenPeer] },
     Directed { name: "a message is overtaken", run: channels::message_is_overtaken, detects: &[Rule::LateMessageDelivered] },
     Directed { name: "a large message loses a part", run: channels::large_message_loses_part, detects: &[Rule::PartsOutliveLink] },
     Directed {

@@ -9,6 +9,7 @@ mod connection;
 mod disturbances;
 mod expiry;
 mod idioms;
+mod inquiries;
 mod native;
 mod races;
 mod timeouts;
