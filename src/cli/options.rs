@@ -179,6 +179,9 @@ pub struct PeerOptions {
     #[arg(help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_frontend_threads")]
     pub frontend_threads: Option<u8>,
+    /// A fixed Redis password and HTTP token, as in --client-token-file; prefer the variable, since other users can see a flag
+    #[arg(long, env = "HENGE_CLIENT_TOKEN", hide_env_values = true, value_name = "TOKEN", help_heading = "Frontends")]
+    pub client_token: Option<String>,
     /// File containing a token with write rights; HTTP and Redis clients must then present it or one from `henge token create`
     #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "Frontends")]
     pub client_token_file: Option<PathBuf>,
@@ -233,6 +236,9 @@ pub struct PeerOptions {
     #[arg(skip)]
     pub tls_key: Option<PathBuf>,
 }
+
+/// The options whose values are never shown. Each has a twin with the suffix `-file`.
+const SECRET_OPTIONS: [&str; 2] = ["client-token", "s3-secret-key"];
 
 /// The format of the log on stderr.
 #[derive(clap::ValueEnum, Deserialize, Serialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -303,12 +309,11 @@ impl PeerOptions {
             let offset = error.span().map_or(0, |span| span.start);
             let index = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
             let line = text.lines().nth(index).unwrap_or_default().trim();
-            if line.replace('_', "-").contains("secret-key") {
+            // A misspelled name must not reveal its secret either.
+            let normalized = line.to_lowercase().replace('_', "-");
+            if let Some(name) = SECRET_OPTIONS.iter().find(|name| normalized.contains(name.trim_start_matches("s3-"))) {
                 // The parser's message can quote the value too.
-                return invalid(format!(
-                    "line {}: expected s3-secret-key or s3-secret-key-file, once, with a quoted value",
-                    index + 1
-                ));
+                return invalid(format!("line {}: expected {name} or {name}-file, once, with a quoted value", index + 1));
             }
             invalid(format!("line {} ({line}): {}", index + 1, error.message().trim_end()))
         })
@@ -411,15 +416,15 @@ impl EffectiveOptions {
 
     /// The name, value (if set) and source of each option.
     pub fn rows(&self) -> Result<Vec<(String, Option<String>, Source)>, Exit> {
-        let s3_secret_key = self.options.s3_secret_key.as_ref().map(|_| "(not shown)".to_string());
-        let map = PeerOptions { s3_secret_key, ..self.options.clone() }.map()?;
-        let render = |value: &Value| match value {
+        let map = self.options.map()?;
+        let render = |name: &str| match &map[name] {
             Value::Null => None,
+            _ if SECRET_OPTIONS.contains(&name) => Some("(not shown)".to_string()),
             Value::String(text) => Some(text.clone()),
             Value::Array(items) => Some(items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")),
             other => Some(other.to_string()),
         };
-        Ok(self.sources.iter().map(|(name, source)| (name.clone(), render(&map[name]), *source)).collect())
+        Ok(self.sources.iter().map(|(name, source)| (name.clone(), render(name), *source)).collect())
     }
 }
 

@@ -175,7 +175,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         return Err(Exit::new(Exit::USAGE, "--old-secret-file needs the new secret in --secret-file"));
     }
 
-    let client_token = options.client_token_file.as_deref().map(read_token).transpose()?;
+    let client_token = client_token(options)?;
     let serve_options = ServeOptions {
         tls: server_tls(options, config.advertise.as_ref().unwrap_or(&config.listen))?,
         frontend_tls: frontend_tls(options)?,
@@ -199,6 +199,18 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         ..ServeOptions::default()
     };
     Ok((config, serve_options, gateways(options, client_token)?))
+}
+
+fn client_token(options: &PeerOptions) -> Result<Option<Token>, Exit> {
+    match (options.client_token.as_deref(), options.client_token_file.as_deref()) {
+        (None, None) => Ok(None),
+        (None | Some(""), Some(file)) => read_token(file).map(Some),
+        // Compose expands an unset variable to the empty string. That is refused, since ignoring it could leave the ports open.
+        (Some(text), None) => Token::new(text.as_bytes())
+            .map(Some)
+            .map_err(|error| Exit::new(Exit::USAGE, format!("invalid --client-token or HENGE_CLIENT_TOKEN: {error}"))),
+        (Some(_), Some(_)) => Err(Exit::new(Exit::USAGE, "set only one of --client-token and --client-token-file")),
+    }
 }
 
 fn s3_credentials(options: &PeerOptions) -> Result<Option<S3Credentials>, Exit> {

@@ -23,6 +23,8 @@ async fn config_check_agrees_with_serve() {
         ("unused", "join = 'localhost:1'\nfound = true", 2, "set only one"),
         ("unused", "seeds = ['localhost']", 2, "--seeds"),
         ("unused", "http-allowed-hosts = ['http://proxy']", 2, "--http-allowed-hosts"),
+        ("unused", "client-token = ''", 2, "invalid --client-token"),
+        ("unused", "client-token = 'chosen-in-advance'\nclient-token-file = 'token'", 2, "only one of --client-token"),
         ("unused", "resp-w = 0", 2, "invalid quorum 0: expected one, quorum"),
         ("unused", "resp-allow = 'flush,lua'", 2, "expected batch-multi, flush or scripts"),
         ("blank", "serial-evict = ''\nmaxmemory-policy = ''", 0, ""),
@@ -76,10 +78,12 @@ async fn config_shows_lists_and_the_variables_they_came_from() {
 }
 
 #[tokio::test]
-async fn the_s3_secret_key_is_never_shown() {
-    for arguments in [["config", "--json"], ["serve", "--help"]] {
-        let shown = run(command(PROGRAM).env("HENGE_S3_SECRET_KEY", "chosen-in-advance").args(arguments)).await.stdout;
-        assert!(shown.contains("HENGE_S3_SECRET_KEY") && !shown.contains("chosen-in-advance"), "{shown}");
+async fn secrets_in_variables_are_never_shown() {
+    for variable in ["HENGE_S3_SECRET_KEY", "HENGE_CLIENT_TOKEN"] {
+        for arguments in [["config", "--json"], ["serve", "--help"]] {
+            let shown = run(command(PROGRAM).env(variable, "chosen-in-advance").args(arguments)).await.stdout;
+            assert!(shown.contains(variable) && !shown.contains("chosen-in-advance"), "{shown}");
+        }
     }
 }
 

@@ -106,8 +106,10 @@ fn sync_modes_round_trip_and_invalid_ones_are_rejected() {
 }
 
 #[test]
-fn file_errors_do_not_show_the_s3_secret() {
-    for line in ["s3-secret-key = top31415926", "s3-secret-key = 31415926", "s3_secret_key = '31415926'"] {
+fn file_errors_do_not_show_secrets() {
+    let s3 = ["s3-secret-key = top31415926", "s3-secret-key = 31415926", "s3_secret_key = '31415926'"];
+    let token = ["client-token = top31415926", "client-token = 31415926", "HENGE_CLIENT_TOKEN='31415926'"];
+    for line in s3.into_iter().chain(token) {
         let file = write_config(line, "secret");
         let message = PeerOptions::from_file(&file).expect_err("the line is invalid").message.unwrap();
         std::fs::remove_file(file).unwrap();
