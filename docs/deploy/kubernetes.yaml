@@ -1,17 +1,21 @@
-# A StatefulSet of three peers with TLS. Build the Containerfile, push the image and set `image` below.
-# Then, with your namespace in place of `default`:
-#   for file in secret token; do head -c 32 /dev/urandom | base64 > $file; done
+# A StatefulSet of three peers with TLS, and HAProxy as their one address.
+# Build the Containerfile, push the image and set the first `image` below. Then, with your namespace in place of `default`:
+#   for file in secret token; do openssl rand -hex 24 > $file; done
 #   kubectl create secret generic henge --from-file=secret --from-file=token
-#   henge tls init 'henge,henge.default.svc,henge.default.svc.cluster.local,*.henge-peers.default.svc'
+#   henge tls init \
+#     'henge,henge.default.svc,henge.default.svc.cluster.local,*.henge-peers.default.svc,henge-proxy,henge-proxy.default.svc'
 #   kubectl create secret generic henge-tls --from-file=ca.crt=tls/ca.pem --from-file=tls.crt=tls/henge.pem --from-file=tls.key=tls/henge.key
+#   kubectl create configmap henge-proxy --from-file=docs/deploy/haproxy.cfg
 #   kubectl apply -f docs/deploy/kubernetes.yaml
 #   kubectl exec henge-0 -- sh -c 'henge form $HENGE_JOIN'
 # Run that once all three pods are running. It is safe to repeat: it forms a cluster only if none of them has one.
 # Clients need tls/ca.pem and the token. cert-manager can maintain henge-tls instead; peers reload it without a restart.
+# Point a Redis application at the serial port, with the token as its password:
+#   redis-cli -u "rediss://default:$(cat token)@henge-proxy.default.svc:7800" --cacert tls/ca.pem LPUSH jobs first
 # S3 clients need credentials instead of the token:
 #   kubectl exec henge-0 -- henge token create files --rights write --s3
-#   aws --endpoint-url https://henge.default.svc:7701 --ca-bundle tls/ca.pem --region us-east-1 s3 mb s3://files
-# Upgrade, or change any other setting. No pod restarts until the script runs:
+#   aws --endpoint-url https://henge-proxy.default.svc:7700 --ca-bundle tls/ca.pem --region us-east-1 s3 mb s3://files
+# Upgrade, or change any other setting. No peer restarts until the script runs:
 #   kubectl apply -f docs/deploy/kubernetes.yaml && docs/deploy/rollout.sh
 # If the cluster runs without TLS, first roll out this file with HENGE_TLS_OPTIONAL and HENGE_INSECURE set to "true".
 # Grow:
@@ -34,6 +38,7 @@ spec:
   ports:
     - { name: native, port: 7401 }
 ---
+# Leads straight to a ready peer. That suits native and Sentinel clients, which fail over by themselves.
 apiVersion: v1
 kind: Service
 metadata:
@@ -112,6 +117,8 @@ spec:
             - { name: HENGE_RESP, value: "0.0.0.0:7601" }
             - { name: HENGE_RESP_SERIAL, value: "0.0.0.0:7801" }
             - { name: HENGE_S3, value: "0.0.0.0:7701" }
+            # At the sharded port, `flush` also lets FLUSHALL delete the S3 buckets.
+            - { name: HENGE_RESP_ALLOW, value: "batch-multi,flush,scripts" }
             - { name: HENGE_CLIENT_TOKEN_FILE, value: /etc/henge/token }
           ports:
             - { name: native, containerPort: 7401 }
@@ -121,7 +128,8 @@ spec:
             - { name: resp-serial, containerPort: 7801 }
           startupProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, periodSeconds: 2, failureThreshold: 300 }
           livenessProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { path: /readyz, port: http, scheme: HTTPS }, periodSeconds: 2 }
+          # Plain /readyz fails at every pod while two of five are down, and rollout.sh would then evict those that still serve.
+          readinessProbe: { httpGet: { path: /readyz/serial, port: http, scheme: HTTPS }, periodSeconds: 2 }
           # The Service still sends new connections for a moment after a pod begins to terminate.
           lifecycle: { preStop: { exec: { command: [sleep, "5"] } } }
           resources:
@@ -145,3 +153,80 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 10Gi }
+---
+# The address for applications. A Service alone leaves their connections to a frozen or cut-off peer open; HAProxy closes them.
+apiVersion: v1
+kind: Service
+metadata:
+  name: henge-proxy
+spec:
+  # Each client uses the proxy on its own node. Connections to one elsewhere would hang if that node vanished.
+  internalTrafficPolicy: Local
+  selector: { app: henge-proxy }
+  ports:
+    - { name: http, port: 7500 }
+    - { name: resp, port: 7600 }
+    - { name: s3, port: 7700 }
+    - { name: resp-serial, port: 7800 }
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: henge-proxy
+spec:
+  # A node's new proxy starts before its old one stops.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { maxSurge: 1, maxUnavailable: 0 } }
+  selector:
+    matchLabels: { app: henge-proxy }
+  template:
+    metadata:
+      labels: { app: henge-proxy }
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # Every node with a client needs a proxy. Each proxy checks the peers, so in a large cluster select only those nodes.
+      nodeSelector: { kubernetes.io/os: linux }
+      tolerations: [{ operator: Exists }]
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 99
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: haproxy
+          image: docker.io/library/haproxy:3.2
+          args: [haproxy, -f, /etc/henge-proxy/haproxy.cfg]
+          env:
+            - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            # Change these two if your cluster has another name server or domain. HAProxy uses no search domains for the peers.
+            - { name: PEER_DNS, value: "kube-dns.kube-system.svc:53" }
+            - { name: DOMAIN, value: "henge-peers.$(NAMESPACE).svc.cluster.local" }
+            - { name: PEER_1, value: "henge-0.$(DOMAIN)" }
+            - { name: PEER_2, value: "henge-1.$(DOMAIN)" }
+            - { name: PEER_3, value: "henge-2.$(DOMAIN)" }
+            # These are used once the StatefulSet has grown.
+            - { name: PEER_4, value: "henge-3.$(DOMAIN)" }
+            - { name: PEER_5, value: "henge-4.$(DOMAIN)" }
+            - { name: PEER_CA, value: /etc/henge-tls/ca.crt }
+            - { name: LISTEN_HTTP, value: "0.0.0.0:7500" }
+            - { name: LISTEN_SHARDED, value: "0.0.0.0:7600" }
+            - { name: LISTEN_S3, value: "0.0.0.0:7700" }
+            - { name: LISTEN_SERIAL, value: "0.0.0.0:7800" }
+          ports:
+            - { name: http, containerPort: 7500 }
+            - { name: resp, containerPort: 7600 }
+            - { name: s3, containerPort: 7700 }
+            - { name: resp-serial, containerPort: 7800 }
+          # A peer answers this, so a proxy that reaches none never replaces one that works. The probe outlasts a failover.
+          readinessProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, periodSeconds: 2, failureThreshold: 15 }
+          lifecycle: { preStop: { exec: { command: [sleep, "5"] } } }
+          resources:
+            requests: { cpu: 50m, memory: 128Mi }
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          volumeMounts:
+            - { name: config, mountPath: /etc/henge-proxy, readOnly: true }
+            - { name: tls, mountPath: /etc/henge-tls, readOnly: true }
+      volumes:
+        - name: config
+          configMap: { name: henge-proxy }
+        - name: tls
+          secret: { secretName: henge-tls, items: [{ key: ca.crt, path: ca.crt }] }

@@ -69,6 +69,7 @@ async fn run_in_namespaces(name: &str, selection: &str) {
         || !tools::available("python3", &["-c", "import pytest, yaml"])
         || !["aws", "curl", "hostname", "redis-cli", "strace"].iter().all(|program| tools::available(program, &["--version"]))
         || !tools::available("openssl", &["version"])
+        || !tools::available("haproxy", &["-v"])
     {
         return;
     }

@@ -12,6 +12,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -44,8 +45,9 @@ def until(description: str, condition: Callable[[], object]) -> None:
 
 
 def documented(file: str, part: str) -> str:
-    """The first command in a file's comments that contains `part`."""
-    return next(line[4:] for line in (DEPLOY / file).read_text().splitlines() if line.startswith("#   ") and part in line)
+    """The first command in a file's comments that contains `part`. A backslash continues it on the next line."""
+    lines = (DEPLOY / file).read_text().replace("\\\n#", "").splitlines()
+    return next(line[4:] for line in lines if line.startswith("#   ") and part in line)
 
 
 def make_bucket(file: str, container: "Container") -> None:
@@ -125,15 +127,25 @@ class Container:
 
     def start(self, arguments: Sequence[str] = (), init: Sequence[str] = ()) -> None:
         """Runs the entry point as process 1, or below `init`."""
+        self.spawn([*init, *json.loads(instruction("ENTRYPOINT")), *(arguments or json.loads(instruction("CMD")))])
+        until(f"{self.hostname} to start", lambda: self.process.poll() is not None or re.search(r'[" ]ready[" ]', self.log()))
+        assert self.process.poll() is None, self.log()
+
+    def start_proxy(self, command: Sequence[str]) -> None:
+        """Runs HAProxy as its image does, and beside it the name server at PEER_DNS."""
+        program, *arguments = command
+        name_server = [sys.executable, str(Path(__file__).with_name("name_server.py")), self.environment["PEER_DNS"].split(":")[0]]
+        self.spawn(["sh", "-c", f'{shlex.join(name_server)} & exec "$@" >&2', "sh", program, "-W", "-db", *arguments])
+        until(f"{self.hostname} to start", lambda: self.process.poll() is not None or "Loading success" in self.log())
+        assert self.process.poll() is None, self.log()
+
+    def spawn(self, command: Sequence[str]) -> None:
         namespaces = ["nsenter", f"--net={self.network}", "unshare", "--uts", "--pid", "--fork", "--mount-proc"]
         named = ["sh", "-c", 'hostname "$0" && exec "$@"', self.hostname]
-        command = [*init, *json.loads(instruction("ENTRYPOINT")), *(arguments or json.loads(instruction("CMD")))]
         with (self.root / "log").open("w") as log:
             self.process = subprocess.Popen(
                 [*namespaces, *named, *map(self.relocate, command)], env=self.environment, stderr=log, start_new_session=True
             )
-        until(f"{self.hostname} to start", lambda: self.process.poll() is not None or re.search(r'[" ]ready[" ]', self.log()))
-        assert self.process.poll() is None, self.log()
 
     def run_once(self, arguments: Sequence[str]) -> subprocess.CompletedProcess[str]:
         """Runs the entry point until it exits."""
@@ -173,6 +185,9 @@ class Container:
 
     def log(self) -> str:
         return (self.root / "log").read_text() if self.process else ""
+
+    def has_client(self, port: int) -> bool:
+        return bool(output("nsenter", f"--net={self.network}", "ss", "-Htn", "state", "established", f"sport = :{port}"))
 
     def has_links(self, count: int) -> bool:
         """Whether `count` members are linked to each other, and no ring change is running."""

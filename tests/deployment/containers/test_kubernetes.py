@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import signal
 from pathlib import Path
 from subprocess import CompletedProcess
 
@@ -20,13 +21,17 @@ from engine import (
     succeeded,
     until,
 )
+from failover import survive_signal
 
 FILE = "kubernetes.yaml"
 NAMESPACE = "default"
-SPECS = {document["kind"]: document["spec"] for document in yaml.safe_load_all((DEPLOY / FILE).read_text())}
-SET = SPECS["StatefulSet"]
+SPECS = {(item["kind"], item["metadata"]["name"]): item["spec"] for item in yaml.safe_load_all((DEPLOY / FILE).read_text())}
+SET = SPECS["StatefulSet", "henge"]
 POD = SET["template"]["spec"]
 (CONTAINER,) = POD["containers"]
+PROXY_TEMPLATE = SPECS["DaemonSet", "henge-proxy"]["template"]
+(PROXY,) = PROXY_TEMPLATE["spec"]["containers"]
+FORM = shlex.split(documented(FILE, "henge form").partition(" -- ")[2])
 
 
 def environment(name: str, container: dict = CONTAINER) -> dict[str, str]:
@@ -55,10 +60,10 @@ def mount_secrets(pod: Container, directory: Path) -> None:
         (volume / "..next").rename(volume / "..data")
 
 
-def passes(pod: Container, probe: str) -> bool:
+def passes(pod: Container, probe: str, container: dict = CONTAINER) -> bool:
     """The kubelet dials the pod's IP address, and does not verify certificates."""
-    request = CONTAINER[probe]["httpGet"]
-    port = next(port["containerPort"] for port in CONTAINER["ports"] if port["name"] == request["port"])
+    request = container[probe]["httpGet"]
+    port = next(port["containerPort"] for port in container["ports"] if port["name"] == request["port"])
     return (
         run("curl", "--fail", "--insecure", f"{request.get('scheme', 'HTTP')}://{pod.ip}:{port}{request['path']}").returncode == 0
     )
@@ -76,18 +81,66 @@ def back_up(pod: Container) -> None:
     assert "is whole" in succeeded(pod.execute("env", f"--chdir={directory}", *variables, *job["command"]))
 
 
+def create_secrets(directory: Path) -> None:
+    output("sh", "-ec", f"{documented(FILE, 'openssl rand')}\n{documented(FILE, 'tls init')}", cwd=directory)
+
+
+def start_pod(engine: Engine, ordinal: int) -> Container:
+    name = f"henge-{ordinal}"
+    host = f"{name}.{SET['serviceName']}.{NAMESPACE}.svc"
+    pod = engine.create(name, environment(name), [host, f"{host}.cluster.local", f"henge.{NAMESPACE}.svc"])
+    mount_secrets(pod, engine.directory)
+    pod.start()
+    return pod
+
+
+def start_cluster(engine: Engine) -> list[Container]:
+    pods = [start_pod(engine, ordinal) for ordinal in range(SET["replicas"])]
+    for pod in pods:
+        assert passes(pod, "startupProbe") and passes(pod, "livenessProbe") and not passes(pod, "readinessProbe")
+    succeeded(pods[0].execute(*FORM))
+    until("ready pods", lambda: pods[0].has_links(len(pods)) and all(passes(pod, "readinessProbe") for pod in pods))
+    return pods
+
+
+def start_proxy(engine: Engine) -> Container:
+    variables = environment("henge-proxy", PROXY)
+    proxy = engine.create("henge-proxy", variables, [f"henge-proxy.{NAMESPACE}.svc", variables["PEER_DNS"].split(":")[0]])
+    mounts = {mount["name"]: mount["mountPath"] for mount in PROXY["volumeMounts"]}
+    config = DEPLOY.parents[1] / documented(FILE, "configmap henge-proxy ").partition("--from-file=")[2]
+    proxy.write(f"{mounts['config']}/{config.name}", config.read_text())
+    proxy.write(f"{mounts['tls']}/ca.crt", (engine.directory / "tls/ca.pem").read_text())
+    proxy.start_proxy(PROXY["args"])
+    return proxy
+
+
+def test_an_application_with_one_address_survives_a_frozen_pod(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(engine.directory)
+    create_secrets(engine.directory)
+    proxy = start_proxy(engine)
+    assert not passes(proxy, "readinessProbe", PROXY)
+    pods = start_cluster(engine)
+
+    push = shlex.split(documented(FILE, "LPUSH").replace("$(cat token)", Path("token").read_text().strip()))
+    redis_cli = push[: push.index("LPUSH")]
+    until("a ready proxy", lambda: passes(proxy, "readinessProbe", PROXY) and "PONG" in run(*redis_cli, "PING").stdout)
+    assert output(*push) == "1"
+    assert output(*redis_cli, "FLUSHDB") == "OK"
+
+    pods.remove(survive_signal(redis_cli, pods, signal.SIGSTOP))
+    make_bucket(FILE, pods[0])
+
+
+def test_clients_use_the_proxy_of_their_own_node() -> None:
+    service = SPECS["Service", "henge-proxy"]
+    assert (service["internalTrafficPolicy"], service["selector"]) == ("Local", PROXY_TEMPLATE["metadata"]["labels"])
+    assert [port["port"] for port in service["ports"]] == [port["containerPort"] for port in PROXY["ports"]]
+
+
 def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: Engine) -> None:
     directory, service = engine.directory, f"henge.{NAMESPACE}.svc"
-    output("sh", "-ec", f"{documented(FILE, 'urandom')}\n{documented(FILE, 'tls init')}", cwd=directory)
-    for name in (f"henge-{ordinal}" for ordinal in range(SET["replicas"])):
-        pod = engine.create(name, environment(name), [f"{name}.{SET['serviceName']}.{NAMESPACE}.svc", service])
-        mount_secrets(pod, directory)
-        pod.start()
-        assert passes(pod, "startupProbe") and passes(pod, "livenessProbe") and not passes(pod, "readinessProbe")
-    pods = first, *others = engine.containers
-    form = shlex.split(documented(FILE, "henge form").partition(" -- ")[2])
-    succeeded(first.execute(*form))
-    until("ready pods", lambda: first.has_links(len(pods)) and all(passes(pod, "readinessProbe") for pod in pods))
+    create_secrets(directory)
+    pods = first, *others = start_cluster(engine)
 
     ca, token = str(directory / "tls/ca.pem"), (directory / "token").read_text().strip()
     output("curl", "--fail", "--cacert", ca, "--oauth2-bearer", token, "-X", "PUT", "-d", "v", f"https://{service}:7501/kv/k")
@@ -96,10 +149,9 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     push = ["redis-cli", "--tls", "--cacert", ca, "-h", service, "-p", "7801", "--no-auth-warning", "-a", token, "LPUSH", "jobs", "a"]
     assert output(*push) == "1"
     assert run("curl", "--fail", f"http://{service}:7501/healthz").returncode != 0
-    make_bucket(FILE, first)
     back_up(first)
     succeeded(first.execute("henge", "cluster", "can-stop", "henge-0", "--wait"))
-    assert [port["port"] for port in SPECS["Service"]["ports"]] == [port["containerPort"] for port in CONTAINER["ports"]]
+    assert [port["port"] for port in SPECS["Service", "henge"]["ports"]] == [port["containerPort"] for port in CONTAINER["ports"]]
 
     output("sh", "-c", f"{documented(FILE, 'tls init')} --renew", cwd=directory)
     mount_secrets(first, directory)
@@ -122,7 +174,7 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
 
     first.lose_volume()
     first.start()
-    assert first.execute(*form).returncode == 4 and not passes(first, "readinessProbe")
+    assert first.execute(*FORM).returncode == 4 and not passes(first, "readinessProbe")
     first.stop()
     variable, _, value = shlex.split(documented(FILE, "HENGE_REPLACE="))[4].partition("=")
     first.environment[variable] = value.replace("$(HENGE_NAME)", first.environment["HENGE_NAME"])
@@ -134,9 +186,10 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
 
 def test_only_evictions_replace_pods_and_the_budget_limits_them() -> None:
     assert SET["updateStrategy"]["type"] == "OnDelete", "with Parallel, a RollingUpdate stops a pod while another is down"
-    budget = SPECS["PodDisruptionBudget"]
+    budget = SPECS["PodDisruptionBudget", "henge"]
     assert (budget["maxUnavailable"], budget["selector"]["matchLabels"]) == (1, SET["template"]["metadata"]["labels"])
     assert budget["unhealthyPodEvictionPolicy"] == "AlwaysAllow", "with two pods unready, rollout.sh could evict neither"
+    assert CONTAINER["readinessProbe"]["httpGet"]["path"] == "/readyz/serial", "rollout.sh evicts unready pods, even if they serve"
     assert POD["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
 
 
