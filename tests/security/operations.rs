@@ -44,6 +44,7 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Admin, "GET /activity", "/activity", ""),
     (Need::Nothing, "GET /healthz", "/healthz", ""),
     (Need::Nothing, "GET /readyz", "/readyz", ""),
+    (Need::Nothing, "GET /readyz/{port}", "/readyz/http", ""),
     (Need::AnyToken, "GET /openapi.json", "/openapi.json", ""),
     (Need::AnyToken, "GET /status", "/status", ""),
     (Need::AnyToken, "GET /cluster", "/cluster", ""),

@@ -1,15 +1,18 @@
-//! `/healthz` and `/readyz`: liveness and readiness probes.
+//! `/healthz`, `/readyz` and `/readyz/PORT`: liveness and readiness probes.
 
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::HandlerResult;
 use super::state::AppState;
 use crate::message::Quorum;
-use crate::server::{Ability, Obstacle};
+use crate::server::{Ability, Obstacle, SERIAL_FRONTEND};
 use axum::extract::{Extension, Request};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+
+/// The start of the path of each port's probe.
+pub(super) const PORT_PREFIX: &str = "/readyz/";
 
 /// Liveness: succeeds whenever the process can respond.
 pub(super) async fn alive(request: Request) -> HandlerResult {
@@ -24,11 +27,32 @@ pub(super) async fn ready(Extension(state): Extension<AppState>, request: Reques
         r => Ability::ServeKeys(r),
     };
 
-    state.backend().can(ability).await.map_err(|obstacle| {
-        let kind = if obstacle == Obstacle::NoCluster { Kind::NotFormed } else { Kind::NotReady };
-        Problem::new(kind, format!("the peer {obstacle}")).retry_after(1)
-    })?;
+    state.backend().can(ability).await.map_err(not_ready)?;
     Ok(text_response("ready\n"))
+}
+
+/// Readiness of one port: succeeds if a load balancer should send that port's clients to this peer.
+pub(super) async fn port_ready(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    Query::parse(request.uri().query(), &[])?;
+    let frontend = match request.uri().path().strip_prefix(PORT_PREFIX) {
+        Some("serial") => SERIAL_FRONTEND,
+        Some("sharded") => "resp",
+        Some("s3") => "s3",
+        Some("http") => "http",
+        _ => return Err(Problem::new(Kind::UnknownRoute, "the port must be serial, sharded, s3 or http")),
+    };
+    let Some(ability) = state.backend().ability_needed_by(frontend) else {
+        return Err(Problem::new(Kind::NotReady, format!("the peer was started without --{frontend}")).retry_after(1));
+    };
+
+    let readiness = state.backend().readiness().await.map_err(not_ready)?;
+    readiness.without_faltering().can(ability).map_err(not_ready)?;
+    Ok(text_response("ready\n"))
+}
+
+fn not_ready(obstacle: Obstacle) -> Problem {
+    let kind = if obstacle == Obstacle::NoCluster { Kind::NotFormed } else { Kind::NotReady };
+    Problem::new(kind, format!("the peer {obstacle}")).retry_after(1)
 }
 
 fn text_response(text: &'static str) -> Response {

@@ -41,7 +41,7 @@ pub use host::{AllowedHost, AllowedHostError};
 use super::Token;
 use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
-use crate::server::{Gateway, LocalClient};
+use crate::server::{Ability, Gateway, LocalClient};
 use crate::transport::Socket;
 use axum::http::{Method, Uri};
 use connection::serve_client;
@@ -72,6 +72,7 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 /// A non-empty list is always enforced. With an empty one, names are checked only on a loopback address without a token.
 pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allowed_hosts: Vec<AllowedHost>) -> Gateway {
     let serve = move |listener, client: LocalClient, connections_max| {
+        client.declare_needed_ability(Ability::ServeMostKeys);
         let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts);
         let start_thread = move |client| {
             let app = Rc::new(app.with_client(client));

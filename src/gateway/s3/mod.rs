@@ -49,7 +49,7 @@ pub(crate) use host::Domain;
 use super::accept::serve_listener;
 use super::http::REFUSALS;
 use super::http::connection::{CommandName, serve_client};
-use crate::server::{Gateway, LocalClient, spawn_boxed};
+use crate::server::{Ability, Gateway, LocalClient, spawn_boxed};
 use crate::transport::{Socket, host_of};
 use budget::Budget;
 use expiry::{DueBuckets, expire_objects};
@@ -70,6 +70,7 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         client.access().declare_listener(client.name(), &address, true);
+        client.declare_needed_ability(Ability::ServeMostObjects);
         domains.extend(client.access().own_hosts.iter().filter_map(|host| host.parse::<Domain>().ok()));
 
         let due_buckets = DueBuckets::default();

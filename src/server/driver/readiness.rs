@@ -7,12 +7,16 @@ use crate::server::Readiness;
 /// A member that is silent for this long counts as unreachable. When packets are dropped, its link stays up, and the gossip of a
 /// peer that hears nobody takes over 15 s to declare it dead.
 const UNREACHABLE_AFTER_MS: u64 = 3_000;
+/// The same for the probes of single ports. A load balancer waits for a second failed check, which adds the other two seconds.
+const FALTERING_AFTER_MS: u64 = 1_000;
 
 impl Driver {
     pub(in crate::server) fn readiness(&self) -> Readiness {
         let now = self.clock.now();
-        let silent = self.peer.members_silent_since(now.monotonic_ms.saturating_sub(UNREACHABLE_AFTER_MS));
-        Readiness::new(&self.peer.status(now), self.impairments(), self.peer.topology()).without(&silent)
+        let silent_for = |duration_ms: u64| self.peer.members_silent_since(now.monotonic_ms.saturating_sub(duration_ms));
+        Readiness::new(&self.peer.status(now), self.impairments(), self.peer.topology())
+            .without(&silent_for(UNREACHABLE_AFTER_MS))
+            .with_faltering(silent_for(FALTERING_AFTER_MS))
     }
 
     /// Adds the impairments to a report for a client of this protocol version.

@@ -22,6 +22,10 @@ pub(crate) enum Ability {
     ServeKeys(Quorum),
     /// Serve every S3 object.
     ServeS3,
+    /// Take clients at the HTTP port, even if some keys lack a quorum.
+    ServeMostKeys,
+    /// Take clients at the S3 port, even if some objects lack a quorum.
+    ServeMostObjects,
     /// Take clients at the sharded Redis port, whose plain commands have these quorums.
     ServeSharded(Quorums),
     /// Serve at least the reads or the writes of a client at the sharded Redis port, which may know no other peer.
@@ -76,7 +80,8 @@ impl Ability {
         use Obstacle::*;
 
         let serves_clients = match self {
-            ServeAll | ServeKeys(_) | ServeS3 | ServeSharded(_) | ServeShardedInPart(_) | ServeSerial => true,
+            ServeAll | ServeKeys(_) | ServeS3 | ServeMostKeys | ServeMostObjects => true,
+            ServeSharded(_) | ServeShardedInPart(_) | ServeSerial => true,
             StandIn | TakeNewKeys => false,
         };
         match obstacle {
@@ -101,6 +106,8 @@ pub(crate) struct Readiness {
     obstacles: Vec<Obstacle>,
     /// The reachable members, including the peer itself.
     reachable: BTreeSet<MemberId>,
+    /// The members that have fallen silent, even if so recently that they still count as reachable.
+    faltering: BTreeSet<MemberId>,
     /// The members whose clocks are too far from the peer's.
     skewed: BTreeSet<MemberId>,
     topology: Option<Topology>,
@@ -128,6 +135,7 @@ impl Readiness {
             me: member.member,
             obstacles: conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, obstacle)| obstacle).collect(),
             reachable: reachable_members(status),
+            faltering: BTreeSet::new(),
             skewed: skewed_members(status),
             topology: topology.cloned(),
         }
@@ -161,6 +169,17 @@ impl Readiness {
         self
     }
 
+    /// Records the members that have fallen silent.
+    pub(super) fn with_faltering(self, faltering: BTreeSet<MemberId>) -> Readiness {
+        Readiness { faltering, ..self }
+    }
+
+    /// The readiness that the peer will have unless its silent members answer soon.
+    pub(crate) fn without_faltering(mut self) -> Readiness {
+        let faltering = std::mem::take(&mut self.faltering);
+        self.without(&faltering)
+    }
+
     /// The peer's own id.
     pub(crate) fn member(&self) -> MemberId {
         self.me
@@ -189,8 +208,12 @@ impl Readiness {
 
     /// No peer across a network cut can have more majorities than one that has half of them.
     pub(crate) fn is_on_larger_side(&self) -> bool {
+        self.has_most_majorities(&self.reachable)
+    }
+
+    fn has_most_majorities(&self, members: &BTreeSet<MemberId>) -> bool {
         let partitions = self.topology.as_ref().map_or(0, |topology| topology.routes().len());
-        2 * self.partitions_without(Quorum::Default, &self.reachable) <= partitions
+        2 * self.partitions_without(Quorum::Default, members) <= partitions
     }
 
     fn check_reach(&self, ability: Ability) -> Result<(), Obstacle> {
@@ -202,7 +225,8 @@ impl Readiness {
             Ability::ServeShardedInPart(Quorums { r, w }) => {
                 self.check_side(Quorums { r, w: r }).or_else(|_| self.check_side(Quorums { r: w, w }))
             }
-            Ability::ServeSerial => self.check_side(Quorums::default()),
+            Ability::ServeMostObjects => self.check_side(Quorums::default()).and_then(|()| self.check_clocks_of_most_owners()),
+            Ability::ServeSerial | Ability::ServeMostKeys => self.check_side(Quorums::default()),
             Ability::StandIn | Ability::TakeNewKeys => Ok(()),
         }
     }
@@ -218,6 +242,11 @@ impl Readiness {
     fn check_clocks_of_owners(&self) -> Result<(), Obstacle> {
         let usable = &self.reachable - &self.skewed;
         if self.partitions_without(Quorum::Default, &usable) == 0 { Ok(()) } else { Err(Obstacle::SkewedOwners) }
+    }
+
+    fn check_clocks_of_most_owners(&self) -> Result<(), Obstacle> {
+        let usable = &self.reachable - &self.skewed;
+        if self.has_most_majorities(&usable) { Ok(()) } else { Err(Obstacle::SkewedOwners) }
     }
 
     /// With two of five peers down, all others lack some quorums. If they refused clients, a partial outage would become total.
