@@ -8,7 +8,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 
 from peers import Cluster, Peer, require, wait_until
@@ -80,14 +80,30 @@ def local_ports(peer: Peer) -> set[tuple[str, str]]:
     return {(local, remote) for local, remote in own}
 
 
+def prepare_network() -> None:
+    """Sets up a new network namespace for `blackholes`."""
+    # Only a new network namespace has its loopback interface down.
+    is_private = "state DOWN" in subprocess.check_output(["ip", "link", "show", "lo"], text=True)
+    require(is_private, "this needs a new network namespace, such as isolation.sh makes")
+
+    # Rules that drop packets must come before the table of local addresses.
+    commands = "link set lo up\nrule add pref 2 table local\nrule del pref 0\n"
+    subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
+
+
 @contextmanager
-def dropping(connections: set[tuple[str, str]]) -> Iterator[None]:
-    """Drops the packets of these connections in both directions, without an error."""
-    ends = [*connections, *((remote, local) for local, remote in connections)]
-    rules = [f"pref 1 ipproto tcp sport {source} dport {target} blackhole" for source, target in ends]
+def blackholes(selectors: list[str]) -> Iterator[None]:
+    """Drops the TCP packets that match any of these selectors of `ip rule`."""
+    rules = [f"pref 1 ipproto tcp {selector} blackhole" for selector in selectors]
     subprocess.run(["ip", "-batch", "-"], input="".join(f"rule add {rule}\n" for rule in rules), text=True, check=True)
     yield
     subprocess.run(["ip", "-batch", "-"], input="".join(f"rule del {rule}\n" for rule in rules), text=True, check=True)
+
+
+def dropping(connections: set[tuple[str, str]]) -> AbstractContextManager[None]:
+    """Drops the packets of these connections in both directions, without an error."""
+    ends = [*connections, *((remote, local) for local, remote in connections)]
+    return blackholes([f"sport {source} dport {target}" for source, target in ends])
 
 
 def links_between(peer: Peer, others: list[Peer]) -> set[tuple[str, str]]:

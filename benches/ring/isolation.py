@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from disturbances import EVENTS, Scene
+from disturbances import EVENTS, Scene, prepare_network
 
 # Installed by isolation.sh, not for the linters.
 from matplotlib import rcParams  # type: ignore[import-not-found, unused-ignore]
@@ -147,13 +147,9 @@ def main() -> None:
     parser.add_argument("--events", default="", help=f"a regular expression that selects from: {', '.join(EVENTS)}")
     parser.add_argument("--plot", type=Path, default=Path("isolation.svg"), help="default: %(default)s")
     arguments, program = parser.parse_args(), from_environment("HENGE")
-    # Only a new network namespace has its loopback interface down.
-    is_private = "state DOWN" in subprocess.check_output(["ip", "link", "show", "lo"], text=True)
-    if not program or not is_private:
+    if not program:
         sys.exit("run this with isolation.sh")
-    # Rules that drop packets must come before the one for local addresses.
-    commands = "link set lo up\nrule add pref 2 table local\nrule del pref 0\n"
-    subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
+    prepare_network()
     runs = [measure(program, arguments) for _ in range(arguments.runs)]
     report(runs)
     plot(runs, arguments.plot)
