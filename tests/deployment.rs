@@ -3,6 +3,8 @@
 mod activity;
 mod data_dir;
 mod files;
+#[cfg(target_os = "linux")]
+mod haproxy;
 mod health;
 #[cfg(target_os = "linux")]
 mod linux;
