@@ -7,6 +7,7 @@ pub use crate::cli::allocator::shorten_purge_delay;
 #[cfg(feature = "cli")]
 pub use crate::cli::load::redis::reply::count_replies;
 pub use crate::consensus::receipts::reencode_receipts;
+pub use crate::message::browse::{BrowseQuery, BrowseRequest};
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
 };
@@ -37,6 +38,7 @@ pub use crate::server::deliveries::Deliveries;
 pub use crate::server::run::DRAIN_TIMEOUT;
 pub use crate::vclock::checked_time::CheckedTime;
 pub use crate::vclock::sorted::{RankQuery, Score, escape_scores, unescape_scores};
+pub use crate::wire::extension::browse::{decode_browse_reply, decode_browse_request, encode_browse_reply, encode_browse_request};
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
 pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
 pub use crate::wire::extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};

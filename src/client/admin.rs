@@ -1,12 +1,14 @@
-//! Membership and token requests to one peer.
+//! Requests to one peer about the membership, the tokens and its serial databases.
 
 use super::dial::{Dialed, dial, is_dismissal, refusal};
 use super::{ClientError, Connector, Options};
 use crate::auth::{AccessReply, AccessRequest};
 use crate::limits;
 use crate::membership::{AdminReply, AdminRequest};
-use crate::message::Reply;
+use crate::message::browse::{BrowseReply, BrowseRequest};
+use crate::message::{Failure, Reply};
 use crate::ring::MemberId;
+use crate::wire::extension::browse::{decode_browse_reply, encode_browse_request};
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, OutdatedPeer, decode_access_reply, decode_admin_reply, decode_reply,
     encode_access_request, encode_admin_request, take_frame,
@@ -38,7 +40,7 @@ struct Exchange<'a, R> {
     /// The feature that a peer without `kind` lacks, for the error message.
     feature: &'a str,
     request: &'a [u8],
-    is_change: bool,
+    awaits_consensus: bool,
     decode: fn(&Frame) -> Result<R, ExtensionError>,
 }
 
@@ -101,12 +103,12 @@ impl Admin {
         let mut out = BytesMut::new();
         encode_admin_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
 
-        let is_change = matches!(request, AdminRequest::Propose(_) | AdminRequest::Exchange(_));
+        let awaits_consensus = matches!(request, AdminRequest::Propose(_) | AdminRequest::Exchange(_));
         self.run(&Exchange {
             kind: ExtensionKind::AdminRequest,
             feature: "ring changes",
             request: &out,
-            is_change,
+            awaits_consensus,
             decode: decode_admin_reply,
         })
         .await
@@ -120,7 +122,7 @@ impl Admin {
         let mut out = BytesMut::new();
         encode_access_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
 
-        let is_change = !matches!(
+        let awaits_consensus = !matches!(
             request,
             AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets | AccessRequest::ListExpiries
         );
@@ -128,8 +130,26 @@ impl Admin {
             kind: ExtensionKind::AccessRequest,
             feature: "tokens",
             request: &out,
-            is_change,
+            awaits_consensus,
             decode: decode_access_reply,
+        })
+        .await
+    }
+
+    /// Like [`Admin::request`], for the serial databases. The inner error is the peer's own.
+    pub(crate) async fn browse(&self, request: &BrowseRequest) -> Result<Result<BrowseReply, Failure>, ClientError> {
+        let mut out = BytesMut::new();
+        encode_browse_request(0, request, &mut out).map_err(|error| self.violation(error))?;
+
+        self.run(&Exchange {
+            kind: ExtensionKind::BrowseRequest,
+            feature: "requests for serial keys",
+            request: &out,
+            awaits_consensus: matches!(request, BrowseRequest::Read(..)),
+            decode: |frame| match decode_reply(frame) {
+                Ok(Reply::Failed(failure)) => Ok(Err(failure)),
+                _ => decode_browse_reply(frame).map(Ok),
+            },
         })
         .await
     }
@@ -148,7 +168,7 @@ impl Admin {
     }
 
     async fn attempt<R>(&self, exchange: &Exchange<'_, R>) -> Result<R, ClientError> {
-        let Exchange { kind, feature, request, is_change, decode } = *exchange;
+        let Exchange { kind, feature, request, awaits_consensus, decode } = *exchange;
         let mut connection = self.connection.lock().await;
         let mut dialed = match connection.take() {
             Some(dialed) => dialed,
@@ -164,7 +184,7 @@ impl Admin {
             );
         }
 
-        let timeout = self.connector.options.deadline.max(if is_change { COMMIT_TIMEOUT } else { Duration::ZERO });
+        let timeout = self.connector.options.deadline.max(if awaits_consensus { COMMIT_TIMEOUT } else { Duration::ZERO });
         let frame = tokio::time::timeout(timeout, self.call(&mut dialed, request)).await.map_err(|_| self.lost())??;
         if is_dismissal(&frame) {
             return Err(ClientError::Unreachable { tried: format!("{}: the peer is stopping", self.address) });

@@ -163,6 +163,18 @@ impl Client {
         self.inner.seeds.iter().map(|seed| seed.address().to_string()).collect()
     }
 
+    /// The addresses that were passed to `connect`, followed by those of the other members.
+    #[cfg(feature = "cli")]
+    pub(crate) fn known_addresses(&self) -> Vec<String> {
+        let mut addresses = self.seed_addresses();
+        for member in self.known_ring().iter().flat_map(|ring| &ring.members) {
+            if !addresses.contains(&member.address) {
+                addresses.push(member.address.clone());
+            }
+        }
+        addresses
+    }
+
     pub(crate) fn connector(&self) -> &Connector {
         &self.inner.connector
     }

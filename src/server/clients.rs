@@ -3,6 +3,7 @@
 use super::LocalClient;
 use super::access::{Principal, serve_access_request};
 use super::backlog::Backlog;
+use super::browser::Browser;
 use super::connection::Connection;
 use super::driver::{Driver, NATIVE, SharedDriver};
 use super::frontends::yield_to_eviction;
@@ -15,15 +16,18 @@ use super::streams::{Transfer, serve_stream};
 use crate::abandonment::ConnectionWatch;
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
+use crate::message::browse::BrowseRequest;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::released::PROTOCOL_DISMISSAL;
-use crate::message::{FailureKind, PlainRequest, Quorum, RequestError, TransactionRequest};
+use crate::message::{FailureKind, PlainRequest, Quorum, Reply, RequestError, TransactionRequest};
 use crate::ops::redis::{Import, ImportedEntry};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
+use crate::wire::extension::browse::{decode_browse_request, encode_browse_reply};
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_access_request,
-    decode_admin_request, decode_request, decode_stream_request, decode_transaction, encode_access_reply, encode_stream_reply,
+    decode_admin_request, decode_request, decode_stream_request, decode_transaction, encode_access_reply, encode_reply,
+    encode_stream_reply,
 };
 use std::pin::pin;
 use std::rc::Rc;
@@ -129,6 +133,7 @@ async fn serve_requests(
     let mut has_waited = false;
     let mut backlog = Backlog::default();
     let mut import = Import::default();
+    let mut browser = Browser::default();
     let pauses = driver.borrow().pause_detector();
     while !connection.is_closed() {
         // This task may be the first to run after a pause.
@@ -155,6 +160,16 @@ async fn serve_requests(
                 driver.borrow_mut().begin_request(client.id);
                 let reply = Box::pin(serve_access_request(driver, client.principal, &connection.address, *request)).await;
                 driver.borrow_mut().end_request(client.id, |out| encode_access_reply(id, &reply, out));
+            }
+            NextAction::Browse(id, request) => {
+                let peer = driver.borrow().frontends.client(NATIVE).acting_as(client.principal.clone());
+                driver.borrow_mut().begin_request(client.id);
+                let result = Box::pin(browser.answer(&peer, *request)).await;
+
+                driver.borrow_mut().end_request(client.id, |out| match result {
+                    Ok(reply) => encode_browse_reply(id, &reply, out),
+                    Err(failure) => encode_reply(id, &Reply::Failed(failure.into()), out),
+                });
             }
             NextAction::CheckBackup(id, request, r) => {
                 let peer = driver.borrow().frontends.client(NATIVE);
@@ -201,6 +216,8 @@ enum NextAction {
     Stream(Box<LocalClient>, u64, Transfer),
     /// Answer the request with this ID, which may wait for other members.
     Access(u64, Box<AccessRequest>),
+    /// Answer the request with this ID from the serial databases.
+    Browse(u64, Box<BrowseRequest>),
     /// Submit the request with this ID, an older backup's first read, once the journals have been read with this quorum.
     CheckBackup(u64, Box<PlainRequest>, Quorum),
     /// Submit the call with this ID, which appends this entry to a journal, once that is known to fit the memory.
@@ -270,6 +287,11 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
         match decode_admin_request(frame) {
             Ok(request) => submit(driver, Call::Admin(Box::new(request))),
+            Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
+        }
+    } else if ExtensionKind::BrowseRequest.matches(frame, protocol) {
+        match decode_browse_request(frame) {
+            Ok(request) => return Some(NextAction::Browse(frame.id(), Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {

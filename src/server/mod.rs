@@ -8,6 +8,7 @@
 mod access;
 mod address;
 mod backlog;
+mod browser;
 mod clients;
 mod clock;
 mod compat;
@@ -57,6 +58,7 @@ pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
 pub(crate) use access::{AuthenticationError, Principal, S3Credentials};
 pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
+pub(crate) use browser::Browser;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
 pub(crate) use config::SERIAL_MEMORY_OPTION;

@@ -6,7 +6,7 @@ use super::meter::note_principal;
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
 use super::state::AppState;
-use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi};
+use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial};
 use crate::gateway::authenticator::Authenticator;
 use crate::server::{AuthenticationError, LocalClient};
 use axum::Router;
@@ -49,6 +49,9 @@ impl App {
             .route("/doc/", doc())
             .route("/doc/{*place}", doc())
             .route("/keys", get(keys::keys))
+            .route("/serial/keys", get(serial::keys))
+            .route("/serial/queues", get(serial::queues))
+            .route("/serial/value", get(serial::value))
             .route("/batch/get", post(batch::get))
             .route("/batch/put", post(batch::put))
             .route("/status", get(diagnostics::status))

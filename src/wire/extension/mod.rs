@@ -3,6 +3,7 @@
 pub(super) mod access;
 pub(super) mod addresses;
 pub(super) mod batch;
+pub(crate) mod browse;
 pub(super) mod channels;
 pub(super) mod folders;
 pub(crate) mod forwarding;
@@ -25,6 +26,7 @@ use crate::limits::{
 };
 use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_RING_CHANGES};
 use crate::message::PROTOCOL_PARTIAL_READS;
+use crate::message::browse::PROTOCOL_BROWSE;
 use crate::message::channel::PROTOCOL_CHANNELS;
 use crate::message::folders::PROTOCOL_FOLDERS;
 use crate::message::forwarding::PROTOCOL_FORWARDING;
@@ -59,12 +61,16 @@ pub enum ExtensionKind {
     StreamRequest = 29,
     /// A piece of an upload or download, on a client connection.
     StreamData = 30,
+    /// A read of the serial databases, on a client connection.
+    BrowseRequest = 31,
     /// An [`AdminReply`], on a client connection.
     AdminReply = 42,
     /// A [`TransactionReply`](crate::message::TransactionReply), on a client connection.
     TransactionReply = 43,
     /// A [`StreamReply`](super::StreamReply), on a client connection.
     StreamReply = 44,
+    /// The result of a read of the serial databases, on a client connection.
+    BrowseReply = 45,
     /// A [`Control`] message, on a link.
     Control = 96,
     /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
@@ -112,9 +118,11 @@ impl ExtensionKind {
         Self::Transaction,
         Self::StreamRequest,
         Self::StreamData,
+        Self::BrowseRequest,
         Self::AdminReply,
         Self::TransactionReply,
         Self::StreamReply,
+        Self::BrowseReply,
         Self::Control,
         Self::Consensus,
         Self::HttpAddress,
@@ -149,6 +157,7 @@ impl ExtensionKind {
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::AccessReply | Self::TokenSync => {
                 protocol >= PROTOCOL_ACCESS
             }
+            Self::BrowseRequest | Self::BrowseReply => protocol >= PROTOCOL_BROWSE,
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Folders => protocol >= PROTOCOL_FOLDERS,
             Self::Retired => protocol >= PROTOCOL_RETIRED,
@@ -174,6 +183,8 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
+            Self::BrowseRequest => REQUEST_FRAME_BYTES_MAX,
+            Self::BrowseReply => FRAME_BYTES_MAX,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
             Self::Forwarding | Self::Rounds | Self::Writes | Self::WriteRefusal => FRAME_BYTES_MAX,

@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::unstable::{
-    decode_forwarding, decode_refusal, decode_rounds, decode_writes, encode_forwarding, encode_refusal, encode_rounds,
-    encode_writes,
+    decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_writes,
+    encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_writes,
 };
 use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
@@ -84,6 +84,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("transactions", || [28..=28, 43..=43, 97..=97].map(frames_of_kinds).concat(), check_transaction, result_memory_max),
         body("partial-fetches", || frames_of_kinds(100..=100), check_partial_fetch, result_memory_max),
         body("values", || frames_of_kinds(105..=105), check_values, list_memory_max),
+        body("browsing", || [31..=31, 45..=45].map(frames_of_kinds).concat(), check_browsing, result_memory_max),
         body("folders", || frames_of_kinds(106..=106), check_folders, list_memory_max),
         body("retired", || frames_of_kinds(107..=107), check_retired, list_memory_max),
         body("channels", || frames_of_kinds(108..=108), check_channels, list_memory_max),
@@ -387,6 +388,13 @@ fn check_transaction(input: &[u8], probe: &mut Probe) -> Result<Outcome, String>
         Some(28) => check_frame(input, probe, decode_transaction, encode_transaction),
         Some(43) => check_frame(input, probe, decode_transaction_reply, encode_transaction_reply),
         _ => check_frame(input, probe, decode_consensus, |_, message, out: &mut BytesMut| encode_consensus(message, out)),
+    }
+}
+
+fn check_browsing(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    match input.get(4) {
+        Some(31) => check_frame(input, probe, decode_browse_request, encode_browse_request),
+        _ => check_frame(input, probe, decode_browse_reply, encode_browse_reply),
     }
 }
 

@@ -6,9 +6,9 @@ use super::request::{Program, Reply, Request, Sender};
 use super::watches::Watch;
 use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
-use crate::message::DatabaseId;
 use crate::message::channel::ChannelCall;
 use crate::message::journal_key::{PROTOCOL_SERIAL, needs_upgrade};
+use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
@@ -16,7 +16,7 @@ use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
 use crate::ops::redis::session::command::{Args, Command};
 use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::script::Script;
-use crate::serial::Notifications;
+use crate::serial::{Dataset, Notifications};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -117,6 +117,15 @@ impl SerialClient {
     /// Waits until this peer's copy of a database has every earlier write.
     pub(super) async fn synchronize(&self, backend: &impl RedisBackend, database: DatabaseId) -> CommandResult {
         self.submit(backend, database, Program::Configure(None), false).await
+    }
+
+    /// A clone of a database that has every earlier write.
+    pub(super) async fn current_copy(&self, backend: &impl RedisBackend, database: DatabaseId) -> Result<Dataset, RequestError> {
+        let copies = self.databases.usage.request_copies();
+        if let Err(Response::Error(error)) = self.synchronize(backend, database).await {
+            return Err(RequestError::new(FailureKind::Unavailable, error.message.into_owned()));
+        }
+        Ok(copies.take(database).expect("every batch offers its copy"))
     }
 
     async fn submit<B: RedisBackend>(&self, backend: &B, database: DatabaseId, program: Program, may_write: bool) -> CommandResult {

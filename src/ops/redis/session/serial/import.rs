@@ -9,7 +9,6 @@ use super::room::{Purpose, Room, Shortage};
 use crate::message::journal_key::JournalKey;
 use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::response::Response;
 use crate::sequence::Size;
 use crate::serial::{self, Dataset, Head, RecordReader};
 use bytes::Bytes;
@@ -91,15 +90,11 @@ impl Import {
         let synchronize = async |database| SerialClient::new(databases.clone()).synchronize(backend, database).await;
         if self.database != Some(database) {
             // A database that cannot be read takes no memory, and must not keep the others from being restored.
-            join_all(DatabaseId::all().map(&synchronize)).await;
+            join_all(DatabaseId::all().map(synchronize)).await;
             self.database = Some(database);
         }
 
-        let copies = databases.usage.request_copies();
-        if let Err(Response::Error(error)) = synchronize(database).await {
-            return Err(RequestError::new(FailureKind::Unavailable, error.message.into_owned()));
-        }
-        let dataset = copies.take(database).expect("every batch offers its copy");
+        let dataset = SerialClient::new(databases.clone()).current_copy(backend, database).await?;
         Ok(ImportedRecord { dataset, room: databases.usage.room_of(database), pieces: Vec::new(), latest_position: 0 })
     }
 }

@@ -7,6 +7,7 @@
 //! The `budget` sets the memory limit, `room` applies it to each write, and `eviction` keeps caches below it.
 
 mod batch;
+pub(crate) mod browse;
 mod budget;
 pub(super) mod client;
 mod compaction;
