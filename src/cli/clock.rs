@@ -37,13 +37,7 @@ impl RemoteClock {
 
     /// The first clock that other members confirm. If there is none, it takes the earliest, by which the fewest keys have expired.
     pub async fn of_cluster(client: &Client) -> Result<RemoteClock, Exit> {
-        let mut addresses = client.seed_addresses();
-        for member in client.known_ring().iter().flat_map(|ring| &ring.members) {
-            if !addresses.contains(&member.address) {
-                addresses.push(member.address.clone());
-            }
-        }
-
+        let addresses = client.known_addresses();
         let requests = Vec::from_iter(addresses.iter().map(|address| ask(address, client.connector())));
         let mut answers = stream::iter(requests).buffer_unordered(REQUESTS_IN_FLIGHT);
 

@@ -1,19 +1,22 @@
 //! `henge get`: reads a whole value.
 
-use super::key_path::{Database, parse_key};
+use super::key_path::{Database, parse_key, sharded_name};
 use super::layout::plural;
 use super::output_file::{OutputFile, STDOUT};
 use super::request_flags::ReadFlags;
+use super::serial_keys::{self, SHARDED_FLAGS, SerialKeys};
 use super::{Exit, GlobalArgs, output, transfer};
 use crate::client::Client;
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::{Conflict, ETag, Found, Manifest, Missing, Value, database_suffix};
+use crate::message::{Conflict, DatabaseId, ETag, Found, Manifest, Missing, Value, database_suffix};
 use crate::ops::{Consistency, Lookup, Part, Read};
 use crate::vclock::SignedContext;
 use crate::wire::escaped;
 use bytes::Bytes;
 use serde_json::json;
+use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 /// The flags of `henge get`.
@@ -25,7 +28,10 @@ use std::path::{Path, PathBuf};
                   as a sibling or with --json it is only described.")]
 pub struct Args {
     /// The key, taken literally
-    key: String,
+    key: OsString,
+    /// Read a key of the serial Redis port; a collection is printed as one line per element
+    #[arg(long, conflicts_with = "etag", conflicts_with_all = SHARDED_FLAGS)]
+    serial: bool,
     /// Write only the value to this file, which is replaced once the value is complete; - is standard output
     #[arg(short, long, value_name = "FILE", help_heading = "Output")]
     output: Option<PathBuf>,
@@ -55,19 +61,24 @@ pub(super) struct ReadCommand<'a> {
 
 /// Connects and reads.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let command = command(&args)?;
-    // Validate the context before connecting.
-    command.flags.read_of(Bytes::new())?;
-    read(command, &global.connect().await?, global.json).await
+    if !args.serial {
+        // Validate the key and the context before connecting.
+        command(&args)?.flags.read_of(Bytes::new())?;
+    }
+    run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    if args.serial {
+        check_output(args.output.as_deref(), json)?;
+        return SerialKeys { client, database: args.db.id, json }.get(args.key.into_vec().into(), args.output.as_deref()).await;
+    }
     read(command(&args)?, client, json).await
 }
 
 fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
-    let key = parse_key(args.db, &args.key)?;
+    let key = parse_key(args.db, sharded_name(&args.key)?)?;
     Ok(ReadCommand {
         key,
         path: String::new(),
@@ -80,9 +91,7 @@ fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
 
 /// Performs the read and prints the result.
 pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) -> Result<(), Exit> {
-    if command.output.as_deref() == Some(Path::new(STDOUT)) && (json || command.etag) {
-        return Err(Exit::new(Exit::USAGE, "--output - would mix the value with the output of --json or --etag; name a file"));
-    }
+    check_output(command.output.as_deref(), json || command.etag)?;
 
     let mut read = Read { part: Part::Path(command.path.clone()), ..command.flags.read_of(command.key.clone())? };
     if command.linearizable {
@@ -98,8 +107,15 @@ pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) 
             }
             show_found(&command, &found, json)
         }
-        Lookup::Missing(missing) => show_missing(&command, &missing, json),
+        Lookup::Missing(missing) => show_missing(&command, &missing, client, json).await,
     }
+}
+
+fn check_output(output: Option<&Path>, is_stdout_taken: bool) -> Result<(), Exit> {
+    if output == Some(Path::new(STDOUT)) && is_stdout_taken {
+        return Err(Exit::new(Exit::USAGE, "--output - would mix the value with the output of --json or --etag; name a file"));
+    }
+    Ok(())
 }
 
 /// Writes the value to `--output`, or else to standard output unless that is for `--json` or `--etag`.
@@ -215,7 +231,7 @@ pub(super) fn with_values(summary: &serde_json::Value, found: &Found) -> String 
     output::with_members(summary, [("value", value), ("conflicts", output::raw_json(&ConflictJson::all(&found.conflicts)))])
 }
 
-fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<(), Exit> {
+async fn show_missing(command: &ReadCommand<'_>, missing: &Missing, client: &Client, json: bool) -> Result<(), Exit> {
     let key = output::key_text(&command.key) + &database_suffix(&command.key);
     let context = SignedContext::to_text(&missing.context);
     if json {
@@ -227,10 +243,15 @@ fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<
     if command.flags.print_context {
         output::print_line(context)?;
     }
-    let message = match command.path.as_str() {
+    let mut message = match command.path.as_str() {
         "" if key.contains('.') => format!("{key} not found (use `query KEY.path` to read a document path)"),
         "" => format!("{key} not found"),
         path => format!("path {path} not found in {key}"),
     };
+    if command.path.is_empty()
+        && let Some(hint) = serial_keys::hint(client, "get", DatabaseId::of(&command.key)).await
+    {
+        message = format!("{message}; {hint}");
+    }
     Err(Exit::new(Exit::NOT_FOUND, message))
 }

@@ -8,6 +8,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::message::{DatabaseId, key_name};
 use crate::vclock::Path;
 use bytes::Bytes;
+use std::ffi::OsStr;
 
 /// The flag that selects the database of a command's key.
 #[derive(clap::Args, Clone, Copy, Default, Debug)]
@@ -54,6 +55,11 @@ impl KeyPath {
         }
         Ok(parsed)
     }
+}
+
+/// The text of an argument that names sharded keys. Exit code 2 unless it is UTF-8.
+pub(super) fn sharded_name(argument: &OsStr) -> Result<&str, Exit> {
+    argument.to_str().ok_or_else(|| Exit::new(Exit::USAGE, "invalid UTF-8 in the key; only --serial accepts binary names"))
 }
 
 /// Validates a literal key. Exit code 2 if it is empty or too long.

@@ -55,6 +55,7 @@ mod round_trips;
 mod scan;
 mod serial;
 mod serial_capacity;
+mod serial_keys;
 mod serve;
 mod shared_options;
 mod shell;

@@ -1,7 +1,8 @@
 //! `henge scan`: lists the keys that begin with a prefix, in order.
 
-use super::key_path::Database;
+use super::key_path::{Database, sharded_name};
 use super::request_flags::ReadFlags;
+use super::serial_keys::{self, SHARDED_FLAGS, SerialKeys};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
@@ -12,12 +13,14 @@ use crate::vclock::SignedContext;
 use crate::wire::escaped;
 use bytes::Bytes;
 use serde_json::json;
+use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::os::unix::ffi::OsStringExt;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Once a scan has begun, each of its requests is retried for this long, which outlasts the restart of a peer.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The flags of `henge scan`.
 #[derive(clap::Args, Clone, Debug)]
@@ -27,7 +30,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub struct Args {
     /// Key prefix; lists all keys if omitted
     #[arg(default_value = "")]
-    prefix: String,
+    prefix: OsString,
+    /// List the keys of the serial Redis port, which have no order
+    #[arg(long, conflicts_with = "after", conflicts_with_all = SHARDED_FLAGS)]
+    serial: bool,
     #[command(flatten)]
     db: Database,
     /// Stop after this many keys
@@ -50,11 +56,16 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    let limit = args.limit.unwrap_or(u64::MAX);
+    if args.serial {
+        return SerialKeys { client, database: args.db.id, json }.scan(args.prefix.into_vec().into(), limit, args.values).await;
+    }
+
     let read = args.flags.read_of(Bytes::new())?;
-    let mut remaining = args.limit.unwrap_or(u64::MAX);
+    let mut remaining = limit;
+    let prefix = args.db.id.key(sharded_name(&args.prefix)?.as_bytes());
     let after = args.db.id.key(args.after.as_bytes());
-    let mut rest =
-        Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(args.db.id.key(args.prefix.as_bytes())) });
+    let mut rest = Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(prefix) });
     let mut patience = Duration::ZERO;
 
     while remaining > 0
@@ -66,6 +77,14 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
         remaining = remaining.saturating_sub(page.keys.len() as u64);
         show_page(&args, page.keys, &read, client, json).await?;
         rest = page.next;
+    }
+
+    let has_no_match = limit > 0 && remaining == limit && args.after.is_empty();
+    if has_no_match
+        && !json
+        && let Some(hint) = serial_keys::hint(client, "scan", args.db.id).await
+    {
+        output::eprint_line(format!("no keys found; {hint}"));
     }
     Ok(())
 }
@@ -129,14 +148,14 @@ fn show_value(key: &[u8], response: Lookup, out: &mut Vec<u8>, json: bool) {
 }
 
 /// Appends a key or a value: escaped for a terminal, and verbatim for a program.
-fn push_column(out: &mut Vec<u8>, text: &[u8]) {
+pub(super) fn push_column(out: &mut Vec<u8>, text: &[u8]) {
     // Asked once, because it is a system call.
     static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
     if *IS_TERMINAL { out.extend(escaped(text).bytes()) } else { out.extend(text) }
 }
 
 /// Renders a value on one line: text with control characters as a JSON string, binary data and large objects as their length.
-fn one_line(value: &Value) -> Vec<u8> {
+pub(super) fn one_line(value: &Value) -> Vec<u8> {
     if let Some(manifest) = Manifest::of(value) {
         return output::object_text(&manifest).into_bytes();
     }

@@ -10,6 +10,7 @@ mod warnings;
 mod zones;
 
 use super::cluster::survey::inspect;
+use super::serial_keys::SerialCounts;
 use super::{Exit, GlobalArgs, output, round_trips, shared_options};
 use crate::auth::SecurityReport;
 use crate::client::Client;
@@ -50,6 +51,7 @@ struct Report {
     warnings: Vec<String>,
     options: SharedOptions,
     impairments: Impairments,
+    serial: Option<SerialCounts>,
 }
 
 impl Report {
@@ -65,6 +67,7 @@ impl Report {
             warnings: Vec::new(),
             options: SharedOptions::new(),
             impairments: Impairments::default(),
+            serial: None,
         }
     }
 }
@@ -141,13 +144,14 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
 /// Queries one member. It is down if another peer responds at its address.
 async fn ask(client: Client, expected: Founder) -> Report {
     let Founder { member, name, address, .. } = expected.clone();
-    let (response, objects, security, round_trips, warnings, options, view) = tokio::join!(
+    let (response, objects, security, round_trips, warnings, options, serial, view) = tokio::join!(
         client.status_at(&address),
         client.object_usage_at(&address),
         security::fetch(&client, &address),
         round_trips::fetch(&client, &address),
         warnings::fetch(&client, &address),
         shared_options::fetch(&client, &address),
+        SerialCounts::fetch(&client, &address),
         inspect(&address, client.connector())
     );
 
@@ -159,7 +163,19 @@ async fn ask(client: Client, expected: Founder) -> Report {
         }
         response => {
             let impairments = view.map(|view| view.impairments()).unwrap_or_default();
-            Report { member, name, address, response, objects: objects.ok(), security, round_trips, warnings, options, impairments }
+            Report {
+                member,
+                name,
+                address,
+                response,
+                objects: objects.ok(),
+                security,
+                round_trips,
+                warnings,
+                options,
+                impairments,
+                serial,
+            }
         }
     }
 }
@@ -218,6 +234,7 @@ fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json
     line["ring_change"] = json!(change);
     line["security"] = json!(security.as_ref().map(security_json));
     line["objects"] = json!(objects);
+    line["serial"] = json!(report.serial);
     line["options"] = json!(options);
     line["warnings"] = json!(report.warnings);
     line

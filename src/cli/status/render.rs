@@ -3,6 +3,7 @@
 use super::{Report, Ring, health_of, responses, security};
 use crate::cli::layout;
 use crate::cli::options::format_sync;
+use crate::cli::serial_keys::SerialCounts;
 use crate::gateway::health::{responding, state};
 use crate::gateway::text::{bytes_text, change_text, duration_text};
 use crate::gateway::zones::{Zone, Zones};
@@ -31,7 +32,10 @@ pub(super) fn render(reports: &[Report], ring: &Ring, wide: bool) -> String {
     let change = change.as_ref().map(change_text);
     let objects = super::objects::summary(reports);
     let tls = security::summary(reports, now);
-    let details = zones.iter().chain(&tls).chain(&objects).chain(&change).chain(health.findings().map(|finding| &finding.text));
+    // Each peer has all serial keys, unless it is still loading them.
+    let serial = reports.iter().filter_map(|report| report.serial.as_ref()).max_by_key(|counts| counts.keys);
+    let summaries = [zones, tls, serial.and_then(SerialCounts::summary), objects, change];
+    let details = summaries.iter().flatten().chain(health.findings().map(|finding| &finding.text));
     if wide {
         lines.extend(details.cloned());
         lines.extend(responding(&responses).filter_map(|(name, status)| sync_summary(name, status)));
