@@ -52,10 +52,10 @@ def test_the_busiest_and_largest_keys_are_found(page: Page, peer: HttpPeer, resp
         assert page.locator("main img").count() == 0
         expect(page.locator("#busiest-clients th")).to_have_text(["127.0.0.1"])
         expect(page.locator("#busiest-tokens")).to_contain_text("(no token)")
-        # The key view could open neither of these.
-        for text in ["queueserial database 3", "kkk…"]:
-            expect(keys.filter(has_text=text)).to_have_count(1)
-            expect(keys.filter(has_text=text).get_by_role("link")).to_have_count(0)
+        expect(keys.filter(has_text="queueserial database 3").get_by_role("link")).to_have_attribute("href", "#serial/3/queue")
+        # The key view could not open a name that has been cut.
+        expect(keys.filter(has_text="kkk…")).to_have_count(1)
+        expect(keys.filter(has_text="kkk…").get_by_role("link")).to_have_count(0)
 
         page.get_by_role("button", name="By bytes").click()
         expect(keys.first).to_have_text("heavy")

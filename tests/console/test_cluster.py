@@ -222,7 +222,9 @@ def test_serial_databases_in_use_are_listed(page: Page, peer: HttpPeer, serial_p
     Redis("127.0.0.1", serial_port, db=3).mset({"a": "1", "b": "2"})
     page.goto(f"{peer.url}/#keys")
     page.get_by_role("link", name="serial databases").click()
-    expect(page.get_by_text("Each behaves as one Redis server")).to_be_in_viewport()
+    expect(page.locator("#serial-list .data")).to_have_text(["a", "b"])
+    page.get_by_role("link", name="Cluster").click()
+    expect(page.get_by_text("Each behaves as one Redis server")).to_be_visible()
     expect(page.locator("#serial-databases tr > *")).to_have_text(["3", "2", re.compile("B$"), "0", "0"])
     # An empty peer with 1 GiB has a limit of about 614 MiB. The keys of other tests lower it a little.
     expect(page.locator("#serial-summary")).to_contain_text(re.compile(r"of 6[0-2]\d(\.\d)? MiB at peer-1"))

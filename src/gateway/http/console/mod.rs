@@ -24,13 +24,14 @@ macro_rules! assets {
 
 /// Names and contents.
 const ASSETS: &[(&str, &str)] = assets![
-    "icon.svg" "activity.css" "base.css" "cluster.css" "keys.css" "ring.css"
+    "icon.svg" "activity.css" "base.css" "cluster.css" "keys.css" "ring.css" "serial.css"
     "main.js" "api.js" "dialog.js" "dom.js" "format.js" "theme.js" "token.js"
     "activity.js" "activity-tables.js"
     "change.js" "chart.js" "cluster.js" "events.js" "health.js" "history.js" "peers.js" "serial.js" "zones.js"
     "ring.js" "ring-flows.js" "ring-layout.js" "ring-peers.js" "ring-tracks.js"
     "bytes.js" "database.js" "editor.js" "entry.js" "json.js" "key-list.js" "key-view.js" "replicas.js" "siblings.js" "store.js"
     "sorted-set.js" "transfer.js" "value.js"
+    "shortcuts.js" "serial-keys.js" "serial-queues.js" "serial-store.js" "serial-value.js"
 ];
 
 pub(super) async fn page(request: Request) -> HandlerResult {

@@ -13,6 +13,31 @@ interface Overview {
   serial: { memory_bytes_max: number; databases: SerialDatabase[] } | null;
 }
 
+interface SerialSearch {
+  db: number;
+  prefix: Bytes;
+}
+
+type SerialCollection = "hash" | "set" | "zset" | "list" | "stream";
+
+interface SerialKey {
+  key: BytesJson;
+  type: "string" | SerialCollection;
+  length: number;
+  ttl_ms: number | null;
+}
+
+/** The response of `/serial/keys` and `/serial/queues`. */
+interface SerialKeyPage {
+  keys: SerialKey[];
+  cursor: number | null;
+}
+
+type SerialContents = { type: "string"; value: BytesJson } | { type: SerialCollection; value: (BytesJson | BytesJson[])[] };
+
+/** The response of `/serial/value`. */
+type SerialValuePage = SerialKey & SerialContents & { truncated: boolean; cursor: number | null };
+
 interface SerialDatabase {
   db: number;
   keys: number;

@@ -4,6 +4,7 @@ import { fromJson, keyLink, keyText, utf8 } from "./bytes.js";
 import { keyIn } from "./database.js";
 import { byId, html, patch } from "./dom.js";
 import { clock, latency, short, size, whole } from "./format.js";
+import { serialLink } from "./serial-store.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
@@ -11,7 +12,6 @@ import { clock, latency, short, size, whole } from "./format.js";
 const TOP = 10;
 /** The peer cuts keys to this length. */
 const KEY_BYTES_MAX = 255;
-const SERIAL_NOTE = "Read this key with a Redis client, at the serial port";
 
 /** @param {Activity} activity @param {keyof Load} order @param {boolean} hasBegun False while the rates mean nothing yet. */
 export function showBusiest(activity, order, hasBegun) {
@@ -76,8 +76,8 @@ function showRows(id, rows, emptyText) {
 /** @param {Child} content @param {string} [kind] A CSS class. */
 const cell = (content, kind) => html("td", { class: kind }, content);
 
-/** @param {string} label @param {string} [title] */
-const pill = (label, title) => html("span", { class: "pill", title }, label);
+/** @param {string} label */
+const pill = (label) => html("span", { class: "pill" }, label);
 
 /** Estimates can exceed their total. @param {number} part @param {number} total */
 function shareCell(part, total) {
@@ -96,15 +96,15 @@ function keyLabel({ key, db, serial }) {
   const bytes = fromJson(key);
   const name = keyText(bytes);
   const mayBeCut = bytes.length >= KEY_BYTES_MAX;
-  const canOpen = !serial && !mayBeCut && bytes.length > 0;
+  const canOpen = !mayBeCut && bytes.length > 0;
 
   const shown = mayBeCut ? `${name}…` : name || '""';
-  const href = canOpen && keyLink(keyIn(db, name));
+  const href = canOpen && (serial ? serialLink(db, bytes) : keyLink(keyIn(db, name)));
   return html(
     "span",
     { class: "key" },
     html(href ? "a" : "span", { class: "data", href, title: shown }, shown),
-    serial ? pill(`serial database ${db}`, SERIAL_NOTE) : db > 0 && pill(`database ${db}`),
+    serial ? pill(`serial database ${db}`) : db > 0 && pill(`database ${db}`),
   );
 }
 

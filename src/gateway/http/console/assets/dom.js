@@ -43,6 +43,13 @@ export function patch(element, children) {
   old.slice(children.length).forEach((child) => child.remove());
 }
 
+/** @param {string[]} headings @param {Child[][]} rows */
+export function table(headings, rows) {
+  const head = html("tr", {}, ...headings.map((heading) => html("th", { scope: "col" }, heading)));
+  const body = rows.map((cells) => html("tr", {}, ...cells.map((cell) => html("td", {}, cell))));
+  return html("table", {}, html("thead", {}, head), html("tbody", {}, ...body));
+}
+
 /** An element of index.html. @param {string} id */
 export const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 

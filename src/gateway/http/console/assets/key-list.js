@@ -10,7 +10,7 @@ import { uploadFile } from "./transfer.js";
 
 const PAGE_KEYS = 100;
 /** A listing asks every partition, so it waits for a pause in typing. */
-const TYPING_PAUSE_MS = 200;
+export const TYPING_PAUSE_MS = 200;
 
 const database = /** @type {HTMLSelectElement} */ (byId("database"));
 const prefix = /** @type {HTMLInputElement} */ (byId("prefix"));
@@ -87,20 +87,3 @@ prefix.addEventListener("keydown", (event) => event.key === "Enter" && search())
 more.addEventListener("click", () => nextUrl && load(nextUrl, false));
 byId("create").addEventListener("click", async () => showNew(await createKey(database.selectedIndex, prefix.value)));
 byId("upload").addEventListener("click", async () => showNew(await uploadFile(database.selectedIndex, prefix.value)));
-
-byId("key-browser").addEventListener("keydown", (event) => {
-  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-  const stops = [prefix, ...list.querySelectorAll("a")];
-  const index = stops.findIndex((stop) => stop === event.target);
-  if (!step || index < 0) return;
-  event.preventDefault();
-  stops[index + step]?.focus();
-});
-
-addEventListener("keydown", (event) => {
-  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target === prefix || document.querySelector("dialog")) return;
-  event.preventDefault();
-  if (prefix.checkVisibility()) return prefix.focus();
-  addEventListener("hashchange", () => prefix.focus(), { once: true });
-  location.hash = "#keys";
-});

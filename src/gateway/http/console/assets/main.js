@@ -9,13 +9,16 @@ import { showHealth, showPollFailure } from "./health.js";
 import { openKeyList } from "./key-list.js";
 import { openKey } from "./key-view.js";
 import { updateKeyRing } from "./replicas.js";
+import { openSerial } from "./serial-keys.js";
+import { startShortcuts } from "./shortcuts.js";
 import { startTheme } from "./theme.js";
 import { startTokenButton } from "./token.js";
 
 function route() {
   const match = /^#keys(?:\/(.+))?$/.exec(location.hash);
-  const current = match ? "keys" : location.hash === "#activity" ? "activity" : "cluster";
-  for (const view of ["cluster", "keys", "activity"]) {
+  const serial = /^#serial(?:\/(\d|1[0-5])(?:\/(.*))?)?$/.exec(location.hash);
+  const current = (match && "keys") || (serial && "serial") || (location.hash === "#activity" ? "activity" : "cluster");
+  for (const view of ["cluster", "keys", "serial", "activity"]) {
     byId(view).hidden = view !== current;
     byId(`${view}-tab`).ariaCurrent = view === current ? "page" : null;
   }
@@ -26,7 +29,7 @@ function route() {
     openKey(key);
   }
   if (current === "activity") openActivity();
-  if (location.hash === "#serial") byId("serial-card").scrollIntoView();
+  if (serial) openSerial(Number(serial[1] ?? 0), serial[2] === undefined ? null : keyFromUrl(serial[2]));
 }
 
 async function survey() {
@@ -39,6 +42,7 @@ async function survey() {
 }
 
 startTheme();
+startShortcuts();
 startTokenButton();
 addEventListener("hashchange", route);
 route();
