@@ -145,7 +145,7 @@ impl Admin {
             kind: ExtensionKind::BrowseRequest,
             feature: "requests for serial keys",
             request: &out,
-            awaits_consensus: matches!(request, BrowseRequest::Read(..)),
+            awaits_consensus: matches!(request, BrowseRequest::Query(..)),
             decode: |frame| match decode_reply(frame) {
                 Ok(Reply::Failed(failure)) => Ok(Err(failure)),
                 _ => decode_browse_reply(frame).map(Ok),

@@ -12,7 +12,7 @@ pub enum BrowseRequest {
     /// Returns the sizes of the databases as the peer last knew them. Only this request needs no majority.
     Databases,
     /// Reads the database with this number.
-    Read(u8, BrowseQuery),
+    Query(u8, BrowseQuery),
     /// Returns the next part of the value that the connection's previous request was reading.
     Continue,
 }

@@ -33,7 +33,7 @@ impl Browser {
         peer.principal().authorize(Action::Status)?;
         match request {
             BrowseRequest::Databases => Ok(BrowseReply::Databases(summaries(databases_of(peer)?))),
-            BrowseRequest::Read(number, query) => self.read(peer, number, query).await,
+            BrowseRequest::Query(number, query) => self.read(peer, number, query).await,
             BrowseRequest::Continue => {
                 let ended = || RequestError::new(FailureKind::Unavailable, "the read of the value was interrupted; read it again");
                 self.parts.as_mut().ok_or_else(ended)?.recv().await.map(BrowseReply::Part).ok_or_else(ended)

@@ -44,7 +44,7 @@ impl<'a> SerialReader<'a> {
     }
 
     async fn read(&mut self, query: BrowseQuery) -> Result<BrowseReply, RequestError> {
-        let request = BrowseRequest::Read(self.database.index() as u8, query);
+        let request = BrowseRequest::Query(self.database.index() as u8, query);
         let mut retry = Retry::for_up_to(self.patience);
         loop {
             match self.ask_any(&request).await {

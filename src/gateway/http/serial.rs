@@ -47,7 +47,7 @@ async fn search(state: &AppState, request: Request, read_of: fn(KeySearch) -> Br
 
 async fn browse(state: &AppState, query: &Query, read: BrowseQuery) -> Result<BrowseReply, Problem> {
     let database = query.number("db", 0, DatabaseId::COUNT as u64 - 1, "the number of a database")?.unwrap_or(0);
-    Ok(Browser::default().answer(state.backend(), BrowseRequest::Read(database as u8, read)).await?)
+    Ok(Browser::default().answer(state.backend(), BrowseRequest::Query(database as u8, read)).await?)
 }
 
 fn cursor(query: &Query) -> Result<u64, Problem> {

@@ -48,9 +48,9 @@ mod tests {
         let search = KeySearch { prefix: "p".into(), cursor: 1, limit: 2 };
         let samples = [
             BrowseRequest::Databases,
-            BrowseRequest::Read(3, BrowseQuery::Keys(search.clone())),
-            BrowseRequest::Read(3, BrowseQuery::Queues(search)),
-            BrowseRequest::Read(3, BrowseQuery::Value { name: "k".into(), from: 1, limit: 2 }),
+            BrowseRequest::Query(3, BrowseQuery::Keys(search.clone())),
+            BrowseRequest::Query(3, BrowseQuery::Queues(search)),
+            BrowseRequest::Query(3, BrowseQuery::Value { name: "k".into(), from: 1, limit: 2 }),
             BrowseRequest::Continue,
         ];
         assert_golden(
