@@ -180,10 +180,18 @@ impl fmt::Display for Rights {
     }
 }
 
-/// For example `read rights on keys that start with "a:" or "b:"`.
+/// For example `read rights on keys that start with "a:" or "b:"`, or `write rights on databases 1, 2`.
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} rights", self.rights)?;
+
+        let has_whole_databases = !self.prefixes.is_empty() && self.prefixes.iter().all(|prefix| key_name(prefix).is_empty());
+        if has_whole_databases {
+            let numbers: Vec<String> = self.prefixes.iter().map(|prefix| DatabaseId::of(prefix).to_string()).collect();
+            let noun = if numbers.len() == 1 { "database" } else { "databases" };
+            return write!(f, " on {noun} {}", numbers.join(", "));
+        }
+
         self.prefixes.iter().enumerate().try_for_each(|(index, prefix)| {
             write!(f, " {} {}", if index == 0 { "on keys that start with" } else { "or" }, Quoted(prefix))
         })
@@ -229,5 +237,20 @@ impl fmt::Display for Quoted<'_> {
         let name = key_name(self.0);
         let ellipsis = if name.len() > BYTES_MAX { "..." } else { "" };
         write!(f, "\"{}{ellipsis}\"{}", name[..name.len().min(BYTES_MAX)].escape_ascii(), database_suffix(self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_of_whole_databases_names_no_prefix() {
+        let text = |prefixes: Vec<Bytes>| Grant { rights: Rights::Write, prefixes }.to_string();
+        let database = |number: i64| DatabaseId::new(number).unwrap();
+        assert_eq!(text(vec![]), "write rights");
+        assert_eq!(text(vec![database(0).whole()]), "write rights on database 0");
+        assert_eq!(text(vec![database(1).whole(), database(2).whole()]), "write rights on databases 1, 2");
+        assert_eq!(text(vec![database(1).key(b"a:")]), r#"write rights on keys that start with "a:" in database 1"#);
     }
 }
