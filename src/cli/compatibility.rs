@@ -7,6 +7,7 @@ use super::load_input::{Content, Record};
 use crate::auth::is_bucket_key;
 use crate::client::Admin;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL};
+use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{Body, DatabaseId, Failure, FailureKind, KeySnapshot, PROTOCOL_ATTRIBUTES, Value};
 use crate::ops::s3::{Attributes, Configuration, StoredFeature};
@@ -41,6 +42,10 @@ impl Compatibility {
 
     pub fn may_have_serial_databases(self) -> bool {
         self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_SERIAL)
+    }
+
+    pub fn expiry_limit(self) -> ExpiryLimit {
+        ExpiryLimit::of_protocol(self.protocol)
     }
 
     /// Fails if a key of a backup needs a later protocol.

@@ -2,6 +2,7 @@
 
 use super::client_info::ClientInfo;
 use super::command_stats::CommandStats;
+use super::error_stats::ErrorStats;
 use super::script_host::ScriptLanes;
 use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
@@ -80,7 +81,7 @@ impl Drop for Charge {
 pub(super) struct Stats {
     pub(super) connections: AtomicU64,
     pub(super) commands: AtomicU64,
-    pub(super) errors: AtomicU64,
+    pub(super) errors: ErrorStats,
     /// Subscribers that were disconnected for falling behind.
     pub(super) slow_subscribers: AtomicU64,
 }

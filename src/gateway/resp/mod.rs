@@ -13,6 +13,7 @@ mod clients;
 mod command_stats;
 mod connection;
 mod encoding;
+mod error_stats;
 pub mod framing;
 mod frontend;
 mod info;

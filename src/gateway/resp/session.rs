@@ -102,6 +102,7 @@ impl Connection for Session {
                 );
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
+            Local::Latency => server_info::latency(&args),
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
             Local::Ping if self.is_probing() && !self.thread.shared.sentinel.monitor.was_ready() => {
                 let ping = server_info::checked_ping(self.thread.clone(), self.commands.quorums(), args);

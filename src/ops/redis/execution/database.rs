@@ -292,7 +292,7 @@ impl<B: RedisBackend> Database<B> {
     /// Counts the hit or miss of an operation that also reads.
     pub(super) fn count_previous(&self, operation: &Operation, previous: Option<&Found>) {
         if operation.returns_previous() {
-            self.count_lookup(previous.is_some());
+            self.record_lookup(previous.is_some());
         }
     }
 
@@ -301,11 +301,22 @@ impl<B: RedisBackend> Database<B> {
         self.count_hidden(found.map_or(0, |found| found.hidden));
     }
 
-    /// Counts a hit or a miss of the sharded port, except on the copy of a block, whose commands may run several times.
+    /// Counts a hit or a miss of the sharded port, unless it is a step of a write on a copy.
     pub(super) fn count_lookup(&self, is_hit: bool) {
+        if !matches!(&self.mode, Mode::Staged(staging) if !staging.is_reading.get()) {
+            self.record_lookup(is_hit);
+        }
+    }
+
+    fn record_lookup(&self, is_hit: bool) {
         let reads = &self.listener.reads;
-        if !self.is_on_copy() {
-            if is_hit { &reads.hits } else { &reads.misses }.fetch_add(1, Ordering::Relaxed);
+        match &self.mode {
+            Mode::Staged(staging) => staging.lookups.update(|lookups| lookups.plus(is_hit)),
+            Mode::Serial(_) => {}
+            Mode::Direct | Mode::Watching(_) | Mode::Locked(_) => {
+                let count = if is_hit { &reads.hits } else { &reads.misses };
+                count.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 
