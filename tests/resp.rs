@@ -62,6 +62,7 @@ mod slow_disk;
 mod slow_readers;
 mod snapshots;
 mod sorted_sets;
+mod spread;
 mod threads;
 mod web_application;
 mod wrong_type;
@@ -157,7 +158,7 @@ async fn strings_keys_and_scans_work_as_in_redis() {
     cluster.check_events();
 }
 
-/// A paged scan returns every key once. A cursor is valid only on the peer that issued it.
+/// A paged scan returns every key once.
 async fn check_scans(addresses: &[String]) {
     let mut redis = Redis::connect(&addresses[0]).await;
     let keys: Vec<String> = (0..250).map(|number| format!("scan:{number:03}")).collect();
@@ -173,11 +174,6 @@ async fn check_scans(addresses: &[String]) {
         if cursor == "0" {
             break;
         }
-        let foreign = Redis::connect(&addresses[1]).await.call(&format!("SCAN {cursor}")).await;
-        assert!(
-            foreign.starts_with("-ERR invalid cursor: it has expired, predates a restart or belongs to another peer"),
-            "{foreign}"
-        );
     }
     assert_eq!((found, pages), (keys, 7));
     assert_eq!(redis.call("SCAN 0 MATCH scan:* TYPE set").await.matches("scan:").count(), 0);

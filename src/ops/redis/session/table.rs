@@ -457,7 +457,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("save", unsupported::SERVER),
         command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys."),
         command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
-        command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets this peer's cached scripts."),
+        command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets cached scripts."),
         command("sdiff", Sets, -2, All, Read(run!(algebra::sdiff)), "Returns the difference of sets."),
         command("sdiffstore", Sets, -3, All, Write(run!(algebra::sdiffstore)), "Stores the difference of sets.")
             .flags(&[AlwaysBlock]),
