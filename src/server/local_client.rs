@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -72,6 +72,8 @@ struct Common {
     last_lock_id: AtomicU64,
     bytes_max: usize,
     serial_databases: OnceLock<Arc<SerialDatabases>>,
+    /// What each open frontend needs in order to take clients, by its name.
+    needed_abilities: Mutex<BTreeMap<&'static str, Ability>>,
 }
 
 /// The response to a request that has been submitted.
@@ -172,6 +174,7 @@ impl LocalClient {
             last_lock_id: AtomicU64::new(0),
             bytes_max,
             serial_databases: OnceLock::new(),
+            needed_abilities: Mutex::default(),
         });
         LocalClient {
             name: "",
@@ -440,6 +443,16 @@ impl LocalClient {
             () = self.stopping() => Err(Obstacle::Stopping),
             readiness = self.port.query(Query::Readiness) => readiness.ok_or(Obstacle::Stopping),
         }
+    }
+
+    /// Records what this client's frontend needs in order to take clients, for the probe of its port.
+    pub(crate) fn declare_needed_ability(&self, ability: Ability) {
+        self.common.needed_abilities.lock().unwrap_or_else(PoisonError::into_inner).insert(self.name, ability);
+    }
+
+    /// What the frontend of this name needs in order to take clients. `None` if the peer does not open it.
+    pub(crate) fn ability_needed_by(&self, frontend: &str) -> Option<Ability> {
+        self.common.needed_abilities.lock().unwrap_or_else(PoisonError::into_inner).get(frontend).copied()
     }
 
     /// See [`Readiness::can`].

@@ -23,6 +23,8 @@ pub(super) type HandlerResult = Result<Response, Problem>;
 
 /// Paths that need no token, because they expose no stored data.
 const PUBLIC_PATHS: [&str; 3] = ["/healthz", "/readyz", "/"];
+/// The starts of further paths that need no token.
+const PUBLIC_PREFIXES: [&str; 2] = [health::PORT_PREFIX, console::ASSET_PREFIX];
 
 /// The connection on which a request arrived.
 #[derive(Clone, Copy)]
@@ -63,6 +65,7 @@ impl App {
             .route("/metrics", get(metrics::metrics))
             .route("/healthz", get(health::alive))
             .route("/readyz", get(health::ready))
+            .route("/readyz/{port}", get(health::port_ready))
             .route("/openapi.json", get(openapi::document))
             .route("/", get(console::page))
             .route("/console/{file}", get(console::asset))
@@ -120,7 +123,8 @@ impl App {
             check_host(&host, &self.allowed_hosts, &self.authenticator.unrestricted().access().own_hosts)?;
         }
 
-        if PUBLIC_PATHS.contains(&request.uri().path()) || request.uri().path().starts_with(console::ASSET_PREFIX) {
+        let path = request.uri().path();
+        if PUBLIC_PATHS.contains(&path) || PUBLIC_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
             return Ok(self.authenticator.unrestricted().clone());
         }
 

@@ -115,6 +115,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
             client.set_serial_databases(databases.clone());
         }
 
+        client.declare_needed_ability(ability);
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
         let global = shared.commands.clone();
         let inquiries = inquiries::serve(shared.clone(), client.clone(), policy.clone());
