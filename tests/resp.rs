@@ -55,6 +55,7 @@ mod serial;
 #[cfg(target_os = "linux")]
 mod serial_budget;
 mod serial_cache;
+mod serial_keys;
 mod servers;
 #[cfg(target_os = "linux")]
 mod slow_disk;

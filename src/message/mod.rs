@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod browse;
 pub(crate) mod bucket_key;
 pub(crate) mod channel;
 mod compat;

@@ -11,6 +11,7 @@ use henge::auth::{AccessRequest, Grant, Rights, S3Secret, TokenHash, TokenRecord
 use henge::membership::{AdminRequest, Command, Consent, Proposal};
 use henge::message::{Body, Expire, Expiry, Form, KeyOperation, List, Mutation, Quorum, Remove, Request, Transaction, Update, Why};
 use henge::ring::{Change, ClusterId};
+use henge::unstable::{BrowseQuery, BrowseRequest, encode_browse_request};
 use henge::wire::{self, DownloadRequest, ExtensionKind, Kind, StreamRequest, UploadRequest};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -59,6 +60,10 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Read, "HEAD /doc/{key}", "/doc/a:d", ""),
     (Need::Read, "GET /doc/{key}/{path}", "/doc/a:d/n", ""),
     (Need::Read, "HEAD /doc/{key}/{path}", "/doc/a:d/n", ""),
+    (Need::Read, "GET /serial/keys", "/serial/keys?prefix=a:j", ""),
+    (Need::Read, "GET /serial/queues", "/serial/queues?prefix=a:j", ""),
+    (Need::Read, "GET /serial/value", "/serial/value?key=a:k", ""),
+    (Need::ReadAll, "GET /serial/keys", "/serial/keys?db=1", ""),
     (Need::Read, "GET /why/{key}", "/why/a:k", ""),
     (Need::Read, "GET /keys", "/keys?prefix=a:", ""),
     (Need::ReadAll, "GET /keys", "/keys?prefix=a", ""),
@@ -184,7 +189,7 @@ const S3: &[(Need, &str, &str)] = &[
 /// Messages that are not operations: they authenticate, answer, continue a stream, or travel between peers.
 const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
-    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders";
+    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply";
 
 pub fn all() -> Vec<Operation> {
     let mut all = native();
@@ -249,6 +254,8 @@ fn native() -> Vec<Operation> {
     let stream = |need, request| {
         operation(need, variant("StreamRequest", &request), frame(|out| wire::encode_stream_request(1, &request, out)))
     };
+    let browse =
+        |need, request| operation(need, variant("BrowseRequest", &request), frame(|out| encode_browse_request(1, &request, out)));
     let transaction = |need, steps: [KeyOperation; 2]| {
         operation(need, "Transaction".into(), frame(|out| wire::encode_transaction(1, &Transaction::new(steps), out)))
     };
@@ -292,6 +299,9 @@ fn native() -> Vec<Operation> {
         stream(Need::AnyToken, StreamRequest::Usage),
         stream(Need::Read, StreamRequest::Download(Box::new(DownloadRequest::new("a:large")))),
         stream(Need::Write, StreamRequest::Upload(Box::new(UploadRequest::new("a:large")))),
+        browse(Need::AnyToken, BrowseRequest::Databases),
+        browse(Need::AnyToken, BrowseRequest::Continue),
+        browse(Need::Read, BrowseRequest::Query(0, BrowseQuery::Value { name: "a:k".into(), from: 0, limit: 1 })),
         admin(Need::AnyToken, AdminRequest::Inspect),
         admin(Need::AnyToken, AdminRequest::RoundTrips),
         admin(Need::AnyToken, AdminRequest::Options),
@@ -322,6 +332,7 @@ pub fn missing(table: &[Operation], openapi: &Value, commands: &str) -> Vec<Stri
             ExtensionKind::AdminRequest => variants::<AdminRequest>(),
             ExtensionKind::AccessRequest => variants::<AccessRequest>(),
             ExtensionKind::StreamRequest => variants::<StreamRequest>(),
+            ExtensionKind::BrowseRequest => variants::<BrowseRequest>(),
             _ => vec![String::new()],
         };
         known.extend(variants.iter().map(|variant| format!("{kind:?} {variant}").trim_end().to_string()));

@@ -30,6 +30,7 @@ mod read;
 mod redirect;
 mod representation;
 mod routes;
+mod serial;
 mod state;
 mod transaction;
 mod upload;

@@ -54,6 +54,7 @@ pub use session::dispatch::{Connection, Session, Step, dispatch};
 pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};
 pub use session::script;
+pub(crate) use session::serial::browse::{DatabaseView, ValueReader};
 pub(crate) use session::serial::{
     ALARM_PERCENT, DatabaseUsage, Import, ImportedEntry, PROTOCOL_SHARED_MEMORY, SerialUsage, bytes_to_reserve,
 };
