@@ -2,11 +2,13 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod browse;
 pub(crate) mod bucket_key;
 pub(crate) mod channel;
 mod compat;
 mod etag;
 mod exchange;
+pub(crate) mod expiry_limit;
 mod extent;
 mod fence;
 pub(crate) mod folders;

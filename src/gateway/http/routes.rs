@@ -6,7 +6,7 @@ use super::meter::note_principal;
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
 use super::state::AppState;
-use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi};
+use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial};
 use crate::gateway::authenticator::Authenticator;
 use crate::server::{AuthenticationError, LocalClient};
 use axum::Router;
@@ -23,6 +23,8 @@ pub(super) type HandlerResult = Result<Response, Problem>;
 
 /// Paths that need no token, because they expose no stored data.
 const PUBLIC_PATHS: [&str; 3] = ["/healthz", "/readyz", "/"];
+/// The starts of further paths that need no token.
+const PUBLIC_PREFIXES: [&str; 2] = [health::PORT_PREFIX, console::ASSET_PREFIX];
 
 /// The connection on which a request arrived.
 #[derive(Clone, Copy)]
@@ -49,6 +51,9 @@ impl App {
             .route("/doc/", doc())
             .route("/doc/{*place}", doc())
             .route("/keys", get(keys::keys))
+            .route("/serial/keys", get(serial::keys))
+            .route("/serial/queues", get(serial::queues))
+            .route("/serial/value", get(serial::value))
             .route("/batch/get", post(batch::get))
             .route("/batch/put", post(batch::put))
             .route("/status", get(diagnostics::status))
@@ -60,6 +65,7 @@ impl App {
             .route("/metrics", get(metrics::metrics))
             .route("/healthz", get(health::alive))
             .route("/readyz", get(health::ready))
+            .route("/readyz/{port}", get(health::port_ready))
             .route("/openapi.json", get(openapi::document))
             .route("/", get(console::page))
             .route("/console/{file}", get(console::asset))
@@ -117,7 +123,8 @@ impl App {
             check_host(&host, &self.allowed_hosts, &self.authenticator.unrestricted().access().own_hosts)?;
         }
 
-        if PUBLIC_PATHS.contains(&request.uri().path()) || request.uri().path().starts_with(console::ASSET_PREFIX) {
+        let path = request.uri().path();
+        if PUBLIC_PATHS.contains(&path) || PUBLIC_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
             return Ok(self.authenticator.unrestricted().clone());
         }
 

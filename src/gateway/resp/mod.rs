@@ -13,11 +13,13 @@ mod clients;
 mod command_stats;
 mod connection;
 mod encoding;
+mod error_stats;
 pub mod framing;
 mod frontend;
 mod info;
 mod inline;
 mod input;
+mod inquiries;
 mod large_reads;
 mod script_host;
 mod script_pool;
@@ -113,8 +115,10 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
             client.set_serial_databases(databases.clone());
         }
 
+        client.declare_needed_ability(ability);
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
         let global = shared.commands.clone();
+        let inquiries = inquiries::serve(shared.clone(), client.clone(), policy.clone());
         let serial_policy = policy.clone();
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
 
@@ -144,6 +148,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
             tokio::select! {
                 () = serving => {}
                 never = monitor => match never {},
+                never = inquiries => match never {},
             }
         })
     })

@@ -197,6 +197,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
         // The TTL, and the period of a partition with 1,250 keys.
         run_timers(&mut cluster, 4_000);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![0], 0), "{value}");
+        assert_eq!(cluster.peer(0).expired_keys(), 10_000, "{value}");
         assert!(cluster.peer(0).store().trie_bytes() < bytes_before / 10);
     }
 }
@@ -233,4 +234,15 @@ fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
         let (entry, _) = cluster.peer_mut(0).replica.store_mut().read(partition, b"k").unwrap();
         assert_eq!(entry.live().len(), versions_left, "{content_type}");
     }
+}
+
+#[test]
+fn a_ttl_of_centuries_waits_for_the_upgrade_of_the_cluster() {
+    let ttl_ms = 9_999_999_999_000;
+    assert_eq!(failed(TestCluster::new(3).request(0, put_with_ttl("k", "1", ttl_ms))).kind, FailureKind::BadRequest);
+
+    let mut cluster = TestCluster::upgraded(3);
+    let expiry_ms = cluster.now.wall_ms + ttl_ms;
+    written(cluster.request(0, put_with_ttl("k", "1", ttl_ms)));
+    assert_eq!(cluster.found(1, "k").expiry_ms, expiry_ms);
 }
