@@ -1,12 +1,11 @@
 //! How far ahead a key of the ring may expire. Serial databases have no such limit.
 
 use super::Expiry;
-use crate::limits::TTL_MS_MAX;
+use crate::limits::{LONG_TTL_MS_MAX, TTL_MS_MAX};
 
 /// The protocol that introduced [`ExpiryLimit::Millennia`].
 const PROTOCOL_LONG_TTLS: u16 = 8;
 
-const CENTURY_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 const START_OF_2120_MS: u64 = 4_733_510_400_000;
 /// The last second of the year 9999, which is the latest date of many programming languages.
 const END_OF_9999_MS: u64 = 253_402_300_799_000;
@@ -30,8 +29,8 @@ impl ExpiryLimit {
     #[inline]
     pub fn ttl_ms_max(self) -> u64 {
         match self {
-            ExpiryLimit::Century => CENTURY_MS,
-            ExpiryLimit::Millennia => TTL_MS_MAX,
+            ExpiryLimit::Century => TTL_MS_MAX,
+            ExpiryLimit::Millennia => LONG_TTL_MS_MAX,
         }
     }
 
@@ -39,7 +38,7 @@ impl ExpiryLimit {
     #[inline]
     pub fn may_shorten(expiry: Expiry) -> bool {
         match expiry {
-            Expiry::After(ttl_ms) => ttl_ms > CENTURY_MS,
+            Expiry::After(ttl_ms) => ttl_ms > TTL_MS_MAX,
             Expiry::At(at_ms) => at_ms > START_OF_2120_MS,
             Expiry::Never | Expiry::Keep => false,
         }
@@ -56,7 +55,7 @@ impl ExpiryLimit {
     /// and `henge load --verify` finds it again.
     pub fn shorten_time(self, at_ms: u64, wall_ms: u64) -> u64 {
         match self {
-            ExpiryLimit::Century if at_ms.saturating_sub(wall_ms) > CENTURY_MS => START_OF_2120_MS,
+            ExpiryLimit::Century if at_ms.saturating_sub(wall_ms) > TTL_MS_MAX => START_OF_2120_MS,
             _ => at_ms.min(END_OF_9999_MS),
         }
     }
@@ -77,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_shortened_expiry_is_within_the_limit_and_never_later() {
-        let times = (0..u64::BITS).map(|shift| u64::MAX >> shift).chain([CENTURY_MS, CENTURY_MS + 1, TTL_MS_MAX]);
+        let times = (0..u64::BITS).map(|shift| u64::MAX >> shift).chain([TTL_MS_MAX, TTL_MS_MAX + 1, LONG_TTL_MS_MAX]);
         for expiry in times.flat_map(|ms| [Expiry::After(ms), Expiry::At(ms)]).chain([Expiry::Never, Expiry::Keep]) {
             for limit in [ExpiryLimit::Century, ExpiryLimit::Millennia] {
                 let shortened = limit.shorten(expiry, NOW_MS);

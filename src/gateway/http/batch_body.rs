@@ -3,7 +3,7 @@
 use super::context::parse_context;
 use super::key_path::check_key;
 use super::problem::{Kind, Problem};
-use crate::limits::{BATCH_ENTRIES_MAX, TTL_MS_MAX};
+use crate::limits::{BATCH_ENTRIES_MAX, LONG_TTL_MS_MAX};
 use crate::message::{Body, Expiry};
 use crate::ops::{Change, Write, WriteOptions};
 use crate::vclock::strip_bom;
@@ -174,8 +174,13 @@ fn entry_to_put(entry: PutEntry) -> Result<Write, Problem> {
         None => Expiry::Never,
         Some(r#""keep""#) => Expiry::Keep,
         Some(json) => match json.parse::<u64>() {
-            Ok(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => Expiry::After(seconds * 1_000),
-            _ => return Err(bad_body(&format!(r#"ttl must be "keep", or a number of seconds from 1 to {}"#, TTL_MS_MAX / 1_000))),
+            Ok(seconds @ 1..) if seconds <= LONG_TTL_MS_MAX / 1_000 => Expiry::After(seconds * 1_000),
+            _ => {
+                return Err(bad_body(&format!(
+                    r#"ttl must be "keep", or a number of seconds from 1 to {}"#,
+                    LONG_TTL_MS_MAX / 1_000
+                )));
+            }
         },
     };
 

@@ -2,7 +2,7 @@
 
 use super::key_path::percent_decode;
 use super::problem::{Kind, Problem};
-use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
+use crate::limits::{LONG_TTL_MS_MAX, REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX};
 use crate::message::{Expiry, Quorum};
 use crate::ops::{Consistency, Read};
 use bytes::Bytes;
@@ -90,7 +90,7 @@ impl Query {
             return Ok(Expiry::Keep);
         }
 
-        let seconds = self.number("ttl", 1, TTL_MS_MAX / 1_000, "keep, or a number of seconds")?;
+        let seconds = self.number("ttl", 1, LONG_TTL_MS_MAX / 1_000, "keep, or a number of seconds")?;
         Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After(seconds * 1_000)))
     }
 

@@ -11,8 +11,8 @@ use super::retry::WriteId;
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
-    CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
-    STARTUP_LINKS_MS, TTL_MS_MAX,
+    CONTEXT_BYTES_MAX, KEY_BYTES_MAX, LONG_TTL_MS_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX,
+    REQUESTS_IN_FLIGHT_MAX, STARTUP_LINKS_MS,
 };
 use crate::message::{
     Change, FailureKind, Lsn, PlainRead, PlainRequest, PlainWrite, Quorum, RequestError, WriteExpiry, is_chunk_key,
@@ -349,7 +349,7 @@ fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> Wri
 fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, RequestError> {
     let expires_at = match expiry {
         WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(ExpiresAt::NEVER),
-        WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(PrepareError::TtlTooLong.into()),
+        WriteExpiry::After(ttl_ms) if ttl_ms > LONG_TTL_MS_MAX => return Err(PrepareError::TtlTooLong.into()),
         WriteExpiry::After(ttl_ms) => ExpiresAt::at(cx.now.wall_ms.saturating_add(ttl_ms)),
         WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => ExpiresAt::from_stored(time_ms),
         WriteExpiry::Clear => ExpiresAt::NEVER,
