@@ -82,6 +82,14 @@ pub(super) fn asked_peer_freezes(seed: u64, print_trace: bool) -> Vec<Violation>
     let elapsed = world.time - began;
     expect(&mut world, "scripts", elapsed < 3 * SECOND, &format!("a frozen peer delayed a miss by {elapsed} microseconds"));
 
+    // After a failover, the clients miss each of their scripts in turn.
+    let began = world.time;
+    for number in 0..4 {
+        send(&mut world, 0, &format!("SCRIPT EXISTS {number:040}"));
+    }
+    let elapsed = world.time - began;
+    expect(&mut world, "scripts", elapsed < SECOND, &format!("a frozen peer delayed further misses by {elapsed} microseconds"));
+
     send(&mut world, 1, LOAD);
     expect_script(&mut world, 0, true);
     world.violations

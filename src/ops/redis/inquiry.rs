@@ -44,8 +44,10 @@ pub(crate) struct Inquiries {
 
 #[derive(Default)]
 struct State {
-    /// False until the other peers know where to send answers.
-    has_subscribed: bool,
+    /// True while the other peers know where to send answers.
+    is_subscribed: bool,
+    /// True if the latest count has left out a peer. Further inquiries then do so at once, without waiting for [`SILENCE_MAX`].
+    has_late_peer: bool,
     last_number: u64,
     open: BTreeMap<u64, Arrivals>,
 }
@@ -81,8 +83,8 @@ impl Inquiries {
         vec![Topic::Channel(self.question_channel()), Topic::Channel(answer_channel(self.asker))]
     }
 
-    pub(super) fn on_subscribed(&self) {
-        self.state().has_subscribed = true;
+    pub(super) fn set_subscribed(&self, is_subscribed: bool) {
+        self.state().is_subscribed = is_subscribed;
     }
 
     /// Returns the message to publish, if the payload is another peer's question. One of an unknown format is ignored.
@@ -112,13 +114,15 @@ impl Inquiries {
 
         let payload = serial::encode(&Message::Question { asker: self.asker, number: inquiry.number, question });
         let publish = ChannelCall::Publish(vec![Published { channel: self.question_channel(), payload }]);
-        let mut expected = count_others(backend, publish).await;
+        let asked = count_others(backend, publish).await;
+        let has_late_peer = self.state().has_late_peer;
+        let mut expected = if has_late_peer { self.count_responsive(backend, asked).await } else { asked };
 
         let mut answered = 0;
         while answered < expected {
             let Some(answer) = within(backend.runtime(), SILENCE_MAX, poll_fn(|context| inquiry.poll_answer(context))).await else {
                 mutant!(InquiryAwaitsFrozenPeer, continue);
-                expected = expected.min(count_others(backend, ChannelCall::CountResponsive(self.question_channel())).await);
+                expected = self.count_responsive(backend, asked).await;
                 continue;
             };
 
@@ -129,9 +133,16 @@ impl Inquiries {
         }
     }
 
+    /// The number of asked peers whose heartbeats are on time.
+    async fn count_responsive(&self, backend: &impl RedisBackend, asked: u64) -> u64 {
+        let responsive = count_others(backend, ChannelCall::CountResponsive(self.question_channel())).await;
+        self.state().has_late_peer = responsive < asked;
+        responsive.min(asked)
+    }
+
     fn open(&self) -> Option<Inquiry<'_>> {
         let mut state = self.state();
-        if !state.has_subscribed || state.open.len() >= OPEN_MAX {
+        if !state.is_subscribed || state.open.len() >= OPEN_MAX {
             return None;
         }
 
@@ -195,5 +206,21 @@ async fn within<T>(runtime: &impl Runtime, timeout: Duration, future: impl Futur
     match select(future, timer).await {
         Either::Left((output, _)) => Some(output),
         Either::Right(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inquiry_opens_only_while_its_answers_can_arrive() {
+        let inquiries = Inquiries::default();
+        assert!(inquiries.open().is_none());
+
+        for is_subscribed in [true, false, true] {
+            inquiries.set_subscribed(is_subscribed);
+            assert_eq!(inquiries.open().is_some(), is_subscribed);
+        }
     }
 }

@@ -6,7 +6,8 @@ use crate::message::channel::{ChannelCall, SubscriberId};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::inquiry::message::{Answer, Question};
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::{Either, select};
+use std::pin::pin;
 
 /// The connections of a port, which only its frontend knows. `args` follow the subcommand, and match nothing if they are invalid.
 pub trait Clients {
@@ -31,9 +32,9 @@ impl Shared {
         if backend.call_channels(ChannelCall::Subscribe(subscriber, inquiries.topics())).await.is_err() {
             return;
         }
-        inquiries.on_subscribed();
+        inquiries.set_subscribed(true);
 
-        let serve = async {
+        let serve = pin!(async {
             while let Some(payloads) = receive().await {
                 for payload in payloads {
                     if let Some(answer) = inquiries.on_message(&payload, |question| self.answer(clients, question)) {
@@ -42,10 +43,14 @@ impl Shared {
                     }
                 }
             }
-        };
+        });
 
         // Scripts may have been flushed while this port was not subscribed.
-        join(serve, sharing::exchange_epochs(self, backend)).await;
+        let exchange = pin!(sharing::exchange_epochs(self, backend));
+        if let Either::Right(((), serve)) = select(serve, exchange).await {
+            serve.await;
+        }
+        inquiries.set_subscribed(false);
     }
 
     fn answer(&self, clients: &impl Clients, question: Question) -> Answer {
