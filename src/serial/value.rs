@@ -63,6 +63,18 @@ impl Value {
         }
     }
 
+    /// Estimates the memory of a collection's elements that no clone shares.
+    pub fn unshared_bytes(&self) -> usize {
+        match self {
+            Value::String(_) => 0,
+            Value::Hash(fields) => fields.0.unshared_bytes(),
+            Value::Set(members) => members.0.unshared_bytes(),
+            Value::SortedSet(set) => set.ranking.unshared_bytes(),
+            Value::List(list) => list.unshared_bytes(),
+            Value::Stream(stream) => stream.entries.unshared_bytes(),
+        }
+    }
+
     pub fn as_string(&self) -> Option<&Bytes> {
         if let Value::String(bytes) = self { Some(bytes) } else { None }
     }

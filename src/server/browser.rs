@@ -9,7 +9,7 @@ use crate::message::browse::{BrowseQuery, BrowseReply, BrowseRequest, DatabaseSu
 use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::redis::{DatabaseView, SerialDatabases, ValueReader};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -18,6 +18,9 @@ use tokio::time::timeout;
 static READS: Semaphore = Semaphore::const_new(4);
 /// A value is dropped if its client takes this long to ask for the next part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
+/// A value is also dropped once it pins 1/n of the databases' limit. All reads together then fit the margin of a quarter.
+const PINNED_SHARE: usize = 16;
+const PINNED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reads of one connection.
 #[derive(Default)]
@@ -63,7 +66,8 @@ impl Browser {
             spawn_blocking(move || (view.answer(query), permit)).await.map_err(|_| RequestError::stopping())?;
         if let Some(reader) = rest {
             let (sender, parts) = mpsc::channel(1);
-            tokio::spawn(send_parts(reader, sender, permit));
+            let pinned_bytes_max = databases.usage.memory_bytes_max() / PINNED_SHARE;
+            tokio::spawn(send_parts(reader, pinned_bytes_max, sender, permit));
             self.parts = Some(parts);
         }
         Ok(reply)
@@ -90,10 +94,21 @@ fn summaries(databases: &SerialDatabases) -> Vec<DatabaseSummary> {
     used.map(|(db, usage)| DatabaseSummary { db, keys: usage.keys as u64, memory_bytes: usage.memory_bytes as u64 }).collect()
 }
 
-async fn send_parts(mut reader: ValueReader, parts: mpsc::Sender<ValuePart>, _permit: SemaphorePermit<'static>) {
-    while let Ok(Ok(slot)) = timeout(PART_TIMEOUT, parts.reserve()).await {
+async fn send_parts(
+    mut reader: ValueReader,
+    pinned_bytes_max: usize,
+    parts: mpsc::Sender<ValuePart>,
+    _permit: SemaphorePermit<'static>,
+) {
+    let mut last_sent = Instant::now();
+    while last_sent.elapsed() < PART_TIMEOUT && reader.pinned_bytes() <= pinned_bytes_max {
+        let Ok(reserved) = timeout(PINNED_CHECK_INTERVAL, parts.reserve()).await else { continue };
+        let Ok(slot) = reserved else { break };
+
         let Ok((part, rest)) = spawn_blocking(move || reader.next_part()).await else { return };
         slot.send(part);
+        last_sent = Instant::now();
+
         let Some(rest) = rest else { return };
         reader = rest;
     }

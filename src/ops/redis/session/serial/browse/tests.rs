@@ -73,3 +73,16 @@ fn the_parts_of_a_value_are_bounded_and_join_to_its_elements() {
     assert!(pieces.iter().all(|piece| std::str::from_utf8(&piece.bytes).is_ok()));
     assert_eq!(join_pieces(&pieces), Vec::from_iter(strings.iter().map(|string| vec![string.to_vec()])));
 }
+
+#[test]
+fn a_reader_pins_memory_only_once_its_value_is_deleted() {
+    let value = Value::List((0..10_000).map(|number| Bytes::from(format!("{number:0100}"))).collect());
+    let mut dataset = Dataset::default();
+    dataset.insert(&name(0), Item { value, expiry_ms: None });
+
+    let reader = ValueReader::new(dataset.get(&name(0)).unwrap().value, 0, u64::MAX);
+    assert_eq!(reader.pinned_bytes(), 0);
+
+    drop(dataset);
+    assert!(reader.pinned_bytes() > 900_000, "{}", reader.pinned_bytes());
+}

@@ -17,6 +17,8 @@ pub(crate) struct ValueReader {
     elements: Range<usize>,
     /// The rest of the current element.
     strings: VecDeque<Bytes>,
+    /// A collection of few elements is copied out of its database, so some of it seems unshared from the start.
+    initial_unshared_bytes: usize,
 }
 
 impl ValueReader {
@@ -28,7 +30,13 @@ impl ValueReader {
             Value::String(bytes) => (Value::String(bytes.slice(start..)), 0..1),
             collection => (collection, start..from.saturating_add(limit).min(length) as usize),
         };
-        ValueReader { value, elements, strings: VecDeque::new() }
+        let initial_unshared_bytes = value.unshared_bytes();
+        ValueReader { value, elements, strings: VecDeque::new(), initial_unshared_bytes }
+    }
+
+    /// Estimates the memory of the elements that writers have replaced or deleted, and that only this reader keeps.
+    pub fn pinned_bytes(&self) -> usize {
+        self.value.unshared_bytes().saturating_sub(self.initial_unshared_bytes)
     }
 
     /// The next part, and the reader unless that part is the last.
