@@ -1,10 +1,8 @@
 //! The files in docs/deploy, as far as they can be tested without systemd or a container engine.
 
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Folder, assert_contains, tools};
+use crate::harness::{Folder, assert_contains, pytest, tools};
 use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
 
 const UNIT: &str = include_str!("../../docs/deploy/henge.service");
 pub const CONTAINERFILE: &str = include_str!("../../docs/deploy/Containerfile");
@@ -61,9 +59,7 @@ async fn the_commands_of_the_operating_pages_print_the_documented_output() {
 
 /// Runs some of the pytest tests in `containers/`. All their addresses, mounts and processes stay within new namespaces.
 async fn run_in_namespaces(name: &str, selection: &str) {
-    /// The limit for the whole run. Reaching it loses pytest's report, so the shorter timeout of each wait should expire first.
-    const TIMEOUT: Duration = Duration::from_secs(1_800);
-    let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
+    let namespaces = [&pytest::NAMESPACES[..], &["--map-root-user"]].concat();
     let network = ["sh", "-ec", "ip link add type bridge; ip link add type veth"];
     if !tools::available("unshare", &[&namespaces[..], &network].concat())
         || !tools::available("python3", &["-c", "import pytest, yaml"])
@@ -73,12 +69,9 @@ async fn run_in_namespaces(name: &str, selection: &str) {
     {
         return;
     }
-    let folder = Folder::new(name);
+
     let path = format!("{}:{}", Path::new(PROGRAM).parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let mut pytest = tokio::process::Command::from(command("unshare"));
-    pytest.args(namespaces).env("PATH", path).env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1").env("no_proxy", "*");
-    pytest.args(["python3", "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/deployment/containers", "-k", selection]);
-    let running = pytest.arg("--basetemp").arg(folder.path().join("pytest")).stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(TIMEOUT, running).await.expect("pytest finishes").expect("pytest starts");
-    assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let mut python = pytest::isolated_python(&namespaces);
+    python.env("PATH", path);
+    pytest::run(name, python, &["tests/deployment/containers", "-k", selection]).await;
 }

@@ -1,9 +1,7 @@
 //! The readiness of each port, and the shipped HAProxy file that checks it.
 
-use crate::harness::process::{PROGRAM, command};
-use crate::harness::{Cluster, Frontend, assert_contains, tools, until};
-use std::process::Stdio;
-use std::time::Duration;
+use crate::harness::process::PROGRAM;
+use crate::harness::{Cluster, Frontend, assert_contains, pytest, tools, until};
 
 #[tokio::test]
 async fn a_port_is_ready_only_if_the_peer_opens_it_and_reaches_its_quorums() {
@@ -23,21 +21,16 @@ async fn a_port_is_ready_only_if_the_peer_opens_it_and_reaches_its_quorums() {
 
 #[tokio::test]
 async fn clients_behind_haproxy_outlast_failed_peers() {
-    /// Each wait has its own, shorter timeout.
-    const TIMEOUT: Duration = Duration::from_secs(900);
-
-    let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
+    let namespaces = [&pytest::NAMESPACES[..], &["--map-root-user"]].concat();
     if !tools::available("unshare", &[&namespaces[..], &["ip", "rule"]].concat())
         || !tools::available("haproxy", &["-v"])
+        || !["setpriv", "ss"].iter().all(|program| tools::available(program, &["--version"]))
         || !tools::available("python3", &["-c", "import pytest"])
     {
         return;
     }
 
-    let mut pytest = tokio::process::Command::from(command("unshare"));
-    pytest.args(namespaces).env("HENGE", PROGRAM).env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1");
-    pytest.args(["python3", "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/deployment/test_haproxy.py"]);
-    let running = pytest.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(TIMEOUT, running).await.expect("pytest finishes").expect("pytest starts");
-    assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let mut python = pytest::isolated_python(&namespaces);
+    python.env("HENGE", PROGRAM);
+    pytest::run("deploy-haproxy", python, &["tests/deployment/test_haproxy.py"]).await;
 }

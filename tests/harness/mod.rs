@@ -14,6 +14,7 @@ pub mod http;
 mod http_message;
 pub mod peer;
 pub mod process;
+pub mod pytest;
 pub mod relay;
 pub mod s3;
 mod s3_signature;
