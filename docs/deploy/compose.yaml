@@ -37,8 +37,8 @@ x-environment: &environment
   HENGE_RESP: 0.0.0.0:7601
   HENGE_RESP_SERIAL: 0.0.0.0:7801
   HENGE_S3: 0.0.0.0:7701
-  # At the sharded port, `flush` also lets FLUSHALL delete the S3 buckets.
-  HENGE_RESP_ALLOW: batch-multi,flush,scripts
+  # For the sharded port. The serial port always allows all commands.
+  HENGE_RESP_ALLOW: batch-multi,scripts
   HENGE_CLIENT_TOKEN: ${REDIS_PASSWORD:?run the first command in compose.yaml}
   HENGE_S3_ACCESS_KEY: ${S3_ACCESS_KEY:-henge}
   HENGE_S3_SECRET_KEY: ${S3_SECRET_KEY:?run the first command in compose.yaml}

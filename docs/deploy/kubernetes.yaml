@@ -117,8 +117,8 @@ spec:
             - { name: HENGE_RESP, value: "0.0.0.0:7601" }
             - { name: HENGE_RESP_SERIAL, value: "0.0.0.0:7801" }
             - { name: HENGE_S3, value: "0.0.0.0:7701" }
-            # At the sharded port, `flush` also lets FLUSHALL delete the S3 buckets.
-            - { name: HENGE_RESP_ALLOW, value: "batch-multi,flush,scripts" }
+            # For the sharded port. The serial port always allows all commands.
+            - { name: HENGE_RESP_ALLOW, value: "batch-multi,scripts" }
             - { name: HENGE_CLIENT_TOKEN_FILE, value: /etc/henge/token }
           ports:
             - { name: native, containerPort: 7401 }

@@ -160,6 +160,8 @@ def test_an_application_with_one_address_survives_a_killed_peer(engine: Engine) 
     assert output(*redis_cli, "-h", host, "-p", port, "PING") == "PONG", "other containers must reach the advertised address"
     output(*s3, "-X", "PUT", bucket)
     output(*s3, "-X", "PUT", "-d", "before", f"{bucket}/old")
+    assert output(*redis_cli, "FLUSHALL") == "OK"
+    assert "flushing is disabled" in run(*redis_cli, "-h", peers[0].ip, "-p", "7601", "FLUSHALL").stdout
     shown = succeeded(peers[0].execute("sh", "-ec", "henge config; henge status --wide; henge status --json; henge token list"))
 
     survive_signal(redis_cli, peers, signal.SIGKILL)
