@@ -78,7 +78,7 @@ impl Tree {
     pub fn search(&self, prefix: Option<u64>, is_before: &dyn Fn(Reader<'_>) -> bool) -> (usize, &Leaf) {
         let starts_before = |child: &Subtree| match prefix {
             Some(prefix) if prefix != child.summary.first_prefix => child.summary.first_prefix < prefix,
-            _ => is_before(child.leaf_at(0).0.record(0)),
+            _ => is_before(child.first_record()),
         };
 
         let mut skipped = 0;
@@ -179,6 +179,18 @@ impl Subtree {
             Node::Branch(children) => {
                 let (child, offset) = locate(children, index);
                 children[child].leaf_at(offset)
+            }
+        }
+    }
+
+    /// Requires: this is not the root, which alone may be empty.
+    #[inline]
+    fn first_record(&self) -> Reader<'_> {
+        let mut subtree = self;
+        loop {
+            match &*subtree.node {
+                Node::Leaf(leaf) => return leaf.records().next().expect("the leaf is not empty"),
+                Node::Branch(children) => subtree = &children[0],
             }
         }
     }

@@ -13,18 +13,19 @@ impl<K: Ord + Packed, V: Packed> Map<K, V> {
         self.rank(None, &|mut record| record.read::<K>() < *key)
     }
 
-    /// Like `binary_search`.
-    fn search(&self, key: &K) -> Result<usize, usize> {
-        let index = self.count_below(key);
-        if self.range_as::<K>(index..self.len()).next().as_ref() == Some(key) { Ok(index) } else { Err(index) }
+    /// The index and the record of a key.
+    fn search(&self, key: &K) -> Option<(usize, Reader<'_>)> {
+        let found = self.find(None, &|mut record| record.read::<K>() <= *key, |mut record| record.read::<K>() >= *key);
+        found.filter(|&(_, mut record)| record.read::<K>() == *key)
     }
 
     pub fn contains(&self, key: &K) -> bool {
-        self.search(key).is_ok()
+        self.search(key).is_some()
     }
 
     pub fn get(&self, key: &K) -> Option<V> {
-        Some(self.at(self.search(key).ok()?).1)
+        let (_, mut record) = self.search(key)?;
+        Some(record.read::<(K, V)>().1)
     }
 
     pub fn keys(&self) -> Iter<'_, K> {
@@ -46,21 +47,24 @@ impl<K: Ord + Packed, V: Packed> Map<K, V> {
 
     pub(super) fn insert(&mut self, key: K, value: V) {
         // Most keys are ids, which arrive in order.
-        let place = if self.last_key().is_none_or(|last| last < key) { Err(self.len()) } else { self.search(&key) };
-        match place {
-            Ok(index) => self.0.update(index, |(_, old)| *old = value),
-            Err(index) => self.0.insert(index, &(key, value)),
+        if self.last_key().is_none_or(|last| last < key) {
+            return self.0.insert(self.len(), &(key, value));
+        }
+        match self.search(&key) {
+            Some((index, _)) => self.0.update(index, |(_, old)| *old = value),
+            None => self.0.insert(self.count_below(&key), &(key, value)),
         }
     }
 
     /// `None` if the key is missing.
     pub(super) fn update<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
-        Some(self.0.update(self.search(key).ok()?, |(_, value)| change(value)))
+        let (index, _) = self.search(key)?;
+        Some(self.0.update(index, |(_, value)| change(value)))
     }
 
     /// `None` if the key is missing.
     pub(super) fn remove(&mut self, key: &K) -> Option<()> {
-        let index = self.search(key).ok()?;
+        let (index, _) = self.search(key)?;
         self.0.remove(index..index + 1);
         Some(())
     }
