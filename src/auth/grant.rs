@@ -206,7 +206,9 @@ impl fmt::Display for Action<'_> {
             Action::Read(key) => write!(f, "read {}", Quoted(key)),
             Action::Scan([]) => f.write_str("list all keys; scan one of its prefixes"),
             Action::Scan(prefix) => write!(f, "list the keys that start with {}", Quoted(prefix)),
-            Action::Locate([]) => f.write_str("read any key"),
+            Action::Locate(prefix) if key_name(prefix).is_empty() => {
+                write!(f, "read any key in database {}", DatabaseId::of(prefix))
+            }
             Action::Locate(prefix) => write!(f, "read any key that starts with {}", Quoted(prefix)),
             Action::Write(key) => match governed_by(key) {
                 Some(other) => {
@@ -252,5 +254,13 @@ mod tests {
         assert_eq!(text(vec![database(0).whole()]), "write rights on database 0");
         assert_eq!(text(vec![database(1).whole(), database(2).whole()]), "write rights on databases 1, 2");
         assert_eq!(text(vec![database(1).key(b"a:")]), r#"write rights on keys that start with "a:" in database 1"#);
+    }
+
+    #[test]
+    fn the_refusal_of_a_whole_database_names_it() {
+        for number in [0, 1] {
+            let prefix = DatabaseId::new(number).unwrap().key(b"");
+            assert_eq!(Action::Locate(&prefix).to_string(), format!("read any key in database {number}"));
+        }
     }
 }
