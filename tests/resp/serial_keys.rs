@@ -81,6 +81,9 @@ async fn large_serial_values_arrive_whole_or_in_pages_and_within_a_tokens_rights
         assert_eq!(json!([page["truncated"], page["cursor"]]), expected);
     }
     assert_eq!(http.get("/serial/queues").await.ok().json()["keys"][0]["key"], "secret");
+    http.get("/serial/value").await.assert_status(400, "bad-query");
+    http.get("/serial/value?key=").await.assert_status(404, "not-found");
+    assert!(http.get("/serial/key").await.assert_status(404, "no-such-place").text().contains("/serial/keys"));
 
     let token = run(&cluster, "token create app --rights read --prefix app:", 0).await;
     std::fs::write(cluster.folder.path().join("token"), &token).unwrap();

@@ -123,7 +123,8 @@ impl Kind {
                 name: "no-such-place",
                 title: "Unknown route",
                 next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /overview, /cluster, /ring, \
-                       /why/KEY, /metrics, /healthz, /readyz and /openapi.json",
+                       /why/KEY, /serial/keys, /serial/queues, /serial/value, /metrics, /healthz, /readyz, /readyz/PORT and \
+                       /openapi.json",
             },
             NotFound => Metadata {
                 status: StatusCode::NOT_FOUND,

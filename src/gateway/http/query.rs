@@ -57,6 +57,14 @@ impl Query {
         self.find(name).and_then(|value| value.clone()).unwrap_or_default()
     }
 
+    /// The decoded bytes of a parameter that must be present, but may be empty.
+    pub(super) fn required_bytes(&self, name: &str) -> Result<Vec<u8>, Problem> {
+        match self.find(name) {
+            Some(value) => Ok(value.clone().unwrap_or_default()),
+            None => Err(bad_query(format!("the parameter {name} is missing")).next("add it to the query string")),
+        }
+    }
+
     /// Parses R or W.
     pub(super) fn quorum(&self, name: &str) -> Result<Quorum, Problem> {
         let Some(text) = self.text(name) else { return Ok(Quorum::Default) };

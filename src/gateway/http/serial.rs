@@ -28,7 +28,7 @@ pub(super) async fn queues(Extension(state): Extension<AppState>, request: Reque
 pub(super) async fn value(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let query = Query::parse(request.uri().query(), &["db", "key", "cursor", "limit"])?;
     let from = cursor(&query)?;
-    let read = BrowseQuery::Value { name: query.bytes("key").into(), from, limit: limit(&query)? };
+    let read = BrowseQuery::Value { name: query.required_bytes("key")?.into(), from, limit: limit(&query)? };
 
     match browse(&state, &query, read).await? {
         BrowseReply::Value(key, part) => Ok(json_response(StatusCode::OK, &value_page(&key, from, &part))),
