@@ -265,7 +265,7 @@ async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_re
 async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory() {
     let mut cluster = start("serial-budget-large", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
     let mut redis = connect(&cluster, 0).await;
-    let sizes = std::iter::repeat_n(120_000, 300).chain([15 << 20; 3]);
+    let sizes = std::iter::repeat_n(120_000, 300).chain([8 << 20; 6]);
     for (number, bytes) in sizes.enumerate() {
         assert_eq!(redis.call_args(&["SET", &number.to_string(), &"x".repeat(bytes), "EX", "3600"]).await, "+OK");
     }
