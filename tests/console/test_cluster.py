@@ -178,7 +178,7 @@ def test_the_ring_and_the_theme_work_by_keyboard(page: Page, peer: HttpPeer) -> 
     caption, body = page.locator("#ring figcaption"), page.locator("body")
     expect(caption).to_contain_text("32 partitions")
     dark = body.evaluate("body => getComputedStyle(body).backgroundColor")
-    for key in ["Tab", "Tab", "Tab", "Tab", "Enter"]:
+    for key in ["Tab", "Tab", "Tab", "Tab", "Tab", "Enter"]:
         page.keyboard.press(key)
     expect(body).not_to_have_css("background-color", dark)
     page.get_by_role("img", name="The ring").focus()

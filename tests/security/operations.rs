@@ -106,7 +106,7 @@ const RESP: &[(Need, &str)] = &[
     (Need::Read, "getbit a:k 0, bitcount a:k, bitpos a:k 1, bitfield_ro a:k get u8 0, pfcount both:p a:p"),
     (Need::Read, "sunion both:s a:s, sinter both:s a:s, sdiff both:s a:s, sintercard 2 both:s a:s"),
     (Need::Read, "zunion 2 both:z a:z, zinter 2 both:z a:z, zdiff 2 both:z a:z, zintercard 2 both:z a:z"),
-    (Need::AnyToken, "wait 0 0, waitaof 0 0 0, slowlog get"),
+    (Need::AnyToken, "wait 0 0, waitaof 0 0 0, slowlog get, latency latest"),
     (Need::Admin, "slowlog reset, client kill id 999999999"),
     (Need::Write, "setrange a:k 0 1, setbit a:k 7 1, bitfield a:k set u1 7 1, bitop not a:{t} both:{t}, spop a:s, pfadd a:p x"),
     (Need::Write, "pfmerge a:{p} both:{p}, smove both:{s} a:{s} x, copy both:{t} a:{t}, restore a:k 0 x, restore-asking a:k 0 x"),
