@@ -18,7 +18,7 @@ use tokio::time::timeout;
 static READS: Semaphore = Semaphore::const_new(4);
 /// A value is dropped if its client takes this long to ask for the next part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
-/// A value is also dropped once it pins 1/n of the databases' limit. All reads together then fit the margin of a quarter.
+/// A value is also dropped once its read alone pins about 1/n of the databases' limit, which is its share of their margin.
 const PINNED_SHARE: usize = 16;
 const PINNED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 

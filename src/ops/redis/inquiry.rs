@@ -130,6 +130,11 @@ impl Inquiries {
             if visit(answer).is_break() {
                 return;
             }
+
+            // One of the answers may be that of a late peer that has woken.
+            if answered == expected && expected < asked {
+                expected = self.count_responsive(backend, asked).await;
+            }
         }
     }
 
