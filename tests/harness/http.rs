@@ -74,7 +74,10 @@ pub fn send(address: &str, request: Request) -> Response {
 
     // A close before the response would give the write up if the machine stalls. But only a close can end a body that is too short.
     if request.headers.get("content-length").is_none() {
-        socket.peek(&mut [0]).expect("the peer responds");
+        // With a timeout on the socket, the kernel does not restart the call after a child's SIGCHLD.
+        while let Err(error) = socket.peek(&mut [0]) {
+            assert_eq!(error.kind(), std::io::ErrorKind::Interrupted, "the peer responds");
+        }
     }
     socket.shutdown(std::net::Shutdown::Write).expect("an open connection");
 

@@ -40,8 +40,6 @@ async fn a_script_is_undone_unless_it_catches_the_failure_or_redis_has_it_too() 
             "redis.call('setrange', 'k', 2e7, 'x')",
             "redis.call('bitfield', 'k', 'set', 'u8', 2e8, 1)",
             "redis.call('del', 'k') redis.call('zadd', 'k', 1, 'a') redis.call('zadd', 'k', '0x10', 'a')",
-            "redis.call('expire', 'k', 1e10)",
-            "redis.call('set', 'k', 'v', 'ex', 1e10)",
             "redis.call('publish', ('c'):rep(2000), 'x')",
             "return redis.pcall('sort', 'k')",
             "if not pcall(redis.setresp, 3) then error('in other words') end",
@@ -62,6 +60,8 @@ async fn a_script_is_undone_unless_it_catches_the_failure_or_redis_has_it_too() 
             "redis.call('incr', 'k')",
             "redis.call('sadd', 'k', 'm')",
             "redis.call('set', 'k', 'v', 'ex', 0)",
+            "redis.call('expire', 'k', 1e10)",
+            "redis.call('set', 'k', 'v', 'ex', 1e10)",
         ] {
             let (reply, has_written) = write_and(&mut redis, body).await;
             assert!(has_written, "{body}: {reply}");

@@ -63,7 +63,7 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("usage errors list the subcommands", "CLIENT ID x", "-ERR wrong number", "-ERR unknown subcommand or wrong number"),
     ("no ACLs", "COMMAND LIST FILTERBY ACLCAT set", "[s", "-ERR ACL categories"),
     ("less command metadata", "COMMAND INFO get", "[[get :2 [+readonly +fast]", "[[get :2 [+readonly] :1 :1 :1 []"),
-    ("fewer INFO fields", "INFO cpu cluster", "# CPU", "# Cluster"),
+    ("fewer INFO fields", "INFO modules cluster", "# Modules", "# Cluster"),
 ];
 
 /// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE; `json.rs` tests those of the RedisJSON module.
