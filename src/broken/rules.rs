@@ -414,6 +414,8 @@ rules! {
     ExpiredCountKept("expired_count_kept", "peer", Gate),
     /// A peer whose clock is wrong still coordinates reads.
     WrongClockCoordinates("wrong_clock_coordinates", "peer", Gate),
+    /// A peer whose clock is wrong coordinates the reads that others forward to it.
+    WrongClockAnswersForward("wrong_clock_answers_forward", "peer", Gate),
     /// The hybrid clock stays ahead after the wall clock has been corrected.
     HybridClockStaysAhead("hybrid_clock_stays_ahead", "peer", Gate),
     /// A member that gossip reports dead is not used, although its heartbeats arrive.

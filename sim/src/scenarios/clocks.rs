@@ -87,6 +87,22 @@ pub(super) fn owner_is_an_hour_ahead(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
+/// Each peer reads before a heartbeat has told it that the first owner's clock is wrong.
+pub(super) fn read_follows_a_jump(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    let owner = first_owner(&world);
+    send(&mut world, owner, "HSET # user ada");
+    send(&mut world, owner, "EXPIRE # 600");
+
+    for peer in PEERS {
+        wait(&mut world, 5 * SECOND);
+        world.set_clock_offset(owner, HOUR_MS);
+        expect_reply(&mut world, peer, "HGET # user", Bulk("ada".into()));
+        world.set_clock_offset(owner, 0);
+    }
+    finish(world)
+}
+
 /// All clocks jump, so that no owner can leave an increment to one with a better clock. They are then corrected.
 pub(super) fn clock_step_is_corrected(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace);

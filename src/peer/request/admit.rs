@@ -241,6 +241,13 @@ impl Requests {
             return Ok(());
         }
 
+        // The sender is hedging, or has yet to hear of this clock. It then asks another owner, or coordinates the read itself.
+        let mut leaves_to_sender = cx.cluster.has_wrong_clock() && matches!(to, ReplyTo::Peer(..));
+        mutant!(WrongClockAnswersForward, leaves_to_sender = false);
+        if leaves_to_sender {
+            check_clock(cx, "tell whether the key has expired")?;
+        }
+
         cx.stats.counts_mut().gets += 1;
         let deadline_ms = deadline(cx.now, read.deadline_ms);
         let mut params = read_params(cx, to, read, partition, deadline_ms)?;

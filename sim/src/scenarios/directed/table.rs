@@ -276,6 +276,11 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "timestamps are a window ahead", run: clocks::limiter::<5_000>, detects: &[] },
     Directed { name: "a slower clock sees the last window", run: clocks::limiter::<20>, detects: &[Rule::ExpiredCountKept] },
     Directed { name: "an owner is an hour ahead", run: clocks::owner_is_an_hour_ahead, detects: &[Rule::WrongClockCoordinates] },
+    Directed {
+        name: "a read follows a clock's jump",
+        run: clocks::read_follows_a_jump,
+        detects: &[Rule::WrongClockAnswersForward],
+    },
     Directed { name: "a clock step is corrected", run: clocks::clock_step_is_corrected, detects: &[Rule::HybridClockStaysAhead] },
     Directed { name: "a proposer is a TTL ahead", run: clocks::proposer_is_a_ttl_ahead, detects: &[Rule::BlockTtlByLocalClock] },
     Directed { name: "scripts at two clocks store TIME", run: clocks::token_bucket, detects: &[Rule::ScriptTimeLocal] },
