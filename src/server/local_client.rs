@@ -72,7 +72,7 @@ struct Common {
     last_lock_id: AtomicU64,
     bytes_max: usize,
     serial_databases: OnceLock<Arc<SerialDatabases>>,
-    /// What each open frontend needs in order to take clients, by its name.
+    /// The ability that each open frontend needs in order to take clients, by its name.
     needed_abilities: Mutex<BTreeMap<&'static str, Ability>>,
 }
 
@@ -450,7 +450,7 @@ impl LocalClient {
         self.common.needed_abilities.lock().unwrap_or_else(PoisonError::into_inner).insert(self.name, ability);
     }
 
-    /// What the frontend of this name needs in order to take clients. `None` if the peer does not open it.
+    /// The ability that the frontend of this name needs in order to take clients. `None` if the peer does not open it.
     pub(crate) fn ability_needed_by(&self, frontend: &str) -> Option<Ability> {
         self.common.needed_abilities.lock().unwrap_or_else(PoisonError::into_inner).get(frontend).copied()
     }
