@@ -70,6 +70,9 @@ pub(crate) const RESP_SCRIPT_MEMORY_DEFAULT: usize = 64 << 20;
 pub(crate) const RESP_SCRIPT_VALUE_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
 /// The default of `--script-time`, in milliseconds. Redis begins to refuse other clients after the same time.
 pub(crate) const RESP_SCRIPT_RUN_MS_DEFAULT: u64 = 5_000;
+/// The time beyond `--script-time` for each key by which a script or block shrinks a serial database, in microseconds. That is
+/// several times what BullMQ needs to remove a job on a slow processor.
+pub(crate) const RESP_SCRIPT_MICROS_PER_DELETE: u64 = 250;
 /// The longest wait of scripts for a thread, in milliseconds.
 pub(crate) const RESP_SCRIPT_WAIT_MS_MAX: u64 = 2_000;
 /// Scripts are abandoned after this long on a thread, in milliseconds. Heavy ones get three times `--script-time`, if that is more.

@@ -100,6 +100,24 @@ async fn one_script_moves_all_due_jobs_at_scale() {
 }
 
 #[tokio::test]
+async fn a_script_that_drains_a_backlog_may_exceed_the_time_limit_but_a_loop_still_ends() {
+    const DRAIN: &str = "for i = 0, 29999 do redis.call('TYPE', i); redis.call('GET', i); redis.call('DEL', i, i .. ':logs') end";
+    let cluster = start("backlogs-drain", 1, &["--script-time", "100ms", "--sync", "never"]).await;
+    let mut redis = connect(&cluster, 0).await;
+    let mset = |first| format!("MSET{}", String::from_iter((first..first + 100).map(|number| format!(" {number} job"))));
+    redis.pipeline(&Vec::from_iter((0..30_000).step_by(100).map(mset))).await;
+
+    for endless in ["redis.call('FLUSHDB'); while true do end", "while true do redis.call('DEL', 0); redis.call('SET', 0, 1) end"] {
+        let reply = redis.call_args(&["EVAL", endless, "0"]).await;
+        assert!(reply.contains("raise --script-time"), "{reply}");
+    }
+    assert_eq!(redis.call("DBSIZE").await, ":30000");
+
+    assert_eq!(redis.call_args(&["EVAL", DRAIN, "0"]).await, "nil");
+    assert_eq!(redis.call("DBSIZE").await, ":0");
+}
+
+#[tokio::test]
 async fn a_delivered_job_does_not_return_while_a_script_occupies_its_peer() {
     // The observer keeps the usual timeout of a hold, which is 10 s.
     let mut cluster = Cluster::new("backlogs-held", 2).serving(&[Frontend::Serial]);

@@ -4,6 +4,7 @@ use super::{Abort, Clock, Lane};
 use crate::limits;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::execution::workspace::Workspace;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,8 +19,16 @@ pub(in crate::ops::redis::session) struct Meter {
     pub(super) time_max: Duration,
     clock: Rc<dyn Clock>,
     began: Duration,
-    /// On the serial port, the size of the effects of the batch's earlier requests.
-    earlier_effect_bytes: usize,
+    serial: Option<SerialStart>,
+}
+
+/// The workspace of a request at the serial port, and its sizes before that request.
+#[derive(Clone)]
+struct SerialStart {
+    workspace: Rc<RefCell<Workspace>>,
+    keys: usize,
+    effects: usize,
+    effect_bytes: usize,
 }
 
 impl Meter {
@@ -32,7 +41,7 @@ impl Meter {
             time_max: allowance.time,
             began: clock.now().unwrap_or_default(),
             clock,
-            earlier_effect_bytes: 0,
+            serial: None,
         };
         match lane {
             Lane::Heavy => full,
@@ -47,8 +56,15 @@ impl Meter {
     }
 
     /// Starts the meter of a request that is about to run on this workspace.
-    pub fn start_serial(allowance: Allowance, clock: Rc<dyn Clock>, workspace: &Workspace) -> Meter {
-        Meter { earlier_effect_bytes: workspace.effect_bytes(), ..Meter::start(Lane::Heavy, allowance, clock) }
+    pub fn start_serial(allowance: Allowance, clock: Rc<dyn Clock>, workspace: &Rc<RefCell<Workspace>>) -> Meter {
+        let before = workspace.borrow();
+        let start = SerialStart {
+            workspace: workspace.clone(),
+            keys: before.dataset().keys().len(),
+            effects: before.effects().len(),
+            effect_bytes: before.effect_bytes(),
+        };
+        Meter { serial: Some(start), ..Meter::start(Lane::Heavy, allowance, clock) }
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -57,12 +73,31 @@ impl Meter {
 
     /// Fails once the time is up.
     pub fn check(&self) -> Result<(), Abort> {
-        if self.elapsed() > self.time_max { Err(Abort::TooSlow(self.time_max)) } else { Ok(()) }
+        let elapsed = self.elapsed();
+        if elapsed > self.time_max && elapsed - self.time_max > self.time_for_deletes() {
+            return Err(Abort::TooSlow(self.time_max));
+        }
+        Ok(())
+    }
+
+    /// The extra time of a request that shrinks its database. A script that drains a queue would meet the same backlog at every
+    /// retry, and an endless loop cannot delete more keys than there are.
+    #[cold]
+    fn time_for_deletes(&self) -> Duration {
+        let Some(start) = &self.serial else { return Duration::ZERO };
+        let workspace = start.workspace.borrow();
+        let deleted = start.keys.saturating_sub(workspace.dataset().keys().len());
+
+        // A flush is one effect, and needs no time for each key.
+        let effects = workspace.effects().len().saturating_sub(start.effects);
+        Duration::from_micros(limits::RESP_SCRIPT_MICROS_PER_DELETE * deleted.min(effects) as u64)
     }
 
     /// Fails once the request has changed too much of a serial database.
-    pub fn check_effects(&self, workspace: &Workspace) -> Result<(), Abort> {
+    pub fn check_effects(&self) -> Result<(), Abort> {
+        let Some(start) = &self.serial else { return Ok(()) };
+        let bytes = start.workspace.borrow().effect_bytes() - start.effect_bytes;
         let bytes_max = self.value_bytes_max.max(limits::SERIAL_EFFECT_BYTES_MAX);
-        if workspace.effect_bytes() - self.earlier_effect_bytes > bytes_max { Err(Abort::LargeChange(bytes_max)) } else { Ok(()) }
+        if bytes > bytes_max { Err(Abort::LargeChange(bytes_max)) } else { Ok(()) }
     }
 }

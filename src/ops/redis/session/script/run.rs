@@ -141,9 +141,7 @@ impl Invocation {
         }
 
         let result = Detached::complete(run(self.db.clone(), args));
-        if let Some(workspace) = self.db.workspace() {
-            self.meter.check_effects(&workspace)?;
-        }
+        self.meter.check_effects()?;
         Ok(result)
     }
 }

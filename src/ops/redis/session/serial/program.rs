@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(super) struct Runner<'a> {
     pub shared: &'a Shared,
     pub clock: &'a Rc<dyn Clock>,
-    pub workspace: &'a RefCell<Workspace>,
+    pub workspace: &'a Rc<RefCell<Workspace>>,
     /// On that workspace, with the rights of the request.
     pub db: Rc<Database<Detached>>,
 }
@@ -24,7 +24,7 @@ pub(super) struct Runner<'a> {
 impl Runner<'_> {
     /// After an error the caller must undo the request. An error that Redis gives too is an ordinary reply.
     pub fn run(&self, program: &Program) -> CommandResult {
-        let meter = Meter::start_serial(self.shared.allowance(), self.clock.clone(), &self.workspace.borrow());
+        let meter = Meter::start_serial(self.shared.allowance(), self.clock.clone(), self.workspace);
         let report = |abort: Abort| self.shared.report_abort(abort);
         let response = match program {
             Program::Command(args) => bounded(self.run_command(&meter, args, None).and_then(Abort::screen)?)?,
@@ -79,7 +79,7 @@ impl Runner<'_> {
 
         command.begin_on(&mut self.workspace.borrow_mut(), args);
         let reply = Detached::complete(run(self.db.clone(), args.clone())).unwrap_or_else(|error| error);
-        meter.check_effects(&self.workspace.borrow())?;
+        meter.check_effects()?;
         Ok(reply)
     }
 }
