@@ -48,7 +48,8 @@ impl Requests {
 
         let partition = cx.cluster.partition_of(&read.key);
         let owners = cx.cluster.owners_of(partition);
-        let may_coordinate = cx.cluster.is_confirmed() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
+        let may_coordinate =
+            cx.cluster.is_fit_to_coordinate() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
         if !may_coordinate || cx.cluster.count_live(owners) < read.r.capped_size(owners.len()) {
             return false;
         }

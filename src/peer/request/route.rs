@@ -98,8 +98,10 @@ impl Requests {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
             let lacks_memory = write.is_some_and(|write| self.others_have_more_memory(replica.store(), partition, write));
             if (cx.cluster.has_wrong_clock() || lacks_memory) && !was_forwarded && !was_tried {
+                // A read by a wrong clock may miss a live key, so it goes even to an owner whose disk or links are impaired.
+                let criterion = if is_write { Criterion::CanCoordinate(partition) } else { Criterion::Responsive };
                 // Without memory the write would certainly fail here, so even an owner that is slow just now is better.
-                let may_succeed = |owner| lacks_memory || cx.health().meets(owner, Criterion::CanCoordinate(partition));
+                let may_succeed = |owner| lacks_memory || cx.health().meets(owner, criterion);
                 let is_better = |owner| owner != cx.cluster.me() && may_succeed(owner);
                 if let Some(other) = cx.health().best_owner(partition, purpose, is_better) {
                     return Ok(Some(other));
