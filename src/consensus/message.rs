@@ -3,7 +3,9 @@
 use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
-use crate::message::{Detail, Failure, OperationId, RequestError, Transaction, TransactionReply, TransactionRequest};
+use crate::message::{
+    Detail, Failure, OperationId, RequestError, Transaction, TransactionOutcome, TransactionReply, TransactionRequest,
+};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -62,6 +64,47 @@ pub enum ConsensusMessage {
     /// Takes the place of `Declined`, and of `Forwarded` with a failure. Protocol 7.
     #[doc(hidden)]
     Failed(FailedProposal),
+    /// The reply to an append, ahead of `Forwarded`. Protocol 8.
+    #[doc(hidden)]
+    Tentative(TentativeReply),
+    /// Asks for the head of a journal in the accepted batch. Protocol 8.
+    #[doc(hidden)]
+    Peek(PeekRequest),
+    /// The response to `Peek`. Protocol 8.
+    #[doc(hidden)]
+    PeekResult(PeekResponse),
+}
+
+/// A reply that holds if the batch of `ballot` is chosen. Its proposer is a voter, and has synced its own vote for that batch.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct TentativeReply {
+    pub(crate) partition: u16,
+    /// The ring epoch in which the proposer and the recipient form a quorum.
+    pub(crate) epoch: u64,
+    pub(crate) ballot: Ballot,
+    pub(crate) id: OperationId,
+    pub(crate) outcome: TransactionOutcome,
+}
+
+/// Asks an owner for the head of a journal.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct PeekRequest {
+    pub(crate) partition: u16,
+    /// The sender's ring epoch.
+    pub(crate) epoch: u64,
+    pub(crate) id: OperationId,
+    pub(crate) key: Bytes,
+}
+
+/// The head of a journal in an owner's accepted batch.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct PeekResponse {
+    pub(crate) id: OperationId,
+    /// True if the owner is a voter, and in the epoch of the request.
+    pub(crate) is_voter: bool,
+    pub(crate) ballot: Option<Ballot>,
+    /// The packed entry. `None` if the batch does not know the head.
+    pub(crate) head: Option<Bytes>,
 }
 
 /// Asks an owner to propose a client's transaction. A write is ignored unless its id exceeds those of the sender's earlier ones.

@@ -6,6 +6,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod heads;
 mod message;
 #[cfg(feature = "server")]
 mod proposer;
@@ -15,8 +16,9 @@ pub(crate) mod receipts;
 mod register;
 pub(crate) mod ticket;
 
+pub(crate) use heads::Heads;
 pub use message::{ConsensusMessage, KeyState, ReadRequest, ReadResponse};
-pub(crate) use message::{FailedProposal, Proposal};
+pub(crate) use message::{FailedProposal, PeekRequest, PeekResponse, Proposal, TentativeReply};
 #[cfg(feature = "server")]
 pub use proposer::{Proposer, Stage};
 pub use quorum::Votes;
@@ -34,6 +36,9 @@ pub const PROTOCOL_TRANSACTIONS: u16 = 3;
 pub(crate) const PROTOCOL_RECEIPTS: u16 = 6;
 /// From this version, the messages of several rounds share a frame.
 pub(crate) const PROTOCOL_ROUNDS: u16 = 7;
+/// The protocol that a cluster must require before its batches have heads. An older proposer would drop them.
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_APPENDS: u16 = 8;
 
 /// The usual size of an encoded register or its receipts, apart from its byte strings.
 const FIELDS_BYTES: usize = 160;

@@ -5,17 +5,19 @@
 //!                        ↑______________________│ read, evaluate, propose
 //! ```
 //!
+//! Appends to a journal need no read, and so may also be proposed while committing.
+//!
 //! The first pass chooses the latest accepted batch again and commits it, which decides every earlier proposal. The caller applies
 //! each request to its own register before sending it, and every quorum includes that vote. A replica that loses its disk
 //! therefore finds its forgotten votes at their proposers.
 
-use super::receipts::Receipts;
-use super::{Batch, Delta, Register, Votes};
+use super::{Batch, Delta, Heads, Register, Votes};
 use crate::broken::mutant;
 use crate::membership::Route;
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::ring::MemberId;
 use crate::vclock::Actor;
+use bytes::Bytes;
 
 /// The stage of a proposer, and the responses that end it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -135,10 +137,25 @@ impl Proposer {
         self.enter(Stage::Accepting);
     }
 
-    /// Like [`Proposer::propose`], with new receipts.
-    pub(crate) fn propose_with(&mut self, fencing_token: u64, deltas: Vec<Delta>, receipts: &Receipts) {
+    /// Like [`Proposer::propose`], with new receipts and heads.
+    ///
+    /// Writes that depend only on the heads may also be proposed while committing. The new batch replaces the chosen one in the
+    /// registers, and so repeats its deltas.
+    pub(crate) fn propose_with(&mut self, fencing_token: u64, mut deltas: Vec<Delta>, receipts: Bytes, heads: Heads) {
+        if self.stage == Stage::Committing {
+            deltas.splice(..0, std::mem::take(&mut self.batch.deltas));
+            self.on_committed();
+        }
+
         self.propose(fencing_token, deltas);
-        self.batch.receipts = receipts.encode();
+        self.batch.receipts = receipts;
+        self.batch.heads = heads;
+    }
+
+    /// Reports that a quorum has synced this many of the chosen batch's first writes.
+    pub(crate) fn on_committed_prefix(&mut self, count: usize) {
+        assert_eq!(self.stage, Stage::Committing);
+        self.batch.deltas.drain(..count);
     }
 
     fn count(&mut self, from: MemberId, is_voter: bool, route: &Route, next: Stage) {

@@ -1,11 +1,13 @@
 //! The durable consensus state of one replica.
 
+use super::Heads;
 use crate::broken::mutant;
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::msgpack::{self, BodyWriter};
 use crate::vclock::Actor;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 /// The number of distinct proposers that a batch remembers.
@@ -23,15 +25,35 @@ pub struct Delta {
 }
 
 /// The value of one Paxos instance: writes computed from a state that contains all earlier batches.
-#[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Deserialize)]
 pub struct Batch {
     /// For each recent proposer, the original ballot of its last batch up to this one. Ascending.
     pub(crate) history: History,
     pub(crate) fencing_token: u64,
+    /// A batch of appends begins with the deltas of earlier batches that a quorum has yet to apply.
     pub(crate) deltas: Vec<Delta>,
     /// Encoded, since only proposers look at them. They stay when the batch is settled.
-    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    #[serde(default)]
     pub(crate) receipts: Bytes,
+    /// These stay too. They need protocol 8 and storage format 8.
+    #[serde(default)]
+    pub(crate) heads: Heads,
+}
+
+impl Serialize for Batch {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Batch", self.encoded_fields())?;
+        fields.serialize_field("history", &self.history)?;
+        fields.serialize_field("fencing_token", &self.fencing_token)?;
+        fields.serialize_field("deltas", &self.deltas)?;
+        if self.encodes_receipts() {
+            fields.serialize_field("receipts", &self.receipts)?;
+        }
+        if !self.heads.is_empty() {
+            fields.serialize_field("heads", &self.heads)?;
+        }
+        fields.end()
+    }
 }
 
 impl Batch {
@@ -40,7 +62,7 @@ impl Batch {
         let mut history: History =
             self.history.iter().copied().filter(|earlier| earlier.actor != ballot.actor).chain([ballot]).collect();
         history.drain(..history.len().saturating_sub(HISTORY_MAX));
-        Batch { history, fencing_token, deltas, receipts: self.receipts.clone() }
+        Batch { history, fencing_token, deltas, receipts: self.receipts.clone(), heads: self.heads.clone() }
     }
 
     /// The writes, in order. Empty once the batch is *settled*: known to be applied on a majority.
@@ -67,17 +89,31 @@ impl Batch {
 
     /// Encodes it as serde would, for registers and messages alike.
     pub(crate) fn write(&self, out: &mut BodyWriter<'_>) {
-        out.array(if self.receipts.is_empty() { 3 } else { 4 });
-        out.list(&self.history, |out, ballot| ballot.write(out));
-        out.number(self.fencing_token);
-        out.list(&self.deltas, |out, delta| {
+        let write_delta = |out: &mut BodyWriter<'_>, delta: &Delta| {
             out.array(2);
             out.bytes(&delta.key);
             out.bytes(&delta.entry);
-        });
-        if !self.receipts.is_empty() {
+        };
+
+        out.array(self.encoded_fields());
+        out.list(&self.history, |out, ballot| ballot.write(out));
+        out.number(self.fencing_token);
+        out.list(&self.deltas, write_delta);
+        if self.encodes_receipts() {
             out.bytes(&self.receipts);
         }
+        if !self.heads.is_empty() {
+            out.list(&self.heads.0, write_delta);
+        }
+    }
+
+    /// Empty fields at the end are left out, so that an older release can read the batch.
+    fn encoded_fields(&self) -> usize {
+        3 + usize::from(self.encodes_receipts()) + usize::from(!self.heads.is_empty())
+    }
+
+    fn encodes_receipts(&self) -> bool {
+        !self.receipts.is_empty() || !self.heads.is_empty()
     }
 
     pub(super) fn settle(&mut self) {
@@ -110,6 +146,13 @@ impl Register {
     /// The writes that may be chosen but not yet applied on a majority.
     pub fn unsettled(&self) -> &[Delta] {
         self.votes.value().map_or(&[], Batch::deltas)
+    }
+
+    /// True if the replica has itself voted for the batch of this ballot, and has promised nothing since. A copied vote does not
+    /// count, since [`Register::adopt`] raises the promise.
+    #[cfg(feature = "server")]
+    pub(crate) fn has_just_accepted(&self, ballot: Ballot) -> bool {
+        self.votes.accepted_ballot() == Some(ballot) && self.promised() == Some(ballot.next())
     }
 
     /// True if the replica may lack votes or committed writes. It still takes part in rounds, but is not a *voter*.
@@ -176,7 +219,8 @@ impl Register {
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        let deltas: usize = self.unsettled().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
+        let heads = self.votes.value().into_iter().flat_map(|batch| &batch.heads.0);
+        let deltas: usize = self.unsettled().iter().chain(heads).map(|delta| delta.key.len() + delta.entry.len()).sum();
         let receipts = self.votes.value().map_or(0, |batch| batch.receipts.len());
 
         let encoded = super::encode(deltas + receipts, |out| {
@@ -215,6 +259,7 @@ mod tests {
             let ballot = Ballot { round: number(63), actor: Actor(number(64)) };
             let deltas = (0..number(5)).map(|_| Delta { key: "k".into(), entry: vec![0; number(17) as usize].into() }).collect();
             batch = Batch { receipts: vec![0; number(9) as usize].into(), ..batch.followed_by(ballot, number(64), deltas) };
+            batch.heads = Heads(vec![Delta { key: "head".into(), entry: "entry".into() }; number(2) as usize]);
 
             let mut register = Register { is_recovering: number(1) == 0, ..Register::BLANK };
             match number(2) {
@@ -223,6 +268,7 @@ mod tests {
                 _ => {}
             }
             assert!(register.encode() == rmp_serde::to_vec(&register).unwrap(), "{register:?}");
+            assert!(Register::decode(&register.encode()) == Some(register));
         }
     }
 }

@@ -16,6 +16,8 @@ pub(crate) mod forwarding;
 pub(crate) mod glob;
 mod gossip;
 pub(crate) mod heartbeat;
+#[cfg(feature = "server")]
+mod journal_append;
 pub(crate) mod journal_key;
 pub(crate) mod key_group;
 pub(crate) mod lock;

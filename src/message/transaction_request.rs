@@ -28,6 +28,9 @@ pub struct TransactionRequest {
     /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
     #[serde(skip)]
     pub(crate) accepts_abridged: bool,
+    /// True for a frontend's read of a journal's head that may also return a later head, which is only proposed.
+    #[serde(skip)]
+    pub(crate) is_peek: bool,
 }
 
 /// How much the results of a transaction tell.

@@ -39,6 +39,10 @@ impl MergedKeys {
         self.position(key).map(|at| &mut self.0[at].1)
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = &(Bytes, MergedKey)> {
+        self.0.iter()
+    }
+
     fn position(&self, key: &[u8]) -> Option<usize> {
         self.0.binary_search_by(|(other, _)| other[..].cmp(key)).ok()
     }

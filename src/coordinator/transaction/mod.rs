@@ -206,6 +206,11 @@ impl<'a> Evaluator<'a> {
         Dot { counter: self.env.first_dot.counter + u64::from(offset), ..self.env.first_dot }
     }
 
+    /// The keys after the transactions so far.
+    pub fn keys(&self) -> &MergedKeys {
+        &self.keys
+    }
+
     /// The effects of all transactions, and the last fencing token.
     pub fn finish(self) -> (Changes, u64) {
         (self.changes, self.fencing_token)

@@ -138,6 +138,11 @@ impl Cluster {
         self.is_confirmed && !self.has_wrong_clock
     }
 
+    /// The epoch of the ring configuration. `None` outside a cluster.
+    pub fn epoch(&self) -> Option<u64> {
+        self.topology().map(|topology| topology.config().epoch)
+    }
+
     pub fn set_confirmed(&mut self, is_confirmed: bool) {
         self.is_confirmed = is_confirmed;
     }

@@ -1,7 +1,7 @@
 //! The replica's side of a round: votes and reads. Every response waits until the state behind it is synced, in every sync mode.
 
 use crate::broken::mutant;
-use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadResponse};
+use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadResponse, TentativeReply};
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
 use crate::message::{Lsn, OperationId};
@@ -63,6 +63,16 @@ fn takes_batch(cluster: &Cluster, replica: &mut Replica, id: PartitionId, ballot
     mutant!(FullReplicaBlocksBatch, return false);
     let is_repeated = batch.original_ballot() != Some(ballot) || replica.refused_ballots.insert(id, ballot) == Some(ballot);
     is_repeated && !replica.store().rejects_replica_writes()
+}
+
+/// Turns a tentative reply into the final one, once this peer's vote for its batch is synced. Without such a vote, the proposer's
+/// final reply decides.
+pub(super) fn learn(cx: &mut Cx<'_>, store: &mut Store, TentativeReply { partition, epoch, ballot, id, outcome }: TentativeReply) {
+    let partition = PartitionId(partition);
+    let counts = cx.cluster.epoch() == Some(epoch) && cx.cluster.is_holder(partition) && is_voter(store, partition);
+    if counts && store.register(partition).has_just_accepted(ballot) {
+        respond(cx, store, partition, cx.cluster.me(), ConsensusMessage::Forwarded { id, reply: Ok(outcome) });
+    }
 }
 
 /// Sends a response once the partition's keys and register are synced.

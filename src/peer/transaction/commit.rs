@@ -20,9 +20,15 @@ pub(super) struct Commit {
 }
 
 impl Commit {
-    pub fn new(cx: &mut Cx<'_>, batch: &Batch, results: Vec<Option<Box<MergeResult>>>) -> Commit {
-        let deltas = batch.deltas().iter().map(|_| (cx.next_operation_id(), Votes::default())).collect();
+    /// The commit of this many of a batch's first deltas.
+    pub fn new(cx: &mut Cx<'_>, count: usize, results: Vec<Option<Box<MergeResult>>>) -> Commit {
+        let deltas = (0..count).map(|_| (cx.next_operation_id(), Votes::default())).collect();
         Commit { deltas, results, acks: Acks::new() }
+    }
+
+    /// The number of its deltas.
+    pub fn len(&self) -> usize {
+        self.deltas.len()
     }
 
     pub fn first_id(&self) -> Option<OperationId> {

@@ -2,12 +2,14 @@
 //!
 //! A transaction passes `admit`, `router` and `locking` to its proposer, and waits in that partition's `queue`. `rounds` then takes
 //! it through `read`, evaluation, the votes of each `acceptor`, and `commit`. `recovery` and `sweep` maintain the registers.
+//! `peeks` read the head of a journal without a round.
 
 mod acceptor;
 mod admit;
 mod commit;
 mod in_flight;
 mod locking;
+mod peeks;
 mod queue;
 mod read;
 mod recovery;
@@ -40,10 +42,11 @@ use crate::message::{Applied, FailureKind, Lsn, OperationId, TransactionRequest}
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
-use acceptor::{ReadServer, is_voter, respond, vote};
+use acceptor::{ReadServer, is_voter, learn, respond, vote};
 use admit::validate;
 use in_flight::InFlight;
 use locking::LockWaits;
+use peeks::Peeks;
 use recovery::Recovery;
 use rounds::Rounds;
 use router::{Arrivals, must_return};
@@ -61,6 +64,7 @@ pub(super) struct Transactions {
     paused: VecDeque<(u64, PendingCall)>,
     schedule: Schedule,
     reads: ReadServer,
+    peeks: Peeks,
     recovery: Recovery,
     sweep: Sweep,
 }
@@ -116,6 +120,9 @@ impl Transactions {
         while let Some((_, call)) = self.paused.pop_front_if(|(due_ms, _)| *due_ms <= cx.now.monotonic_ms) {
             self.route(cx, replica, requests, call, None);
         }
+        while let Some(call) = self.peeks.pop_overdue(cx.now.monotonic_ms) {
+            self.route(cx, replica, requests, call, None);
+        }
         self.end_long_waits(cx);
 
         for diverted in requests.take_diverted() {
@@ -139,6 +146,11 @@ impl Transactions {
 
     fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, mut call: PendingCall) {
         match validate(cx.cluster, replica, requests, &self.in_flight, &call.transaction) {
+            Ok(partition) if call.transaction.is_peek => {
+                if let Some(call) = self.peeks.start(cx, partition, call) {
+                    self.route(cx, replica, requests, call, None);
+                }
+            }
             Ok(partition) => {
                 let has_receipts = cx.cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_RECEIPTS);
                 if has_receipts && !call.transaction.is_read_only() {
@@ -221,6 +233,16 @@ impl Transactions {
                     self.in_flight.reply(cx, call, Err(error));
                 }
             }
+            ConsensusMessage::Tentative(reply) => learn(cx, replica.store_mut(), reply),
+            ConsensusMessage::Peek(request) => {
+                let response = peeks::answer(cx.cluster, replica.store(), &request);
+                cx.send_consensus([from], ConsensusMessage::PeekResult(response));
+            }
+            ConsensusMessage::PeekResult(response) => {
+                if let Some(call) = self.peeks.on_response(cx, &mut self.in_flight, from, response) {
+                    self.route(cx, replica, requests, call, None);
+                }
+            }
             message => self.on_replica_message(cx, replica, from, message),
         }
     }
@@ -265,8 +287,7 @@ impl Transactions {
                 }
             }
             ConsensusMessage::Survey { partition, id, epoch } => {
-                let is_same_epoch = cluster.topology().is_some_and(|topology| topology.config().epoch == epoch);
-                if !cluster.is_holder(PartitionId(partition)) || !is_same_epoch {
+                if !cluster.is_holder(PartitionId(partition)) || cluster.epoch() != Some(epoch) {
                     return;
                 }
 
@@ -284,6 +305,9 @@ impl Transactions {
             }
             ConsensusMessage::Propose(_)
             | ConsensusMessage::Failed(_)
+            | ConsensusMessage::Tentative(_)
+            | ConsensusMessage::Peek(_)
+            | ConsensusMessage::PeekResult(_)
             | ConsensusMessage::Forward { .. }
             | ConsensusMessage::Forwarded { .. }
             | ConsensusMessage::Declined { .. }
@@ -324,12 +348,14 @@ impl Transactions {
 
     /// Called when a member becomes unreachable.
     pub fn on_member_down(&mut self) {
+        self.peeks.expire_all();
         self.schedule.for_each(Rounds::resend);
     }
 
     /// No round outlives its epoch, so the barrier between phases need not wait for any.
     pub fn on_new_epoch(&mut self, cx: &Cx<'_>) {
         self.schedule.for_each(Rounds::reset);
+        self.peeks.expire_all();
         self.recovery.on_new_epoch(cx);
         self.arrivals.retain_members(|member| cx.cluster.is_member(member));
         self.sweep.arm(cx);
@@ -378,6 +404,7 @@ impl Transactions {
             self.recovery.next_wake(),
             self.sweep.next_wake(),
             self.lock_waits.next_wake(),
+            self.peeks.next_wake(),
             self.in_flight.tickets.next_wake(),
             paused,
         ];

@@ -8,10 +8,11 @@ use crate::consensus::ticket::{Closed, Sender, Ticket};
 use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS};
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::message::{Acks, TransactionResult};
+use crate::message::{Acks, OperationId, TransactionOutcome, TransactionRequest, TransactionResult};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
 use crate::peer::request::pending_transaction::{Caller, PendingCall};
+use crate::ring::MemberId;
 use std::collections::{BTreeMap, VecDeque};
 
 pub(super) const TAKEN_OVER: &str = "another owner has taken over the key's partition";
@@ -54,6 +55,19 @@ impl CallQueue {
 
     pub fn next_deadline(&self) -> Option<u64> {
         (!self.is_empty()).then_some(self.earliest_deadline_ms)
+    }
+
+    /// The transactions that are in no batch.
+    pub fn unproposed(&self) -> impl Iterator<Item = &TransactionRequest> {
+        self.reading.iter().chain(&self.waiting).map(|call| &call.transaction)
+    }
+
+    /// The outcomes that the proposed batch has for other peers.
+    pub fn forwarded_outcomes(&self) -> impl Iterator<Item = (MemberId, OperationId, &TransactionOutcome)> {
+        self.evaluated.iter().filter_map(|(call, reply)| match (call.caller, reply) {
+            (Caller::Peer(sender, id), Ok(outcome)) => Some((sender, id, outcome)),
+            _ => None,
+        })
     }
 
     /// Selects the calls of the next round, starting with any that the last one left.

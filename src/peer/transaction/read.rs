@@ -225,6 +225,11 @@ impl QuorumRead {
         }
     }
 
+    /// True if a replica that has no room for new data refuses this read.
+    pub fn asks_for_room(&self) -> bool {
+        self.request.adds_data
+    }
+
     pub fn is_done(&self, cluster: &Cluster) -> bool {
         matches!(self.local, LocalRead::Done(_)) && self.votes.is_read_quorum(cluster.route(PartitionId(self.request.partition)))
     }

@@ -2,10 +2,11 @@
 //!
 //! The messages of an undisturbed round are encoded by hand. The others use serde, as in a frame of their own.
 
+mod appends;
 mod proposals;
 
 use super::ExtensionKind;
-use crate::consensus::{Batch, ConsensusMessage, Delta, KeyState, ReadRequest, ReadResponse};
+use crate::consensus::{Batch, ConsensusMessage, Delta, Heads, KeyState, ReadRequest, ReadResponse};
 use crate::membership::paxos::Ballot;
 use crate::message::OperationId;
 use crate::vclock::Actor;
@@ -25,6 +26,9 @@ const READ: u8 = 3;
 const READ_RESULT: u8 = 4;
 const ACCEPT: u8 = 5;
 const ACCEPTED: u8 = 6;
+const TENTATIVE: u8 = 7;
+const PEEK: u8 = 8;
+const PEEK_RESULT: u8 = 9;
 
 const EXPECTED: &str = "consensus messages";
 /// A frame of this size takes no further message, so the largest one still fits.
@@ -112,6 +116,18 @@ fn write_message(message: &ConsensusMessage, out: &mut BodyWriter<'_>) {
             ballot.write(out);
             out.flag(*is_voter);
         }
+        ConsensusMessage::Tentative(reply) => {
+            out.number(TENTATIVE);
+            appends::write_tentative(reply, out);
+        }
+        ConsensusMessage::Peek(request) => {
+            out.number(PEEK);
+            appends::write_peek(request, out);
+        }
+        ConsensusMessage::PeekResult(response) => {
+            out.number(PEEK_RESULT);
+            appends::write_peek_result(response, out);
+        }
         other => {
             out.number(OTHER);
             write_field(out, other);
@@ -123,7 +139,7 @@ fn read_message(body: &mut BodyReader<'_>) -> Result<ConsensusMessage, WireError
     body.array("message", 2, |body| match body.number("tag")? {
         OTHER => read_field(body, "message").map(ConsensusMessage::into_current),
         PROPOSE => proposals::read_proposal(body),
-        FORWARDED => proposals::read_outcome(body),
+        FORWARDED => proposals::read_outcome(body).map(|(id, outcome)| ConsensusMessage::Forwarded { id, reply: Ok(outcome) }),
         READ => body.array("read", 5, read_read),
         READ_RESULT => body.array("read result", 4, read_read_result),
         ACCEPT => body.array("accept", 3, |body| {
@@ -137,7 +153,10 @@ fn read_message(body: &mut BodyReader<'_>) -> Result<ConsensusMessage, WireError
             let partition = body.number("partition")?;
             Ok(ConsensusMessage::Accepted { partition, ballot: read_ballot(body)?, is_voter: body.flag("voter")? })
         }),
-        _ => Err(body.malformed("tag", "expected 0 to 6")),
+        TENTATIVE => appends::read_tentative(body).map(ConsensusMessage::Tentative),
+        PEEK => appends::read_peek(body).map(ConsensusMessage::Peek),
+        PEEK_RESULT => appends::read_peek_result(body).map(ConsensusMessage::PeekResult),
+        _ => Err(body.malformed("tag", "expected 0 to 9")),
     })
 }
 
@@ -196,7 +215,12 @@ fn read_batch(body: &mut BodyReader<'_>) -> Result<Batch, WireError> {
         fencing_token: body.number("fencing token")?,
         deltas: body.list("deltas", ITEM_BYTES_MIN, |body| body.array("delta", 2, read_delta))?,
         receipts: if extra > 0 { body.copied_bytes("receipts")? } else { Bytes::new() },
+        heads: Heads(if extra > 1 {
+            body.list("heads", ITEM_BYTES_MIN, |body| body.array("head", 2, read_delta))?
+        } else {
+            Vec::new()
+        }),
     };
-    body.skip(extra.saturating_sub(1))?;
+    body.skip(extra.saturating_sub(2))?;
     Ok(batch)
 }

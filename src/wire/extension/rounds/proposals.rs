@@ -37,6 +37,7 @@ pub(super) fn read_proposal(body: &mut BodyReader<'_>) -> Result<ConsensusMessag
                 deadline_ms: body.number("timeout")?,
                 detail: read_choice(body, &DETAILS, "detail")?,
                 accepts_abridged: false,
+                is_peek: false,
             },
         }))
     })
@@ -101,7 +102,7 @@ pub(super) fn write_outcome(id: OperationId, outcome: &TransactionOutcome, out: 
     out.flag(outcome.is_abridged);
 }
 
-pub(super) fn read_outcome(body: &mut BodyReader<'_>) -> Result<ConsensusMessage, WireError> {
+pub(super) fn read_outcome(body: &mut BodyReader<'_>) -> Result<(OperationId, TransactionOutcome), WireError> {
     body.array("outcome", 5, |body| {
         let id = OperationId(body.number("operation")?);
         let outcome = TransactionOutcome {
@@ -110,7 +111,7 @@ pub(super) fn read_outcome(body: &mut BodyReader<'_>) -> Result<ConsensusMessage
             fencing_token: body.number("fencing token")?,
             is_abridged: body.flag("abridged")?,
         };
-        Ok(ConsensusMessage::Forwarded { id, reply: Ok(outcome) })
+        Ok((id, outcome))
     })
 }
 

@@ -1,5 +1,7 @@
 //! Runs the rounds of one partition, one at a time. Inputs are only recorded; [`Rounds::poll`] acts on them at the end of a batch.
 
+mod appends;
+
 use super::acceptor::vote;
 use super::admit::{describe_missing, has_quorum};
 use super::commit::Commit;
@@ -9,7 +11,7 @@ use super::read::{QuorumRead, TOO_FEW_VOTERS};
 use crate::broken::mutant;
 use crate::consensus::receipts::Receipts;
 use crate::consensus::{ConsensusMessage, Proposer, Stage, Ticket};
-use crate::coordinator::{Changes, Environment, Evaluator};
+use crate::coordinator::{Changes, Environment, Evaluator, MergedKeys};
 use crate::limits::{RECEIPT_BYTES_MAX, RESEND_BYTES_MAX};
 use crate::membership::Phase;
 use crate::membership::paxos::Ballot;
@@ -62,9 +64,19 @@ struct SentRequest {
     interval_ms: u64,
 }
 
+/// The steps that a round takes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum RoundKind {
+    /// Read, accept, commit and reply.
+    Ordinary,
+    /// Accept and reply. The commit follows later.
+    Append,
+}
+
 /// A batch that this peer has evaluated and proposed.
 #[derive(Debug)]
 struct OwnBatch {
+    kind: RoundKind,
     /// The batch's original ballot.
     ballot: Ballot,
     /// The dots that were issued for it.
@@ -82,7 +94,13 @@ pub(super) struct Rounds {
     calls: CallQueue,
     barrier: Barrier,
     read: Option<QuorumRead>,
+    /// The running commit, which after an append may cover only the batch's first deltas.
     commit: Option<Commit>,
+    /// Until this time, the commit of an append waits for other work (monotonic milliseconds).
+    commit_due_ms: u64,
+    /// True if a read has found room on a majority, and no round has been disturbed since. Appends may then skip their reads. A full
+    /// replica shows itself by ignoring a new batch, and must not lose its reserve to a series of resent ones.
+    has_room: bool,
     /// This peer's last batch, until its fate is known.
     undecided: Option<OwnBatch>,
     /// The last committed ballot, and when to send its `Settle` to the replicas.
@@ -102,6 +120,8 @@ impl Rounds {
             barrier: Barrier::None,
             read: None,
             commit: None,
+            commit_due_ms: 0,
+            has_room: false,
             undecided: None,
             unsettled: None,
             sent: None,
@@ -153,11 +173,14 @@ impl Rounds {
         self.proposer.reset();
         self.read = None;
         self.commit = None;
+        self.commit_due_ms = 0;
+        self.has_room = false;
     }
 
     /// Repeats the current request at the next poll.
     pub fn resend(&mut self) {
         self.sent = None;
+        self.has_room = false;
     }
 
     /// Discards the acks of the running commit, because a replica may have lost what it acknowledged.
@@ -291,8 +314,9 @@ impl Rounds {
                 Continue(())
             }
             Stage::Preparing | Stage::Accepting => self.request_votes(cx, replica, in_flight),
-            Stage::Committing => self.drive_commit(cx, replica, in_flight),
+            Stage::Committing => self.drive_chosen(cx, replica, in_flight),
             Stage::Ready => match cx.checked_time() {
+                Some(_) if self.try_append(cx, replica, in_flight) => Continue(()),
                 Some(time) => self.drive_read(cx, replica, in_flight, time),
                 // A barrier evaluates no key.
                 None if self.calls.is_empty() => self.drive_read(cx, replica, in_flight, CheckedTime::EPOCH),
@@ -348,15 +372,20 @@ impl Rounds {
             None => ConsensusMessage::Prepare { partition, ballot },
         };
         cx.send_consensus(route.writers().filter(|member| *member != me && !votes.has_voter(*member)), request);
+        self.send_tentative_replies(cx, replica.store_mut());
         Continue(())
     }
 
     fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         let route = cx.cluster.route(self.partition);
+        let deltas = self.proposer.batch().deltas().len();
+        self.commit_due_ms = 0;
+        self.commit.take_if(|commit| commit.len() < deltas);
+
         let commit = self.commit.get_or_insert_with(|| {
             // Under a later ballot, the batch may be that of another proposer.
             let own = self.undecided.as_mut().filter(|own| own.ballot == self.proposer.ballot());
-            Commit::new(cx, self.proposer.batch(), own.map(|own| std::mem::take(&mut own.results)).unwrap_or_default())
+            Commit::new(cx, deltas, own.map(|own| std::mem::take(&mut own.results)).unwrap_or_default())
         });
         let Some(acks) = commit.result(route) else {
             self.wait_to_send(cx)?;
@@ -407,7 +436,7 @@ impl Rounds {
             let calls = self.calls.begin_read();
             self.read = Some(QuorumRead::new(id, self.partition, self.proposer.ballot(), calls, replica.store()));
             self.advance_barrier(Barrier::Requested, Barrier::Reading);
-            self.resend();
+            self.sent = None;
         }
 
         let read = self.read.as_mut().expect("it was begun above");
@@ -424,10 +453,13 @@ impl Rounds {
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.calls.end_abandoned(cx, in_flight);
-            self.evaluate(cx, replica, in_flight, read, time);
+            self.has_room |= read.asks_for_room();
+            let keys = read.into_keys(cx.cluster, replica.store());
+            self.evaluate(cx, replica, in_flight, keys, time, RoundKind::Ordinary);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
             self.calls.fail_read(cx, in_flight, reason);
             self.read = None;
+            self.has_room = false;
             if self.barrier != Barrier::None {
                 self.back_off(cx);
             }
@@ -441,7 +473,15 @@ impl Rounds {
     }
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
-    fn evaluate(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, read: QuorumRead, time: CheckedTime) {
+    fn evaluate(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        in_flight: &mut InFlight,
+        keys: MergedKeys,
+        time: CheckedTime,
+        kind: RoundKind,
+    ) {
         let encoded = &self.proposer.batch().receipts;
         let kept = self.receipts.take().filter(|(own, _)| own == encoded).map(|(_, receipts)| receipts);
         let Some(mut receipts) = kept.or_else(|| Receipts::decode(encoded)) else {
@@ -466,22 +506,23 @@ impl Rounds {
             is_being_deleted: &|key, dot| replica.reported_amounts.last(key, dot.actor, now_ms) >= Some(dot),
             merge_result: &|write| store.merge_result(write),
         };
-        let mut evaluator = Evaluator::new(env, read.into_keys(cx.cluster, store), self.proposer.batch().fencing_token());
+        let mut evaluator = Evaluator::new(env, keys, self.proposer.batch().fencing_token());
         let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
+        let heads = self.next_heads(cx.cluster, evaluator.keys());
         let (Changes { deltas, results, dots, .. }, fencing_token) = evaluator.finish();
 
         for call in refused {
             in_flight.give_up(cx, call, false, "the key's partition has too many transactions in flight");
         }
 
-        if deltas.is_empty() && !receipts.must_be_chosen() {
+        if deltas.is_empty() && !receipts.must_be_chosen() && heads == self.proposer.batch().heads {
             self.backoff_ms = 0;
             self.calls.confirm(cx, in_flight, &Acks::new());
         } else if store.can_issue_dots(self.partition, dots) {
             replica.store_mut().issue_dots(self.partition, dots);
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
-            self.undecided = Some(OwnBatch { ballot: self.proposer.ballot(), dots, results });
-            self.proposer.propose_with(fencing_token, deltas, &receipts);
+            self.proposer.propose_with(fencing_token, deltas, receipts.encode(), heads);
+            self.undecided = Some(OwnBatch { kind, ballot: self.proposer.ballot(), dots, results });
             self.receipts = Some((self.proposer.batch().receipts.clone(), receipts.into_chosen()));
             in_flight.stats.batches += 1;
         } else {
@@ -506,7 +547,10 @@ impl Rounds {
         let ballot = self.proposer.ballot();
         let interval_ms = match self.sent.filter(|sent| sent.stage == stage && sent.ballot == ballot) {
             Some(sent) if cx.now.monotonic_ms < sent.due_ms => return Break(Some(sent.due_ms)),
-            Some(sent) => (2 * sent.interval_ms).min(RESEND_MS_MAX),
+            Some(sent) => {
+                self.has_room = false;
+                (2 * sent.interval_ms).min(RESEND_MS_MAX)
+            }
             // A large batch is more likely queued than lost, and each copy lengthens that queue.
             None if matches!(stage, Stage::Accepting | Stage::Committing) && self.batch_bytes() > RESEND_BYTES_MAX => RESEND_MS_MAX,
             None => CHECK_MS,

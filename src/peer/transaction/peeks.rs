@@ -1,0 +1,145 @@
+//! Reads the head of a journal from the registers of a majority, without waiting for a round or a sync.
+//!
+//! Every chosen batch precedes the one with the highest ballot in any majority. So every acknowledged entry is at or before that
+//! batch's head, which may itself never be chosen. A peek that gets no such head becomes an ordinary transaction.
+
+use super::acceptor::is_voter;
+use super::in_flight::InFlight;
+use crate::consensus::{ConsensusMessage, PROTOCOL_APPENDS, PeekRequest, PeekResponse, Votes};
+use crate::membership::paxos::Ballot;
+use crate::message::{Found, KeyResult, OperationId, Recipients, TransactionOutcome, Value};
+use crate::peer::CHECK_MS;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::request::pending_transaction::PendingCall;
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
+use crate::vclock::{Entry, unpack};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// A peek is not resent. This covers a round trip between distant sites.
+const TIMEOUT_MS: u64 = 2 * CHECK_MS;
+
+/// The peeks of this peer's clients.
+#[derive(Default, Debug)]
+pub(super) struct Peeks {
+    /// The deadlines ascend with the ids.
+    running: BTreeMap<OperationId, Peek>,
+}
+
+#[derive(Debug)]
+struct Peek {
+    call: PendingCall,
+    partition: PartitionId,
+    outstanding: Recipients,
+    votes: Votes,
+    /// The highest ballot that a voter has accepted, and the head in that batch.
+    ballot: Option<Ballot>,
+    head: Option<Bytes>,
+    /// Monotonic milliseconds.
+    deadline_ms: u64,
+}
+
+impl Peeks {
+    /// Asks the owners. Returns the call if it must run as a transaction instead.
+    pub fn start(&mut self, cx: &mut Cx<'_>, partition: PartitionId, call: PendingCall) -> Option<PendingCall> {
+        let cluster = cx.cluster;
+        let config = cluster.topology().map(|topology| topology.config());
+        let Some(config) = config.filter(|config| config.protocol >= PROTOCOL_APPENDS) else { return Some(call) };
+
+        let outstanding =
+            Recipients::from_iter(cluster.owners_of(partition).iter().copied().filter(|owner| cluster.is_live(*owner)));
+        if !cluster.is_confirmed() || !Votes::from_iter(outstanding.iter().copied()).is_read_quorum(cluster.route(partition)) {
+            return Some(call);
+        }
+
+        let id = cx.next_operation_id();
+        let request = PeekRequest { partition: partition.0, epoch: config.epoch, id, key: call.transaction.steps[0].key.clone() };
+        cx.send_consensus(outstanding.iter().copied(), ConsensusMessage::Peek(request));
+
+        let deadline_ms = cx.now.monotonic_ms + TIMEOUT_MS;
+        self.running
+            .insert(id, Peek { call, partition, outstanding, votes: Votes::default(), ballot: None, head: None, deadline_ms });
+        None
+    }
+
+    /// Counts an owner's response. Returns the call if it must run as a transaction instead.
+    pub fn on_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        in_flight: &mut InFlight,
+        from: MemberId,
+        PeekResponse { id, is_voter, ballot, head }: PeekResponse,
+    ) -> Option<PendingCall> {
+        let peek = self.running.get_mut(&id).filter(|peek| cx.now.monotonic_ms < peek.deadline_ms)?;
+        peek.outstanding.retain(|owner| *owner != from);
+        peek.votes.insert(from, is_voter);
+        if is_voter && ballot > peek.ballot {
+            peek.ballot = ballot;
+            peek.head = head;
+        }
+
+        let has_quorum = peek.votes.is_read_quorum(cx.cluster.route(peek.partition));
+        if !has_quorum && !peek.outstanding.is_empty() {
+            return None;
+        }
+
+        let Peek { call, head, .. } = self.running.remove(&id)?;
+        match head.map(|packed| unpack(&packed)) {
+            Some(Ok(entry)) if has_quorum => {
+                in_flight.reply(cx, call, Ok(outcome_of(&entry)));
+                None
+            }
+            _ => Some(call),
+        }
+    }
+
+    /// Makes all peeks overdue, because their owners or their quorums have changed.
+    pub fn expire_all(&mut self) {
+        for peek in self.running.values_mut() {
+            peek.deadline_ms = 0;
+        }
+    }
+
+    /// Takes a call that must now run as a transaction.
+    pub fn pop_overdue(&mut self, now_ms: u64) -> Option<PendingCall> {
+        let first = self.running.first_entry()?;
+        if first.get().deadline_ms <= now_ms { Some(first.remove().call) } else { None }
+    }
+
+    #[inline]
+    pub fn next_wake(&self) -> Option<u64> {
+        self.running.first_key_value().map(|(_, peek)| peek.deadline_ms)
+    }
+}
+
+/// An owner's response. A vote that is not synced yet may be shown, since it follows the synced one.
+pub(super) fn answer(cluster: &Cluster, store: &Store, request: &PeekRequest) -> PeekResponse {
+    let partition = PartitionId(request.partition);
+    let is_same_epoch = cluster.epoch() == Some(request.epoch);
+    let votes = store.register(partition).votes();
+    PeekResponse {
+        id: request.id,
+        is_voter: is_same_epoch && cluster.is_holder(partition) && is_voter(store, partition),
+        ballot: votes.accepted_ballot(),
+        head: votes.value().and_then(|batch| batch.heads.packed(&request.key)).cloned(),
+    }
+}
+
+/// The outcome of a transaction that reads this head, as far as a journal needs it.
+fn outcome_of(head: &Entry) -> TransactionOutcome {
+    let previous = head.live().first().map(|version| Found {
+        value: Some(Value::Bytes(version.value.clone())),
+        conflicts: Vec::new(),
+        hidden: 0,
+        context: Bytes::new(),
+        answered: 0,
+        agreed: 0,
+        dots: head.dots().collect(),
+        stood_in: 0,
+        expiry_ms: 0,
+    });
+    let result = KeyResult { previous, ..KeyResult::default() };
+    TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false }
+}
