@@ -83,18 +83,22 @@ impl<'a, B: Backend> Journal<'a, B> {
     ) -> Result<Option<Head>, RequestError> {
         for fragment in fragments {
             let next = head.then(&fragment);
-            let mut steps = [self.swap(JournalKey::Head, &head, &next), self.put(JournalKey::Entry(next.position), fragment)];
-            mutant!(JournalGuardsEntry, {
-                steps[0].conditions.clear();
-                steps[1].conditions.push(Condition::Absent);
-            });
-
-            if !self.commit(steps).await? {
+            if !self.backend.transact(self.append_transaction(head, next, fragment)).await?.succeeded() {
                 return Ok(None);
             }
             head = next;
         }
         Ok(Some(head))
+    }
+
+    /// The transaction that moves the head from `base` to `next` with this entry.
+    pub(crate) fn append_transaction(&self, base: Head, next: Head, entry: Bytes) -> TransactionRequest {
+        let mut steps = [self.swap(JournalKey::Head, &base, &next), self.put(JournalKey::Entry(next.position), entry)];
+        mutant!(JournalGuardsEntry, {
+            steps[0].conditions.clear();
+            steps[1].conditions.push(Condition::Absent);
+        });
+        transaction_of(steps)
     }
 
     /// Gives way to another writer whose record is unfinished at `base`, since an append would discard that record. Waits until it
@@ -127,17 +131,31 @@ impl<'a, B: Backend> Journal<'a, B> {
         Ok(self.read_plain(JournalKey::Head, r).await?.is_some())
     }
 
+    /// A head at or after every entry from before the call. It may never be committed, and its entries may not be readable yet.
+    #[cfg(feature = "server")]
+    pub(crate) async fn peek(self) -> Result<Head, RequestError> {
+        self.value_of(TransactionRequest { is_peek: true, ..self.read_transaction(JournalKey::Head) }).await
+    }
+
     /// Reads the head, the catalog or the floor in a transaction, which orders it with all commits.
     async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, RequestError> {
-        let step = KeyStep::on(key.of(self.database), Part::Whole).returning_value();
-        let outcome = self.backend.transact(TransactionRequest::new([step]).with_detail(Detail::Values)).await?;
+        self.value_of(self.read_transaction(key)).await
+    }
 
+    fn read_transaction(&self, key: JournalKey) -> TransactionRequest {
+        let step = KeyStep::on(key.of(self.database), Part::Whole).returning_value();
+        TransactionRequest::new([step]).with_detail(Detail::Values)
+    }
+
+    async fn value_of<T: DeserializeOwned + Default>(&self, read: TransactionRequest) -> Result<T, RequestError> {
+        let outcome = self.backend.transact(read).await?;
         let result = outcome.results.into_iter().next().ok_or_else(unexpected_reply)?;
         self.decode(result.previous.and_then(|previous| bytes_of(previous.value)))
     }
 
-    /// Reads a key from `r` owners. A majority has an entry or a part once a head or a catalog includes it, and it then no longer
-    /// changes. A transaction would delay the commits, and would fail if a full disk kept it from repairing a replica.
+    /// Reads a key from `r` owners. A majority has an entry or a part once a transaction has read a head or a catalog that
+    /// includes it, and it then no longer changes. A transaction would delay the commits, and would fail if a full disk kept it from
+    /// repairing a replica.
     async fn read_plain(&self, key: JournalKey, r: Quorum) -> Result<Option<Bytes>, RequestError> {
         let read = Read { r, consistency: Consistency::Strict, ..Read::of(key.of(self.database)) };
         Ok(read.send(self.backend).await?.into_found().and_then(|found| bytes_of(found.value)))
@@ -170,9 +188,12 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// Returns false if a condition was false.
     async fn commit(&self, steps: impl IntoIterator<Item = KeyStep>) -> Result<bool, RequestError> {
-        let transaction = TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values);
-        Ok(self.backend.transact(transaction).await?.succeeded())
+        Ok(self.backend.transact(transaction_of(steps)).await?.succeeded())
     }
+}
+
+fn transaction_of(steps: impl IntoIterator<Item = KeyStep>) -> TransactionRequest {
+    TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values)
 }
 
 fn bytes_of(value: Option<Value>) -> Option<Bytes> {

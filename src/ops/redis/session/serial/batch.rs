@@ -109,9 +109,9 @@ impl RequestResult {
     }
 }
 
-struct Builder<'a, B> {
-    sequencer: &'a Sequencer<'a, B>,
-    scope: Scope<'a>,
+struct Builder<'s, 'a, B> {
+    sequencer: &'s Sequencer<'a, B>,
+    scope: Scope<'s>,
     workspace: Rc<RefCell<Workspace>>,
     results: Results,
     room: Room,
@@ -128,30 +128,11 @@ struct Builder<'a, B> {
 
 impl<B: RedisBackend> Sequencer<'_, B> {
     pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
-        let room = self.room();
-        let mut workspace = Workspace::new(self.copy.dataset.clone(), time);
-        workspace.hits = self.evictor.has_cache().then(Vec::new);
-        let mut results = Results { unserved_keys: self.waiters.changed.clone(), ..Results::default() };
+        let mut builder = Builder::new(self, time, scope);
+        builder.results.unserved_keys = self.waiters.changed.clone();
         if let Scope::WithUpkeep = scope {
-            workspace.sweep();
-            results.returned_pops = self.holds.settle(&mut workspace);
-            results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
-            self.evict_for_waiting(&mut workspace, &mut results.eviction);
+            builder.run_upkeep();
         }
-
-        let mut builder = Builder {
-            sequencer: self,
-            scope,
-            workspace: Rc::new(RefCell::new(workspace)),
-            results,
-            room,
-            next_hold: HoldId { position: self.copy.position(), number: self.runtime().random_fraction().to_bits() },
-            observed_effects: 0,
-            fetched: Fetched::default(),
-            new_entries: NewEntries::default(),
-            reply_bytes: 0,
-            deadline: self.clock.now().unwrap_or_default() + TIME_MAX,
-        };
 
         builder.serve_satisfied_reads(time).await;
         builder.serve_waiters().await;
@@ -184,7 +165,62 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 }
 
-impl<B: RedisBackend> Builder<'_, B> {
+/// Runs keyed reads on the copy, outside a round.
+pub(super) struct Reader<'s, 'a, B>(Builder<'s, 'a, B>);
+
+impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
+    pub fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime) -> Self {
+        Reader(Builder::new(sequencer, time, Scope::Requests))
+    }
+
+    /// `None` if the read needs a round, because it has found an expired key or must wait for memory or for its turn.
+    pub fn run(&mut self, read: &Request) -> Option<RequestResult> {
+        let Reader(builder) = self;
+        if builder.is_full() || read.is_paused() {
+            return None;
+        }
+
+        let start = builder.workspace.borrow().savepoint();
+        let (response, _) = builder.attempt(read);
+        if !builder.workspace.borrow().effects().is_empty() {
+            builder.undo(start);
+            return None;
+        }
+        builder.conclude(read, start, response).map_err(|no_room| read.reply_room.ask(no_room)).ok()
+    }
+
+    pub fn finish(self) {
+        self.0.sequencer.record_use(&self.0.workspace.borrow());
+    }
+}
+
+impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
+    fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime, scope: Scope<'s>) -> Self {
+        let mut workspace = Workspace::new(sequencer.copy.dataset.clone(), time);
+        workspace.hits = sequencer.evictor.has_cache().then(Vec::new);
+        Builder {
+            sequencer,
+            scope,
+            workspace: Rc::new(RefCell::new(workspace)),
+            results: Results::default(),
+            room: sequencer.room(),
+            next_hold: HoldId { position: sequencer.copy.position(), number: sequencer.runtime().random_fraction().to_bits() },
+            observed_effects: 0,
+            fetched: Fetched::default(),
+            new_entries: NewEntries::default(),
+            reply_bytes: 0,
+            deadline: sequencer.clock.now().unwrap_or_default() + TIME_MAX,
+        }
+    }
+
+    fn run_upkeep(&mut self) {
+        let mut workspace = self.workspace.borrow_mut();
+        workspace.sweep();
+        self.results.returned_pops = self.sequencer.holds.settle(&mut workspace);
+        self.results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
+        self.sequencer.evict_for_waiting(&mut workspace, &mut self.results.eviction);
+    }
+
     fn is_full(&self) -> bool {
         self.workspace.borrow().effect_bytes() >= self.sequencer.journal.settings.fragment_bytes / 4 * 3
             || self.reply_bytes >= SERIAL_REPLY_BYTES_MAX
@@ -303,11 +339,20 @@ impl<B: RedisBackend> Builder<'_, B> {
         let start = self.workspace.borrow().savepoint();
         let (mut result, uncounted) = self.attempt(request);
         if !uncounted.is_empty() && self.count_receivers(uncounted).await {
-            self.workspace.borrow_mut().roll_back(start);
-            self.workspace.borrow_mut().take_outputs();
+            self.undo(start);
             (result, _) = self.attempt(request);
         }
+        self.conclude(request, start, result)
+    }
 
+    fn undo(&self, start: Savepoint) {
+        let mut workspace = self.workspace.borrow_mut();
+        workspace.roll_back(start);
+        workspace.take_outputs();
+    }
+
+    /// Checks the result of a request that has run since `start`, and takes the memory of its reply.
+    fn conclude(&mut self, request: &Request, start: Savepoint, mut result: CommandResult) -> Result<RequestResult, NoRoom> {
         let mut workspace = self.workspace.borrow_mut();
         let Outputs { messages, hold, wait, lookups, .. } = workspace.take_outputs();
         let has_effects = workspace.effects().len() > start.effects;

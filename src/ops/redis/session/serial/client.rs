@@ -141,6 +141,7 @@ impl SerialClient {
         sender.database.store(database.index(), Ordering::Relaxed);
         let room = Arc::new(ReplyRoom::new(backend.reply_budget()));
         let request = Request {
+            is_keyed_read: !may_write && program.is_keyed_read(),
             program,
             may_write,
             possible_record: may_record.then(|| inbox.confirmations().next_arrival()),
@@ -152,7 +153,7 @@ impl SerialClient {
             reply_room: room.clone(),
             reply,
         };
-        inbox.update(|mail| mail.requests.push(request));
+        inbox.push_request(request);
 
         let replied = poll_fn(|context| {
             if room.poll(context.waker()) {

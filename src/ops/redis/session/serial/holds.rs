@@ -46,16 +46,16 @@ impl Holds {
         self.fates.retain(|id, _| id.position >= copy.position() || copy.dataset.holds().contains(id));
     }
 
-    /// Gives up on the holds that have been unconfirmed for too long. Returns true if any hold has lasted since the last call, and
+    /// Gives up on the holds that have been unconfirmed for too long. Returns true if any hold has lasted for over `delay`, and
     /// can be ended. Younger ones are likely to end with some peer's next write.
-    pub fn review(&mut self, dataset: &Dataset, now: Duration, timeout: Duration) -> bool {
+    pub fn review(&mut self, dataset: &Dataset, now: Duration, timeout: Duration, delay: Duration) -> bool {
         let earlier = std::mem::take(&mut self.first_seen);
         self.first_seen = dataset.holds().keys().map(|id| (id, earlier.get(&id).copied().unwrap_or(now))).collect();
 
         for (id, _) in self.first_seen.iter().filter(|(_, since)| now >= **since + timeout) {
             self.fates.entry(*id).or_insert(Fate::Undelivered);
         }
-        self.first_seen.keys().any(|id| earlier.contains_key(id) && self.fates.contains_key(id))
+        self.first_seen.iter().any(|(id, since)| now > *since + delay && self.fates.contains_key(id))
     }
 
     pub fn has_fates(&self) -> bool {

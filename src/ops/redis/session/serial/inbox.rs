@@ -22,6 +22,8 @@ const NOTICES_MAX: usize = 64;
 pub(super) struct Inbox<T = Mail> {
     mail: Mutex<Option<T>>,
     reader: AtomicWaker,
+    /// The reader during a round, which new writes need not wake.
+    busy_reader: AtomicWaker,
     /// Never lock `mail` while this is locked.
     confirmations: Mutex<Confirmations>,
 }
@@ -29,6 +31,7 @@ pub(super) struct Inbox<T = Mail> {
 #[derive(Default)]
 pub(super) struct Mail {
     pub requests: Vec<Request>,
+    has_keyed_reads: bool,
     pub notices: Vec<Notice>,
     /// The pops whose timeouts start again.
     pub renewed: BTreeSet<HoldId>,
@@ -67,6 +70,17 @@ impl<T: Default> Inbox<T> {
 }
 
 impl Inbox {
+    pub fn push_request(&self, request: Request) {
+        let is_keyed_read = request.is_keyed_read;
+        self.update(|mail| {
+            mail.has_keyed_reads |= is_keyed_read;
+            mail.requests.push(request);
+        });
+        if is_keyed_read {
+            self.busy_reader.wake();
+        }
+    }
+
     pub fn push_notice(&self, notice: Notice) {
         self.update(|mail| {
             if let Some(Report::Renewed(ids)) = notice.report {
@@ -82,6 +96,26 @@ impl Inbox {
                 mail.notices.push(notice);
             }
         });
+        self.busy_reader.wake();
+    }
+
+    /// Waits until the mail has a keyed read or, if wanted, a notice.
+    pub fn wait_for_reads(&self, or_notices: bool) -> impl Future<Output = ()> + Unpin {
+        poll_fn(move |context| {
+            self.busy_reader.register(context.waker());
+            let has_any = |mail: &Mail| mail.has_keyed_reads || (or_notices && !mail.notices.is_empty());
+            if self.lock().as_ref().is_some_and(has_any) { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    pub fn take_requests(&self) -> Vec<Request> {
+        let Some(mail) = &mut *self.lock() else { return Vec::new() };
+        mail.has_keyed_reads = false;
+        std::mem::take(&mut mail.requests)
+    }
+
+    pub fn take_notices(&self) -> Vec<Notice> {
+        self.lock().as_mut().map(|mail| std::mem::take(&mut mail.notices)).unwrap_or_default()
     }
 
     pub fn has_unread_requests(&self) -> bool {

@@ -4,6 +4,7 @@
 //! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
 //! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`). Its `notifier` passes the
 //! journal's keyspace events to subscribers. `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
+//! `reads` are answered beside those rounds, once one of the `peeks` shows that the copy is current.
 //! The `budget` sets the memory limit, `room` applies it to each write, and `eviction` keeps caches below it.
 
 mod batch;
@@ -22,7 +23,9 @@ mod new_entries;
 mod notice;
 mod notifier;
 mod outage;
+mod peeks;
 mod program;
+mod reads;
 mod recovery;
 mod reply_room;
 mod reports;

@@ -5,7 +5,7 @@
 
 use super::batch::Results;
 use super::holds::Fate;
-use super::request::Request;
+use super::request::{Request, Senders};
 use super::sequencer::Sequencer;
 use crate::broken::mutant;
 use crate::message::{FailureKind, RequestError};
@@ -14,8 +14,6 @@ use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::serial::{Fragments, Head};
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -62,10 +60,12 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     fn refuse_others(&mut self, results: &Results) {
         let batch_size = results.queued.len();
         let batch = self.queue[..batch_size].iter().chain(results.served.keys().map(|id| self.waiters.get(*id)));
-        let senders = BTreeSet::from_iter(batch.map(|request| Arc::as_ptr(&request.sender)));
-        let is_other = |request: &mut Request| !senders.contains(&Arc::as_ptr(&request.sender));
+        let senders = Senders::from_iter(batch);
+        let is_other = |request: &mut Request| !senders.contains(request);
 
         let mut refused = Vec::from_iter(self.queue.extract_if(batch_size.., is_other));
+        self.cancel_peeks();
+        refused.extend(self.deferred.extract_if(.., is_other));
         self.refreshes.clear();
         self.inbox().update(|mail| {
             refused.extend(mail.requests.extract_if(.., is_other));

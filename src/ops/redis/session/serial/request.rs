@@ -7,20 +7,24 @@ use crate::abandonment::SharedRequester;
 use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::channel::Published;
+use crate::message::key_name;
 use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::commands::flush::check_options;
 use crate::ops::redis::reply_budget::ReplyCharge;
 use crate::ops::redis::response::Response;
-use crate::ops::redis::session::command::Args;
-use crate::ops::redis::session::script::Script;
+use crate::ops::redis::session::command::{Args, Command, Handler};
+use crate::ops::redis::session::script::{Detached, Script};
 use crate::serial::{HoldId, Notifications};
 use futures_channel::oneshot;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(super) struct Request {
     pub program: Program,
     pub may_write: bool,
+    /// The result of [`Program::is_keyed_read`].
+    pub is_keyed_read: bool,
     /// The request's arrival, if it could be a worker's record of its job: a write other than a blocking pop.
     pub possible_record: Option<Arrival>,
     /// The journal's position when the request first returned jobs that it could not record. It knows of no later pop.
@@ -55,6 +59,33 @@ impl Sender {
     }
 }
 
+/// The connections of some requests.
+#[derive(Default)]
+pub(super) struct Senders(BTreeSet<*const Sender>);
+
+impl Senders {
+    pub fn insert(&mut self, request: &Request) {
+        self.0.insert(Arc::as_ptr(&request.sender));
+    }
+
+    pub fn contains(&self, request: &Request) -> bool {
+        self.0.contains(&Arc::as_ptr(&request.sender))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl<'a> FromIterator<&'a Request> for Senders {
+    fn from_iter<I: IntoIterator<Item = &'a Request>>(requests: I) -> Senders {
+        let mut senders = Vec::from_iter(requests.into_iter().map(|request| Arc::as_ptr(&request.sender)));
+        // The requests of a pipeline are neighbours.
+        senders.dedup();
+        Senders(BTreeSet::from_iter(senders))
+    }
+}
+
 /// The work of a request, whose commands have been admitted.
 pub(super) enum Program {
     Command(Args),
@@ -64,6 +95,31 @@ pub(super) enum Program {
     Watch(Arc<Watch>),
     /// Returns the database's setting, and changes it if there is another.
     Configure(Option<Notifications>),
+}
+
+impl Program {
+    /// True if the program only reads the keys that it names, and never blocks.
+    pub fn is_keyed_read(&self) -> bool {
+        let is_keyed_read = |args: &Args| {
+            let command = Command::<Detached>::of(args);
+            matches!(command.handler, Handler::Read(_)) && command.keys(args).next().is_some() && !command.may_block(args)
+        };
+        match self {
+            Program::Command(args) => is_keyed_read(args),
+            Program::Block(commands, watches) => watches.is_empty() && commands.iter().all(is_keyed_read),
+            Program::Script(..) | Program::Watch(_) | Program::Configure(_) => false,
+        }
+    }
+
+    /// The keys of a command or block, without the prefix of their database.
+    pub fn key_names(&self) -> impl Iterator<Item = &[u8]> {
+        let commands = match self {
+            Program::Command(args) => std::slice::from_ref(args),
+            Program::Block(commands, _) => commands,
+            Program::Script(..) | Program::Watch(_) | Program::Configure(_) => &[],
+        };
+        commands.iter().flat_map(|args| Command::<Detached>::of(args).keys(args)).map(key_name)
+    }
 }
 
 pub(super) struct Reply {

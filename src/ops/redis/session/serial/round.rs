@@ -1,10 +1,11 @@
 //! One round of a sequencer: it runs a batch, confirms that its copy was current, and replies.
 //!
-//! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a read of the head instead,
+//! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a peek at the head instead,
 //! which must begin after its last request has arrived.
 
 use super::batch::{Batch, RequestResult, Scope};
 use super::outage::journal_unavailable;
+use super::reads::OwnAppend;
 use super::request::{Program, Request};
 use super::sequencer::Sequencer;
 use super::waiters::with_timeouts;
@@ -12,7 +13,7 @@ use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
 use crate::limits::{LOCK_HOLD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::message::journal_key::JournalKey;
-use crate::message::lock::LockMode;
+use crate::message::lock::{LockMode, LockNeed};
 use crate::message::{FailureKind, RequestError};
 use crate::ops::Runtime;
 use crate::ops::journal::Resolution;
@@ -22,11 +23,15 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::lock::Locked;
 use crate::ops::redis::response::Response;
 use crate::serial::{Effect, Fragments, Head, Replay};
+use bytes::Bytes;
 use futures_util::future::{Either, select};
 use std::cell::RefCell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Rounds take the lock for this long after one has lost a race, or would have lost it without the lock.
+const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(PartialEq)]
 enum Attempt {
@@ -42,41 +47,38 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.await_eviction().await;
 
         // A long load must not keep the other peers from writing.
+        let mut is_current = false;
         if self.is_behind {
             self.catch_up().await?;
+            is_current = true;
         }
 
-        let db = Database::new(self.journal.backend.clone(), self.shared.listener.clone());
-        let may_write = self.queue.iter().chain(self.waiters.ready(&self.copy.dataset)).any(|request| request.may_write);
         let mut discarded_bytes = 0;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
-            let needs_lock = may_write || self.needs_upkeep || attempt > 0;
             let mut lock = None;
-            if needs_lock {
-                // The limits of blocks and scripts bound a batch, and one that lost its turn would only run again.
-                let locking = db.lock_for_work([JournalKey::Head.of(self.journal.database)], LockMode::Exclusive, u32::MAX);
-                lock.insert(self.await_peer(locking).await).count_commands(0);
+            if attempt > 0 || (self.runtime().monotonic() < self.contended_until && self.may_write()) {
+                let position = self.copy.position();
+                lock = Some(self.await_beside_reads(self.lock_head(), None).await);
+                self.is_behind |= attempt > 0;
+                self.read_mail();
+                is_current = false;
+
+                if self.is_behind || self.copy.position() != position {
+                    self.contended_until = self.runtime().monotonic() + CONTENTION_PERIOD;
+                }
             }
 
-            // This closes the batch.
-            self.read_mail();
-            let is_current = !needs_lock || attempt > 0 || self.is_behind;
-            if is_current {
-                self.catch_up_in_turn(&mut lock).await?;
-                mutant!(BatchClosedAfterRead, self.read_mail());
+            let scope = if attempt > 0 || self.may_write() { Scope::WithUpkeep } else { Scope::Requests };
+            let batch = self.run_current_batch(scope, is_current, &mut lock).await?;
+            if batch.record.effects.is_empty() {
+                self.finish(batch);
+                return Ok(());
             }
 
-            self.dismiss_abandoned();
-            let batch = self.run_batch(self.batch_time()?, if needs_lock { Scope::WithUpkeep } else { Scope::Requests }).await;
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
-
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
-            let result = if batch.record.effects.is_empty() {
-                self.confirm(batch, is_current, &mut lock).await
-            } else {
-                self.commit(batch, &mut lock).await
-            };
+            let result = self.commit(batch, &mut lock).await;
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
                 return Ok(());
@@ -90,6 +92,64 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         Err(RequestError::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
+    }
+
+    fn may_write(&self) -> bool {
+        self.needs_upkeep || self.queue.iter().chain(self.waiters.ready(&self.copy.dataset)).any(|request| request.may_write)
+    }
+
+    /// Waits for the exclusive lock of the head, which also holds off the peers that append without it.
+    fn lock_head(&self) -> impl Future<Output = Locked<B>> + use<B> {
+        let db = Database::new(self.journal.backend.clone(), self.shared.listener.clone());
+        let key = JournalKey::Head.of(self.journal.database);
+        async move {
+            // The limits of blocks and scripts bound a batch, and one that lost its turn would only run again.
+            let mut lock = db.lock_for_work([key], LockMode::Exclusive, u32::MAX).await;
+            lock.count_commands(0);
+            lock
+        }
+    }
+
+    /// Runs the queue as a batch that either has effects, or has run on a current copy. `is_current` is true if the copy has caught
+    /// up since the last request joined the queue.
+    async fn run_current_batch(
+        &mut self,
+        scope: Scope<'_>,
+        mut is_current: bool,
+        lock: &mut Option<Locked<B>>,
+    ) -> Result<Batch, RequestError> {
+        if self.is_behind || (!is_current && matches!(scope, Scope::Requests)) {
+            self.synchronize(lock).await?;
+            is_current = true;
+            mutant!(BatchClosedAfterRead, self.read_mail());
+        }
+
+        loop {
+            self.dismiss_abandoned();
+            let batch = self.run_batch(self.batch_time()?, scope).await;
+            let has_replies = !batch.results.queued.is_empty() || !batch.results.served.is_empty();
+            mutant!(IdleBatchUnconfirmed, return Ok(batch));
+            if is_current || !has_replies || !batch.record.effects.is_empty() {
+                return Ok(batch);
+            }
+
+            let base = self.copy.head;
+            self.waiters.suspend_timeouts(batch.results.served.keys().copied());
+            let result = self.synchronize(lock).await;
+            self.waiters.resume_timeouts();
+            result?;
+
+            if self.copy.head == base {
+                return Ok(batch);
+            }
+            is_current = true;
+        }
+    }
+
+    /// Makes the copy include every entry from before the call.
+    async fn synchronize(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), RequestError> {
+        self.await_peek().await?;
+        if self.is_behind { self.catch_up_in_turn(lock).await } else { Ok(()) }
     }
 
     /// Catches up, and releases the lock if that takes long, as a reload does. Unlike a batch, it loses nothing to other writers.
@@ -123,17 +183,6 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
     }
 
-    /// Ends a batch without effects. `is_current` is true if the copy has caught up since the batch was closed.
-    async fn confirm(&mut self, batch: Batch, is_current: bool, lock: &mut Option<Locked<B>>) -> Result<Attempt, RequestError> {
-        let head = self.copy.head;
-        let has_replies = !batch.results.queued.is_empty() || !batch.results.served.is_empty();
-        mutant!(IdleBatchUnconfirmed, return Ok(self.finish(batch)));
-        if has_replies && !is_current {
-            self.catch_up_in_turn(lock).await?;
-        }
-        Ok(if self.copy.head == head { self.finish(batch) } else { Attempt::Discarded })
-    }
-
     async fn commit(&mut self, mut batch: Batch, lock: &mut Option<Locked<B>>) -> Result<Attempt, RequestError> {
         let journal = self.journal;
         let base = self.copy.head;
@@ -146,10 +195,14 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let fragments = batch.record.fragments(journal.settings.fragment_bytes);
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
-        let append = journal.backend.on_behalf_of(writers.clone(), journal.append(base, fragments.clone()));
+        let entry = fragments.clone().into_only();
+        let appended = match entry.clone() {
+            Some(entry) => self.append_entry(entry, &batch.record.effects, writers.clone(), lock.is_some()).await,
+            None => self.append_fragments(fragments.clone(), &batch.record.effects, writers.clone(), lock).await,
+        };
 
-        match self.await_peer(append).await {
-            Ok(Some(head)) => Ok(self.finish_commit(head, batch, fragments)),
+        match appended {
+            Ok(Some(head)) => Ok(self.finish_commit(head, batch, entry)),
             Ok(None) => Ok(Attempt::Discarded),
             Err(failure) if failure.kind == FailureKind::Unknown => {
                 mutant!(UnknownBatchKept, self.adopt(self.copy.head, &batch));
@@ -157,7 +210,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 self.is_behind = true;
 
                 match Box::pin(self.await_resolution(base, &fragments, &batch.results)).await {
-                    Resolution::Committed(head) => Ok(self.finish_commit(head, batch, fragments)),
+                    Resolution::Committed(head) => Ok(self.finish_commit(head, batch, entry)),
                     Resolution::Discarded => Ok(Attempt::Discarded),
                     Resolution::Unknown => {
                         self.report_unknown(batch.results, &failure);
@@ -175,10 +228,55 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
     }
 
-    fn finish_commit(&mut self, head: Head, batch: Batch, fragments: Fragments) -> Attempt {
+    /// Appends a record of one entry, and returns the new head. `None` if another writer has moved the head.
+    async fn append_entry(
+        &mut self,
+        entry: Bytes,
+        effects: &[Effect],
+        writers: SharedRequester,
+        has_lock: bool,
+    ) -> Result<Option<Head>, RequestError> {
+        let backend = self.journal.backend;
+        let head = self.copy.head.then(&entry);
+        let transaction = self.journal.append_transaction(self.copy.head, head, entry);
+
+        // The proposer takes the shared lock without a round trip. It lets a peer that has lost a race have its turn.
+        let append = backend.on_behalf_of(writers, async {
+            if has_lock {
+                backend.transact(transaction).await
+            } else {
+                backend.transact_locked(transaction, LockNeed::Progress).await
+            }
+        });
+
+        let began = self.runtime().monotonic();
+        let outcome = self.await_beside_reads(append, Some(&OwnAppend::new(Some(head), effects))).await?;
+        self.peeks.transaction_time = self.runtime().monotonic() - began;
+        Ok(outcome.succeeded().then_some(head))
+    }
+
+    /// Like [`Sequencer::append_entry`], for a record of several entries. It needs the lock, or any other writer would discard it.
+    async fn append_fragments(
+        &mut self,
+        fragments: Fragments,
+        effects: &[Effect],
+        writers: SharedRequester,
+        lock: &mut Option<Locked<B>>,
+    ) -> Result<Option<Head>, RequestError> {
+        let journal = self.journal;
+        let own = OwnAppend::new(None, effects);
+        if lock.is_none() {
+            *lock = Some(self.await_beside_reads(self.lock_head(), Some(&own)).await);
+        }
+
+        let append = journal.backend.on_behalf_of(writers, journal.append(self.copy.head, fragments));
+        self.await_beside_reads(append, Some(&own)).await
+    }
+
+    fn finish_commit(&mut self, head: Head, batch: Batch, entry: Option<Bytes>) -> Attempt {
         self.adopt(head, &batch);
         self.notifier.on_commit(&self.copy, &batch.record.effects);
-        self.announce(fragments.into_only(), Vec::new());
+        self.announce(entry, Vec::new());
         self.finish(batch)
     }
 
@@ -197,6 +295,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     fn adopt(&mut self, head: Head, batch: &Batch) {
         self.copy = Replay::at(head, batch.dataset.clone());
+        self.own_position = head.position;
+        self.peeks.on_advance(head);
         self.confirmed_at = self.runtime().monotonic();
         self.returned_pops += batch.results.returned_pops;
         self.expired_keys += batch.results.expired_keys;
@@ -231,7 +331,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         // A command that has just blocked may have been followed by a push.
         self.waiters.changed = results.unserved_keys;
         self.waiters.observe(&self.copy, &record.effects);
-        self.needs_upkeep = results.has_upkeep_left || self.copy.dataset.has_expired_keys(record.time_ms);
+        self.needs_upkeep = results.has_upkeep_left || self.has_overdue_keys(record.time_ms);
         self.finish_eviction(results.eviction, has_advanced);
         Attempt::Done
     }

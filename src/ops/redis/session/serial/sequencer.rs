@@ -6,8 +6,9 @@ use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
 use super::notice::{Notice, Outbox, Report};
 use super::notifier::{self, Notifier};
+use super::peeks::Peeks;
 use super::recovery::Damage;
-use super::request::Request;
+use super::request::{Request, Senders};
 use super::waiters::{Waiters, with_timeouts};
 use super::watches::Watches;
 use super::{DatabaseUsage, SerialDatabases};
@@ -25,16 +26,17 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::select;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval of upkeep. While clients are blocked, it is also that of reads, in case a notice was lost.
+/// The interval of upkeep. While clients are blocked, it is also that of peeks, in case a notice was lost.
 const TICK: Duration = Duration::from_millis(250);
-/// The interval of reads otherwise.
+/// The interval of peeks otherwise.
 const IDLE_POLL: Duration = Duration::from_secs(5);
+/// How long expired keys and ended holds are left to the peer that has appended last. Idle peers would otherwise race with it.
+const UPKEEP_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Sequencer<'a, B> {
     pub databases: &'a SerialDatabases,
@@ -52,8 +54,13 @@ pub(super) struct Sequencer<'a, B> {
     pub stalled_head: Option<Head>,
     /// The requests that have not run, oldest first.
     pub queue: Vec<Request>,
-    /// The requests whose connections are behind with earlier replies.
-    paused: Vec<Request>,
+    /// The requests that have arrived during a round, or whose connections are behind with earlier replies.
+    pub deferred: Vec<Request>,
+    pub peeks: Peeks<'a>,
+    /// The position of this peer's last entry.
+    pub own_position: u64,
+    /// Until this monotonic time, other peers are expected to write too, so a round begins by taking the lock.
+    pub contended_until: Duration,
     pub waiters: Waiters,
     pub watches: Watches,
     pub holds: Holds,
@@ -100,7 +107,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             confirmed_at: Duration::ZERO,
             stalled_head: None,
             queue: Vec::new(),
-            paused: Vec::new(),
+            deferred: Vec::new(),
+            peeks: Peeks::default(),
+            own_position: 0,
+            contended_until: Duration::ZERO,
             waiters: Waiters::default(),
             watches: Watches::default(),
             holds: Holds::default(),
@@ -157,10 +167,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
                 Some(Ok(())) => {}
                 Some(Err(failure)) => self.fail(failure).await,
                 None if self.is_stopping => {}
-                None => {
-                    let deadlines = self.waiters.next_deadline().into_iter().chain(self.evictor.next_announcement());
-                    self.sleep(deadlines.fold(next_tick, Duration::min).saturating_sub(now)).await
-                }
+                None => self.sleep(next_tick).await,
             }
         }
 
@@ -186,13 +193,11 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         if self.is_behind { Some(self.catch_up().await) } else { None }
     }
 
-    async fn sleep(&self, duration: Duration) {
+    async fn sleep(&mut self, next_tick: Duration) {
         let needs_ticks = self.copy.position() > 0 || self.waiters.len() > 0 || !self.watches.is_empty() || self.is_behind;
-        if needs_ticks {
-            select(self.inbox().wait(), pin!(self.runtime().sleep(duration))).await;
-        } else {
-            self.inbox().wait().await;
-        }
+        let deadlines =
+            [needs_ticks.then_some(next_tick), self.evictor.next_announcement(), self.peeks.catch_up_at(self.copy.position())];
+        self.await_event(self.inbox().wait(), deadlines.into_iter().flatten().min()).await;
     }
 
     async fn fail(&mut self, failure: RequestError) {
@@ -202,7 +207,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.evictor.on_failure();
 
         // A request that has not been read yet is about to fail too, by which time the confirmations behind it have been read.
-        if !self.queue.is_empty() || self.inbox().has_unread_requests() {
+        self.cancel_peeks();
+        if !self.queue.is_empty() || !self.deferred.is_empty() || self.inbox().has_unread_requests() {
             self.inbox().void_receipts();
         }
 
@@ -232,8 +238,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.holds.prune(&self.copy);
         self.holds.renew(self.inbox().confirmations().waiting());
 
-        self.needs_upkeep |= self.holds.review(&self.copy.dataset, now, self.databases.settings.hold_timeout);
-        self.needs_upkeep |= self.has_expired_keys();
+        self.needs_upkeep |= self.holds.review(&self.copy.dataset, now, self.databases.settings.hold_timeout, self.upkeep_delay());
+        self.needs_upkeep |= self.batch_time().is_ok_and(|time| self.has_overdue_keys(time.unix_ms()));
         self.review_eviction();
 
         if self.copy.position() > 0 && !self.is_behind && !compactor.is_busy.get() {
@@ -249,23 +255,34 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.announce(None, Vec::new());
         }
         mutant!(WaitersNeedNotice, return);
-        self.is_behind |= unconfirmed >= if self.waiters.len() > 0 { TICK / 2 } else { IDLE_POLL };
+        let interval = if self.waiters.len() > 0 { TICK / 2 } else { IDLE_POLL };
+        if unconfirmed >= interval && !self.is_behind && self.peeks.all.is_empty() {
+            self.peeks.unsent();
+            self.peeks.send(self.journal, self.copy.head);
+        }
     }
 
-    fn has_expired_keys(&self) -> bool {
-        self.batch_time().is_ok_and(|time| self.copy.dataset.has_expired_keys(time.unix_ms()))
+    fn upkeep_delay(&self) -> Duration {
+        if self.own_position == self.copy.position() { Duration::ZERO } else { UPKEEP_DELAY }
+    }
+
+    /// True if it is this peer's turn to delete keys that have expired by this Unix time.
+    pub fn has_overdue_keys(&self, time_ms: u64) -> bool {
+        self.copy.dataset.has_expired_keys(time_ms.saturating_sub(self.upkeep_delay().as_millis() as u64))
     }
 
     pub fn read_mail(&mut self) {
-        let Mail { requests, notices, renewed, undelivered, reads, wants_eviction, wants_refresh, refreshes, wants_stop } =
+        let Mail { requests, notices, renewed, undelivered, reads, wants_eviction, wants_refresh, refreshes, wants_stop, .. } =
             self.inbox().take();
-        self.enqueue(requests);
+        self.admit(requests);
         self.is_behind |= wants_refresh || !refreshes.is_empty();
         self.refreshes.extend(refreshes);
         self.is_stopping |= wants_stop;
         for notice in notices {
             self.on_notice(notice);
         }
+        self.drive_peeks(None);
+        self.enqueue_deferred();
 
         for hashes in reads {
             self.evictor.on_announced_reads(&hashes, self.runtime().monotonic());
@@ -284,11 +301,11 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
     fn accept_confirmations(&mut self) {
         // The dismissal of such a write will void them, even if it arrived later: a freeze reorders connections.
-        if self.queue.iter().chain(&self.paused).any(Request::is_given_up_write) {
+        if self.queue.iter().chain(&self.deferred).any(Request::is_given_up_write) {
             return;
         }
 
-        let delivered = self.inbox().take_confirmations(self.queue.iter().chain(&self.paused));
+        let delivered = self.inbox().take_confirmations(self.queue.iter().chain(&self.deferred));
         if !delivered.is_empty() {
             self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
@@ -296,19 +313,20 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         }
     }
 
-    fn enqueue(&mut self, requests: Vec<Request>) {
-        self.queue.append(&mut self.paused);
-        self.queue.extend(requests);
+    fn enqueue_deferred(&mut self) {
+        self.queue.append(&mut self.deferred);
 
         // A connection may catch up meanwhile, but its later requests must not overtake a paused one.
-        let mut paused_senders = BTreeSet::new();
-        self.paused.extend(self.queue.extract_if(.., |request| {
-            let sender = Arc::as_ptr(&request.sender);
-            paused_senders.contains(&sender) || (request.is_paused() && paused_senders.insert(sender))
+        let mut paused_senders = Senders::default();
+        self.deferred.extend(self.queue.extract_if(.., |request| {
+            if request.is_paused() {
+                paused_senders.insert(request);
+            }
+            paused_senders.contains(request)
         }));
     }
 
-    fn on_notice(&mut self, Notice { head, entry, delivered, report, .. }: Notice) {
+    pub fn on_notice(&mut self, Notice { head, entry, delivered, report, .. }: Notice) {
         if let Some(Report::Damaged(snapshot)) = report {
             self.damaged_snapshot = Some(snapshot);
             // Only a copy that matches the head may replace the snapshot.
@@ -330,6 +348,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.is_behind = true;
             vec![Effect::Flush]
         });
+        self.peeks.on_advance(head);
         observe(&mut self.waiters, &mut self.watches, &self.copy, &effects);
         self.notifier.observe(&self.copy, &effects);
         self.evictor.on_writes(&effects, self.runtime());
@@ -341,7 +360,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub async fn catch_up(&mut self) -> Result<(), RequestError> {
+        self.cancel_peeks();
+        let began = self.runtime().monotonic();
         let result = self.read_journal().await;
+        self.peeks.transaction_time = self.runtime().monotonic() - began;
 
         let has_responded = !matches!(&result, Err(CatchUpError::Failed(failure)) if failure.kind != FailureKind::Storage);
         let refreshes = std::mem::take(&mut self.refreshes);

@@ -1,0 +1,139 @@
+//! The peeks of one sequencer, each with the reads that had arrived before it left.
+//!
+//! A peek returns a head at or after every acknowledged entry. So the copy is current for those reads once it has had that head.
+
+use super::request::Request;
+use crate::message::RequestError;
+use crate::ops::journal::Journal;
+use crate::ops::redis::backend::RedisBackend;
+use crate::serial::Head;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use std::collections::VecDeque;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// With this many peeks in flight, new reads share the next one. They wait for about this fraction of a round trip.
+const IN_FLIGHT_MAX: usize = 4;
+/// The bounds of the wait for the notice of an entry. None comes from a writer that has died, or from a load.
+const NOTICE_WAIT_MIN: Duration = Duration::from_millis(5);
+const NOTICE_WAIT_MAX: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+pub(super) struct Peeks<'a> {
+    /// Oldest first.
+    pub all: VecDeque<Peek<'a>>,
+    /// The duration of the sequencer's last append or catch-up, from which it estimates that of another peer's append.
+    pub transaction_time: Duration,
+}
+
+pub(super) struct Peek<'a> {
+    pub reads: Vec<Request>,
+    /// True if the sequencer's round waits for the peek, and will remove it.
+    pub is_awaited: bool,
+    pub state: PeekState<'a>,
+}
+
+pub(super) enum PeekState<'a> {
+    Unsent,
+    /// `held` has the heads of the copy since the peek left.
+    InFlight {
+        answer: LocalBoxFuture<'a, Result<Head, RequestError>>,
+        held: Vec<Head>,
+    },
+    /// The copy has not had this head. It must catch up unless it gets there by the deadline, in monotonic time.
+    Unreached {
+        head: Head,
+        deadline: Duration,
+    },
+    Reached,
+    Failed(RequestError),
+}
+
+impl<'a> Peeks<'a> {
+    /// A peek that has not left yet. An earlier one could miss a write that has been acknowledged since.
+    pub fn unsent(&mut self) -> &mut Peek<'a> {
+        if !self.all.back().is_some_and(|peek| matches!(peek.state, PeekState::Unsent)) {
+            self.all.push_back(Peek { reads: Vec::new(), is_awaited: false, state: PeekState::Unsent });
+        }
+        self.all.back_mut().expect("there is a last peek")
+    }
+
+    pub fn has_reads(&self) -> bool {
+        self.all.iter().any(|peek| !peek.reads.is_empty())
+    }
+
+    /// Takes the reads that match, oldest first.
+    pub fn take_reads(&mut self, matches: impl Fn(&Request) -> bool) -> Vec<Request> {
+        let mut taken = Vec::new();
+        for peek in &mut self.all {
+            taken.extend(peek.reads.extract_if(.., |read| matches(read)));
+        }
+        taken
+    }
+
+    /// Starts the unsent peek, unless too many are in flight. `head` is that of the copy.
+    pub fn send(&mut self, journal: Journal<'a, impl RedisBackend>, head: Head) {
+        let in_flight = self.all.iter().filter(|peek| matches!(peek.state, PeekState::InFlight { .. })).count();
+        if let Some(Peek { state: state @ PeekState::Unsent, .. }) = self.all.back_mut()
+            && in_flight < IN_FLIGHT_MAX
+        {
+            *state = PeekState::InFlight { answer: journal.peek().boxed_local(), held: vec![head] };
+        }
+    }
+
+    /// Ready once any peek has got its answer.
+    pub fn poll(&mut self, context: &mut Context<'_>, now: impl Fn() -> Duration) -> Poll<()> {
+        let notice_wait = (2 * self.transaction_time).clamp(NOTICE_WAIT_MIN, NOTICE_WAIT_MAX);
+        let mut progress = Poll::Pending;
+
+        for Peek { state, .. } in &mut self.all {
+            let PeekState::InFlight { answer, held } = state else { continue };
+            let Poll::Ready(result) = answer.poll_unpin(context) else { continue };
+
+            // Positions would not do: after the loss of a majority, the journal can go back and take another course.
+            *state = match result {
+                Ok(head) if held.contains(&head) => PeekState::Reached,
+                Ok(head) => PeekState::Unreached { head, deadline: now() + notice_wait },
+                Err(failure) => PeekState::Failed(failure),
+            };
+            progress = Poll::Ready(());
+        }
+        progress
+    }
+
+    /// Notes that the copy has advanced to this head.
+    pub fn on_advance(&mut self, reached: Head) {
+        for Peek { state, .. } in &mut self.all {
+            match state {
+                PeekState::InFlight { held, .. } => held.push(reached),
+                PeekState::Unreached { head, .. } if *head == reached => *state = PeekState::Reached,
+                _ => {}
+            }
+        }
+    }
+
+    /// Lets the latest peek that the copy has reached stand for the earlier ones. Returns true if there is one.
+    pub fn share_progress(&mut self) -> bool {
+        let Some(last) = self.all.iter().rposition(|peek| matches!(peek.state, PeekState::Reached)) else { return false };
+        for peek in self.all.range_mut(..last) {
+            peek.state = PeekState::Reached;
+        }
+        true
+    }
+
+    /// The monotonic time at which a copy at this position must catch up, because no notice has brought it to a peek's head.
+    pub fn catch_up_at(&self, position: u64) -> Option<Duration> {
+        let deadline_of = |peek: &Peek<'_>| match peek.state {
+            PeekState::Unreached { head, deadline } => Some(if head.position > position { deadline } else { Duration::ZERO }),
+            _ => None,
+        };
+        self.all.iter().filter_map(deadline_of).min()
+    }
+
+    /// Removes the peeks that have ended, and for which nothing waits any more.
+    pub fn prune(&mut self) {
+        let has_ended = |peek: &Peek<'_>| matches!(peek.state, PeekState::Reached | PeekState::Failed(_));
+        self.all.retain(|peek| !has_ended(peek) || peek.is_awaited || !peek.reads.is_empty());
+    }
+}
