@@ -5,6 +5,7 @@
 //! Items are not stored as Rust values. Each is encoded as a `record`, and a `leaf` keeps its records in one buffer. A read decodes
 //! the item, whose short strings are then slices of that buffer. The `tree` knows no item types, and so is compiled only once.
 
+mod buffer;
 mod iter;
 mod leaf;
 mod memory;
@@ -17,9 +18,11 @@ mod tree;
 pub(crate) use iter::Iter;
 pub(crate) use memory::Size;
 pub(crate) use record::{INLINE_NAME_BYTES_MAX, Packed, Reader, Writer, detached, detached_from_leaf};
+pub(crate) use tree::Place;
 
 use iter::Cursor;
 use leaf::Leaf;
+use std::cmp::Ordering;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -89,34 +92,46 @@ impl<T> Sequence<T> {
     ///
     /// A `prefix` shortens the search. `is_before` must then hold for all items with a lower sort prefix, and for none with a higher.
     pub fn rank(&self, prefix: Option<u64>, is_before: &dyn Fn(Reader<'_>) -> bool) -> usize {
-        let (skipped, leaf) = self.tree.search(prefix, is_before);
-        skipped + leaf.partition_point(is_before)
+        let (place, _) = self.search(prefix, |record| if is_before(record) { Ordering::Less } else { Ordering::Greater });
+        place.index()
     }
 
-    /// Finds an item and its index. `is_at_or_before` leads to its leaf, as in [`Self::rank`]. That leaf need not be sorted.
+    /// The place of an item in a sorted sequence, and its record if it exists.
+    ///
+    /// `compare` orders a record relative to that item. A `prefix` shortens the search, and must be the item's sort prefix.
+    pub fn search(&self, prefix: Option<u64>, compare: impl Fn(Reader<'_>) -> Ordering) -> (Place, Option<Reader<'_>>) {
+        let (leaf_start, leaf) = self.tree.search(prefix, &|record| compare(record).is_le());
+        let (boundary, record) = leaf.search(compare);
+        (Place { leaf_start, boundary }, record)
+    }
+
+    /// Finds an item and its place. `is_at_or_before` leads to its leaf, as in [`Self::rank`]. That leaf need not be sorted.
     pub fn find(
         &self,
         prefix: Option<u64>,
         is_at_or_before: &dyn Fn(Reader<'_>) -> bool,
         is_wanted: impl Fn(Reader<'_>) -> bool,
-    ) -> Option<(usize, Reader<'_>)> {
-        let (skipped, leaf) = self.tree.search(prefix, is_at_or_before);
-        let (offset, record) = leaf.records().enumerate().find(|(_, record)| is_wanted(*record))?;
-        Some((skipped + offset, record))
+    ) -> Option<(Place, Reader<'_>)> {
+        let (leaf_start, leaf) = self.tree.search(prefix, is_at_or_before);
+        let (boundary, record) = leaf.find(is_wanted)?;
+        Some((Place { leaf_start, boundary }, record))
+    }
+
+    /// The place of an index, which may be the length.
+    pub fn place_of(&self, index: usize) -> Place {
+        self.tree.place_of(index)
     }
 }
 
 impl<T: Packed> Sequence<T> {
     /// The memory that an item would take in a long sequence.
     pub fn memory_bytes_of(item: &T) -> usize {
-        let mut writer = Writer::new();
-        writer.push(item);
-        writer.amortized_bytes()
+        Writer::of(item).amortized_bytes()
     }
 
     pub fn at(&self, index: usize) -> T {
         let (leaf, offset) = self.tree.leaf_at(index);
-        leaf.record(offset).read()
+        leaf.record(leaf.boundary(offset)).read()
     }
 
     pub fn last(&self) -> Option<T> {
@@ -131,10 +146,8 @@ impl<T: Packed> Sequence<T> {
         self.range(0..self.len())
     }
 
-    pub fn insert(&mut self, index: usize, item: &T) {
-        let mut writer = Writer::new();
-        writer.push(item);
-        self.tree.insert(index, writer, T::sort_prefix);
+    pub fn insert(&mut self, place: Place, item: &T) {
+        self.tree.insert(place, Writer::of(item), T::sort_prefix);
     }
 
     pub fn insert_all(&mut self, mut index: usize, items: impl IntoIterator<Item = T>) {
@@ -148,21 +161,35 @@ impl<T: Packed> Sequence<T> {
             }
 
             let count = writer.len;
-            self.tree.insert(index, writer, T::sort_prefix);
+            self.tree.insert(self.place_of(index), writer, T::sort_prefix);
             index += count;
         }
     }
 
     pub fn remove(&mut self, indexes: Range<usize>) {
-        self.tree.remove(indexes, T::sort_prefix);
+        assert!(indexes.end <= self.len(), "the range is within the sequence");
+        let mut remaining = indexes.len();
+        while remaining > 0 {
+            remaining -= self.tree.remove(self.place_of(indexes.start), remaining, T::sort_prefix);
+        }
+    }
+
+    pub fn remove_at(&mut self, place: Place) {
+        self.tree.remove(place, 1, T::sort_prefix);
+    }
+
+    /// Requires: the new item has the old one's place in the order, if there is one.
+    pub fn overwrite(&mut self, place: Place, item: &T) {
+        let mut writer = Writer::of(item);
+        self.tree.edit(place.leaf_start, Growth::Inside, T::sort_prefix, &mut |leaf| leaf.overwrite(place.boundary, &mut writer));
     }
 
     /// Requires: the change keeps the item's place in the order, if there is one.
-    pub fn update<R>(&mut self, index: usize, change: impl FnOnce(&mut T) -> R) -> R {
+    pub fn update<R>(&mut self, place: Place, change: impl FnOnce(&mut T) -> R) -> R {
         let mut change = Some(change);
         let mut result = None;
-        self.tree.edit(index, Growth::Inside, T::sort_prefix, &mut |leaf: &mut Leaf, offset| {
-            leaf.update(offset, |item| result = change.take().map(|change| change(item)));
+        self.tree.edit(place.leaf_start, Growth::Inside, T::sort_prefix, &mut |leaf| {
+            leaf.update(place.boundary, |item| result = change.take().map(|change| change(item)));
         });
         result.expect("an edit visits one leaf")
     }

@@ -25,7 +25,7 @@ pub(crate) const INLINE_NAME_BYTES_MAX: usize = 128;
 const HAS_EXTERNALS: usize = 1;
 const HAS_EXPIRY: usize = 2;
 const FLAG_BITS: u32 = 2;
-const EXTERNAL: u64 = 0;
+const EXTERNAL: usize = 0;
 
 /// An item of a sequence, or a field of one.
 pub(crate) trait Packed: Sized {
@@ -87,13 +87,12 @@ pub(crate) fn detached_from_leaf(string: &Bytes) -> Bytes {
     if string.len() > INLINE_BYTES_MAX { string.clone() } else { detached(string) }
 }
 
-/// The length of the record at the start of `bytes`, and its number of externals.
+/// Skips the record at the start of `bytes`, and returns its number of externals.
 #[inline(always)]
-pub(super) fn extent(bytes: &[u8]) -> (usize, usize) {
-    let mut rest = bytes;
-    let header = take_number(&mut rest) as usize;
-    let length = bytes.len() - rest.len() + (header >> FLAG_BITS);
-    (length, if header & HAS_EXTERNALS == 0 { 0 } else { take_number(&mut rest) as usize })
+pub(super) fn skip_record(bytes: &mut &[u8]) -> usize {
+    let header = take_length(bytes);
+    let mut rest = take(bytes, header >> FLAG_BITS);
+    if header & HAS_EXTERNALS == 0 { 0 } else { take_length(&mut rest) }
 }
 
 impl External {
@@ -113,6 +112,12 @@ impl External {
 impl Writer {
     pub(super) fn new() -> Writer {
         Writer { bytes: Vec::with_capacity(INLINE_BYTES_MAX), externals: Vec::new(), len: 0 }
+    }
+
+    pub(super) fn of(item: &impl Packed) -> Writer {
+        let mut writer = Writer::new();
+        writer.push(item);
+        writer
     }
 
     pub(super) fn push(&mut self, item: &impl Packed) {
@@ -180,8 +185,8 @@ impl Writer {
 
     pub(super) fn tree(&mut self, tree: &Tree) {
         match tree.as_leaf() {
-            Some(leaf) if leaf.buffer.len() + size_of_val(&*leaf.externals) <= INLINE_BYTES_MAX => {
-                self.inline(&leaf.buffer);
+            Some(leaf) if leaf.bytes().len() + size_of_val(&*leaf.externals) <= INLINE_BYTES_MAX => {
+                self.inline(leaf.bytes());
                 self.number(leaf.externals.len() as u64);
                 self.externals.extend_from_slice(&leaf.externals);
             }
@@ -195,7 +200,7 @@ impl Writer {
     }
 
     fn external(&mut self, external: External) {
-        self.number(EXTERNAL);
+        self.number(EXTERNAL as u64);
         self.externals.push(external);
     }
 }
@@ -213,7 +218,7 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub fn number(&mut self) -> u64 {
-        take_number(&mut self.fields)
+        varint::take(&mut self.fields).expect("a number was written here")
     }
 
     #[inline]
@@ -228,9 +233,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a string without counting a reference.
-    #[inline]
+    #[inline(always)]
     pub fn slice(&mut self) -> &'a [u8] {
-        self.inline().unwrap_or_else(|| self.external_string())
+        match self.inline() {
+            Some(string) => string,
+            None => self.external_string(),
+        }
     }
 
     pub(super) fn tree(&mut self) -> Tree {
@@ -255,12 +263,13 @@ impl<'a> Reader<'a> {
 
     #[inline]
     fn inline(&mut self) -> Option<&'a [u8]> {
-        match self.number() {
+        match take_length(&mut self.fields) {
             EXTERNAL => None,
-            number => Some(take(&mut self.fields, number as usize - 1)),
+            number => Some(take(&mut self.fields, number - 1)),
         }
     }
 
+    #[inline]
     fn external_string(&mut self) -> &'a Bytes {
         match take(&mut self.externals, 1) {
             [External::String(string) | External::Name(string) | External::Alias(string)] => string,
@@ -278,11 +287,11 @@ impl<'a> Iterator for Records<'a> {
             return None;
         }
 
-        let header = take_number(&mut self.bytes) as usize;
+        let header = take_length(&mut self.bytes);
         let fields = take(&mut self.bytes, header >> FLAG_BITS);
         let mut reader = Reader { buffer: self.buffer, fields, externals: &[], expiry_ms: None };
         if header & HAS_EXTERNALS != 0 {
-            reader.externals = take(&mut self.externals, reader.number() as usize);
+            reader.externals = take(&mut self.externals, take_length(&mut reader.fields));
         }
         if header & HAS_EXPIRY != 0 {
             reader.expiry_ms = Some(reader.fixed());
@@ -291,9 +300,18 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
+/// Reads a varint that the size of a leaf limits to three bytes. The general decoder would put a call into the loop of each scan.
 #[inline(always)]
-fn take_number(bytes: &mut &[u8]) -> u64 {
-    varint::take(bytes).expect("a number was written here")
+fn take_length(bytes: &mut &[u8]) -> usize {
+    let mut length = 0;
+    for shift in [0, 7, 14] {
+        let byte = take(bytes, 1)[0];
+        length |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            break;
+        }
+    }
+    length
 }
 
 #[inline(always)]

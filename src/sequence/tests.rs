@@ -100,13 +100,13 @@ fn edit<T: Packed + Clone + PartialEq + Debug>(
     if !model.is_empty() && rng.random_bool(0.2) {
         let index = place(rng, model.len() - 1);
         let item = new_item(rng);
-        assert_eq!(sequence.update(index, |old| std::mem::replace(old, item.clone())), model[index]);
+        assert_eq!(sequence.update(sequence.place_of(index), |old| std::mem::replace(old, item.clone())), model[index]);
         model[index] = item;
     } else if rng.random_bool(if model.len() < target_len { 0.9 } else { 0.1 }) {
         let index = place(rng, model.len());
         let items = Vec::from_iter((0..count).map(|_| new_item(rng)));
         match &items[..] {
-            [item] => sequence.insert(index, item),
+            [item] => sequence.insert(sequence.place_of(index), item),
             _ => sequence.insert_all(index, items.iter().cloned()),
         }
         model.splice(index..index, items);
@@ -214,7 +214,7 @@ fn a_nested_sequence_equals_a_vector_as_it_moves_in_and_out_of_its_record() {
         let old_bytes = outer.size().data_bytes;
         let was_inline = is_inline(&outer, index);
 
-        outer.update(index, |inner| edit(rng, inner, &mut model[index], target_len, any_string));
+        outer.update(outer.place_of(index), |inner| edit(rng, inner, &mut model[index], target_len, any_string));
         if model[index].len() < old_len {
             assert!(outer.size().data_bytes < old_bytes, "step {step}");
         }
@@ -245,15 +245,18 @@ fn a_search_with_colliding_prefixes_finds_what_a_binary_search_does() {
         for prefix in [None, Some(prefix_of(number))] {
             assert_eq!(sequence.rank(prefix, &|mut record| record.number() < number), index);
             let found = sequence.find(prefix, &|mut record| record.number() <= number, |mut record| record.number() == number);
-            assert_eq!(found.map(|(index, _)| index), place.ok());
+            assert_eq!(found.map(|(found, _)| found.index()), place.ok());
+            let (found, record) = sequence.search(prefix, |mut record| record.number().cmp(&number));
+            assert_eq!((found.index(), record.map(|mut record| record.number())), (index, place.is_ok().then_some(number)));
         }
 
         let grows = rng.random_bool(if step % 2_000 < 1_000 { 0.9 } else { 0.2 });
         if grows && place.is_err() {
-            sequence.insert(index, &Padded(number));
+            let (found, _) = sequence.search(Some(prefix_of(number)), |mut record| record.number().cmp(&number));
+            sequence.insert(found, &Padded(number));
             model.insert(index, number);
         } else if !grows && index < model.len() {
-            sequence.remove(index..index + 1);
+            sequence.remove_at(sequence.place_of(index));
             model.remove(index);
         }
     }
@@ -271,7 +274,7 @@ fn expired_items_are_found_and_an_expiry_is_no_data() {
             let index = rng.random_range(0..model.len());
             let old_bytes = sequence.size().data_bytes;
             model[index].expiry_ms = any_expiry(rng);
-            sequence.update(index, |row| row.expiry_ms = model[index].expiry_ms);
+            sequence.update(sequence.place_of(index), |row| row.expiry_ms = model[index].expiry_ms);
             assert_eq!(sequence.size().data_bytes, old_bytes);
         }
 
@@ -302,10 +305,35 @@ fn an_update_owns_a_long_string_unless_a_clone_has_it() {
     let mut outer = Sequence::from_iter([1, 100].map(|len| Sequence::from_iter((0..len).map(|_| zeros(600)))));
     for index in 0..2 {
         let clone = outer.clone();
-        assert!(!outer.update(index, |inner| inner.update(0, |string| string.is_unique())));
+        assert!(!outer.update(outer.place_of(index), |inner| inner.update(inner.place_of(0), |string| string.is_unique())));
         drop(clone);
-        assert!(outer.update(index, |inner| inner.update(0, |string| string.is_unique())));
+        assert!(outer.update(outer.place_of(index), |inner| inner.update(inner.place_of(0), |string| string.is_unique())));
     }
+}
+
+#[test]
+fn a_leaf_changes_in_place_unless_a_clone_or_a_string_shares_it() {
+    let filled = |byte: u8| Bytes::from(vec![byte; 100]);
+    let mut sequence = Sequence::from_iter((0..11).map(filled));
+    let address = sequence.at(0).as_ptr();
+    sequence.insert(sequence.place_of(5), &filled(20));
+    assert_eq!(sequence.at(0).as_ptr(), address);
+    sequence.remove(0..1);
+    assert_eq!(sequence.at(0).as_ptr(), address);
+
+    let string = sequence.at(0);
+    sequence.overwrite(sequence.place_of(0), &filled(21));
+    let clone = sequence.clone();
+    sequence.overwrite(sequence.place_of(0), &filled(22));
+    assert_eq!([string, clone.at(0), sequence.at(0)], [1, 21, 22].map(filled));
+}
+
+#[test]
+fn the_longest_records_can_be_skipped_and_read() {
+    let row = Row { name: zeros(128), values: vec![zeros(512); 8], expiry_ms: Some(1) };
+    let mut sequence = Sequence::from_iter([row.clone()]);
+    sequence.insert(sequence.place_of(0), &row);
+    assert_eq!(Vec::from_iter(sequence.iter()), vec![row; 2]);
 }
 
 #[test]
@@ -313,7 +341,7 @@ fn growth_at_either_end_leaves_full_leaves() {
     for is_at_start in [true, false] {
         let mut sequence = Sequence::<Bytes>::default();
         for len in 0..1_000 {
-            sequence.insert(if is_at_start { 0 } else { len }, &zeros(100));
+            sequence.insert(sequence.place_of(if is_at_start { 0 } else { len }), &zeros(100));
         }
         assert!(sequence.size().memory_bytes <= 122_000, "{:?}", sequence.size());
     }
@@ -348,7 +376,7 @@ fn unshared_bytes_follow_the_overwrites_of_a_clone() {
 
         for (quarter, expected) in indexes.chunks(200).zip([25, 50, 75, 100]) {
             for index in quarter {
-                clone.update(*index, |string| *string = Bytes::from(vec![1; len]));
+                clone.update(clone.place_of(*index), |string| *string = Bytes::from(vec![1; len]));
             }
             let percent = 100 * original.unshared_bytes() / original.size().memory_bytes;
             assert!(percent.abs_diff(expected) <= 10, "{percent}% instead of {expected}% with strings of {len} bytes");
@@ -412,7 +440,7 @@ fn a_reclaimer_frees_nested_trees_in_several_steps() {
 
     for neighbours in [0, 200] {
         let mut outer = Sequence::from_iter((0..neighbours).map(|_| tree_of(&[])));
-        outer.insert(0, &tree_of(&witnesses));
+        outer.insert(outer.place_of(0), &tree_of(&witnesses));
         assert_freed_in_steps(outer, &witnesses);
     }
 }

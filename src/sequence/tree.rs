@@ -1,10 +1,9 @@
 //! The B-tree of a sequence. All leaves have the same depth, and only the root may be empty.
 
-use super::leaf::{Leaf, WEIGHT_MAX};
+use super::leaf::{Boundary, Leaf, WEIGHT_MAX};
 use super::memory::{Size, allocation_bytes};
 use super::reclaim;
 use super::record::{External, Reader, Writer};
-use std::ops::Range;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
@@ -50,6 +49,20 @@ pub(super) enum Growth {
     AtEnd,
 }
 
+/// The start of an item, or the place for a new one. It is valid only until its sequence changes.
+#[derive(Clone, Copy)]
+pub(crate) struct Place {
+    /// The index of the first item of its leaf.
+    pub(super) leaf_start: usize,
+    pub(super) boundary: Boundary,
+}
+
+impl Place {
+    pub fn index(self) -> usize {
+        self.leaf_start + self.boundary.records
+    }
+}
+
 impl Tree {
     pub fn of(leaf: Leaf) -> Tree {
         Tree(Subtree::of(Node::Leaf(leaf), |_| 0))
@@ -76,19 +89,14 @@ impl Tree {
 
     /// The last leaf whose first record satisfies `is_before`, or else the first leaf, and the number of records before it.
     pub fn search(&self, prefix: Option<u64>, is_before: &dyn Fn(Reader<'_>) -> bool) -> (usize, &Leaf) {
-        let starts_before = |child: &Subtree| match prefix {
-            Some(prefix) if prefix != child.summary.first_prefix => child.summary.first_prefix < prefix,
-            _ => is_before(child.first_record()),
-        };
-
         let mut skipped = 0;
         let mut subtree = &self.0;
         loop {
             match &*subtree.node {
                 Node::Leaf(leaf) => return (skipped, leaf),
                 Node::Branch(children) => {
-                    let child = children[1..].partition_point(starts_before);
-                    skipped += children[..child].iter().map(|child| child.summary.len).sum::<usize>();
+                    let (child, items_before) = choose_child(children, prefix, is_before);
+                    skipped += items_before;
                     subtree = &children[child];
                 }
             }
@@ -120,29 +128,31 @@ impl Tree {
         stride * (0..samples).filter(|sample| self.0.is_unshared_at(sample * stride + stride / 2)).count()
     }
 
-    pub fn insert(&mut self, index: usize, mut records: Writer, prefix_of: PrefixOf) {
-        let growth = match index {
-            _ if index == self.summary().len => Growth::AtEnd,
+    pub fn place_of(&self, index: usize) -> Place {
+        let (leaf, offset) = self.leaf_at(index);
+        Place { leaf_start: index - offset, boundary: leaf.boundary(offset) }
+    }
+
+    pub fn insert(&mut self, place: Place, mut records: Writer, prefix_of: PrefixOf) {
+        let growth = match place.index() {
+            index if index == self.summary().len => Growth::AtEnd,
             0 => Growth::AtStart,
             _ => Growth::Inside,
         };
-        self.edit(index, growth, prefix_of, &mut |leaf, offset| leaf.insert(offset, &mut records));
+        self.edit(place.leaf_start, growth, prefix_of, &mut |leaf| leaf.insert(place.boundary, &mut records));
     }
 
-    pub fn remove(&mut self, indexes: Range<usize>, prefix_of: PrefixOf) {
-        assert!(indexes.end <= self.summary().len, "the range is within the sequence");
-        let mut remaining = indexes.len();
-        while remaining > 0 {
-            self.edit(indexes.start, Growth::Inside, prefix_of, &mut |leaf, offset| {
-                let count = remaining.min(leaf.len() - offset);
-                leaf.remove(offset..offset + count);
-                remaining -= count;
-            });
-        }
+    /// Removes up to `count` records of one leaf, and returns their number.
+    pub fn remove(&mut self, place: Place, mut count: usize, prefix_of: PrefixOf) -> usize {
+        self.edit(place.leaf_start, Growth::Inside, prefix_of, &mut |leaf| {
+            count = count.min(leaf.len() - place.boundary.records);
+            leaf.remove(place.boundary, count);
+        });
+        count
     }
 
-    /// Changes the leaf that has an index, and rebalances the tree. `change` also gets the index within that leaf.
-    pub fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf, usize)) {
+    /// Changes the leaf that has an index, and rebalances the tree.
+    pub fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf)) {
         self.0.edit(index, growth, prefix_of, change);
 
         while self.0.node.is_overfull() {
@@ -177,7 +187,7 @@ impl Subtree {
         match &*self.node {
             Node::Leaf(leaf) => (leaf, index),
             Node::Branch(children) => {
-                let (child, offset) = locate(children, index);
+                let (child, offset) = locate(children, self.summary.len, index);
                 children[child].leaf_at(offset)
             }
         }
@@ -228,27 +238,27 @@ impl Subtree {
         result
     }
 
-    fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf, usize)) {
+    fn edit(&mut self, index: usize, growth: Growth, prefix_of: PrefixOf, change: &mut dyn FnMut(&mut Leaf)) {
         let children = match Arc::make_mut(&mut self.node) {
             Node::Branch(children) => children,
             Node::Leaf(leaf) => {
-                change(leaf, index);
+                change(leaf);
                 self.summary = self.node.summarize(prefix_of);
                 return;
             }
         };
 
-        let (child, offset) = locate(children, index);
+        let (child, offset) = locate(children, self.summary.len, index);
         let old = children[child].summary;
         let old_weight = children[child].node.weight();
         let old_width = children.len();
         children[child].edit(offset, growth, prefix_of, change);
 
         let new = children[child].summary;
-        if children[child].node.weight() < old_weight && !children[child].node.is_overfull() {
-            merge_if_sparse(children, child, prefix_of);
-        } else {
+        if children[child].node.is_overfull() {
             split_if_overfull(children, child, growth, prefix_of);
+        } else if children[child].node.weight() < old_weight {
+            merge_if_sparse(children, child, prefix_of);
         }
 
         // Usually the other children need not be read.
@@ -335,17 +345,54 @@ impl Node {
 /// A pseudorandom weight around half of a leaf's. Under evenly spread inserts, equal halves would grow through the allocator's size
 /// classes in step, and leave the pages of each class nearly empty.
 fn uneven_half(leaf: &Leaf) -> usize {
-    leaf.weight() / 4 + XxHash3_64::oneshot(&leaf.buffer) as usize % (leaf.weight() / 2)
+    leaf.weight() / 4 + XxHash3_64::oneshot(leaf.bytes()) as usize % (leaf.weight() / 2)
+}
+
+/// The last child whose first record satisfies `is_before`, or else the first child, and the number of items before it.
+fn choose_child(children: &[Subtree], prefix: Option<u64>, is_before: &dyn Fn(Reader<'_>) -> bool) -> (usize, usize) {
+    let mut child = 0;
+    let mut items_before = 0;
+    let mut undecided = &children[1..];
+    if let Some(prefix) = prefix {
+        // The cache misses of a scan overlap, unlike those of a binary search.
+        while let [next, rest @ ..] = undecided
+            && next.summary.first_prefix < prefix
+        {
+            items_before += children[child].summary.len;
+            child += 1;
+            undecided = rest;
+        }
+        undecided = &undecided[..undecided.iter().take_while(|next| next.summary.first_prefix == prefix).count()];
+    }
+
+    let chosen = child + undecided.partition_point(|next| is_before(next.first_record()));
+    items_before += children[child..chosen].iter().map(|passed| passed.summary.len).sum::<usize>();
+    (chosen, items_before)
 }
 
 /// The child that has an index, and the index within it. The end belongs to the last child.
-fn locate(children: &[Subtree], mut index: usize) -> (usize, usize) {
-    let mut child = 0;
-    while child + 1 < children.len() && index >= children[child].summary.len {
-        index -= children[child].summary.len;
-        child += 1;
+///
+/// The children have `len` items together. The scan begins at the nearer end, since that is where a queue changes.
+#[inline]
+fn locate(children: &[Subtree], len: usize, index: usize) -> (usize, usize) {
+    if index < len / 2 {
+        let mut offset = index;
+        for (child, Subtree { summary, .. }) in children.iter().enumerate() {
+            if offset < summary.len {
+                return (child, offset);
+            }
+            offset -= summary.len;
+        }
+    } else {
+        let mut start = len;
+        for (child, Subtree { summary, .. }) in children.iter().enumerate().rev() {
+            start -= summary.len;
+            if start <= index {
+                return (child, index - start);
+            }
+        }
     }
-    (child, index)
+    unreachable!("a branch has the items of its children")
 }
 
 fn split_if_overfull(children: &mut Vec<Subtree>, child: usize, growth: Growth, prefix_of: PrefixOf) {

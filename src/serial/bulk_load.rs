@@ -1,5 +1,6 @@
 //! Applies the effects of a record. Keys that arrive in order after all others, as in a snapshot, are packed into whole leaves.
 
+use super::dataset::Upcoming;
 use super::effect::{Effect, KeyChange, Mismatch};
 use super::members::{Member, order_of};
 use super::{Dataset, Item, Value};
@@ -27,8 +28,9 @@ impl Dataset {
         }
 
         let mut load = BulkLoad { last: self.keys().last_name().map(order_of), dataset: self, pending: Vec::new() };
-        for effect in effects {
-            load.apply(effect)?;
+        let mut upcoming = effects.iter().peekable();
+        while let Some(effect) = upcoming.next() {
+            load.apply(effect, &mut upcoming)?;
         }
         load.flush();
         Ok(())
@@ -36,7 +38,7 @@ impl Dataset {
 }
 
 impl BulkLoad<'_> {
-    fn apply(&mut self, effect: &Effect) -> Result<(), Mismatch> {
+    fn apply<'a>(&mut self, effect: &'a Effect, upcoming: &mut Upcoming<'a>) -> Result<(), Mismatch> {
         if let Effect::Key(name, change) = effect
             && let Some(Member { value: item, .. }) = self.pending.last_mut().filter(|last| last.name == name)
         {
@@ -59,7 +61,7 @@ impl BulkLoad<'_> {
             }
         }
         self.flush();
-        self.dataset.apply(effect)
+        self.dataset.apply_run(effect, upcoming)
     }
 
     fn push(&mut self, name: &Bytes, change: &KeyChange) -> Result<(), Mismatch> {

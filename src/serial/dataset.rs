@@ -1,7 +1,7 @@
 //! The keys of one database.
 
 use super::effect::{Effect, KeyChange, Mismatch};
-use super::hold::{End, Hold, HoldId};
+use super::hold::{Hold, HoldId};
 use super::item::{Item, ItemHeader};
 use super::map::Map;
 use super::members::{Member, Members};
@@ -11,7 +11,11 @@ use crate::broken::mutant;
 use crate::sequence::{Iter, Reader, Size, detached, detached_from_leaf};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
+use std::iter::Peekable;
 use std::ops::Range;
+
+/// The effects that are yet to be applied.
+pub(super) type Upcoming<'a> = Peekable<std::slice::Iter<'a, Effect>>;
 
 /// The state of a serial database at one position of its journal. A clone takes constant time.
 ///
@@ -91,15 +95,20 @@ impl Dataset {
 
     /// After an error, the dataset must be discarded.
     pub(crate) fn apply(&mut self, effect: &Effect) -> Result<(), Mismatch> {
+        self.apply_run(effect, &mut [].iter().peekable())
+    }
+
+    /// Applies an effect, and those of the next ones that need no search of their own: further changes of the same value, or the
+    /// releases of neighbouring holds.
+    pub(super) fn apply_run<'a>(&mut self, effect: &'a Effect, upcoming: &mut Upcoming<'a>) -> Result<(), Mismatch> {
         match effect {
             Effect::Flush => *self = Dataset { time_ms: self.time_ms, notifications: self.notifications, ..Dataset::default() },
             Effect::Key(key, KeyChange::Delete) => self.delete(key),
             Effect::Key(key, KeyChange::Expire(expiry_ms)) => self.expire(key, *expiry_ms)?,
             Effect::Key(key, KeyChange::Rename(target)) => self.rename(key, target)?,
-            Effect::Key(key, KeyChange::Pop { end, count, hold }) => self.pop(key, *end, *count, *hold)?,
-            Effect::Key(key, change) => self.change_value(key, change, detached)?,
+            Effect::Key(key, change) => self.change_value(key, change, detached, &mut || next_value_change(upcoming, key))?,
             Effect::Hold(id, hold) => self.holds.insert(*id, hold.clone()),
-            Effect::Release(id) => _ = self.holds.remove(id),
+            Effect::Release(id) => self.release(id, upcoming),
             Effect::SetNotifications(notifications) => self.notifications = *notifications,
             Effect::Notify { .. } => {}
         }
@@ -109,7 +118,7 @@ impl Dataset {
     /// Like [`Dataset::apply`], for an effect whose strings each have their own buffer. The long ones are kept without a copy.
     pub(crate) fn apply_decoded(&mut self, effect: &Effect) -> Result<(), Mismatch> {
         match effect {
-            Effect::Key(key, change) if change.may_create() => self.change_value(key, change, Bytes::clone),
+            Effect::Key(key, change) if change.may_create() => self.change_value(key, change, Bytes::clone, &mut || None),
             other => self.apply(other),
         }
     }
@@ -132,7 +141,7 @@ impl Dataset {
     /// Requires: the key is missing.
     pub(crate) fn insert(&mut self, key: &Bytes, item: Item) {
         self.expiring_keys += usize::from(item.expiry_ms.is_some());
-        self.keys.insert_new(detached(key), item);
+        self.keys.insert(detached(key), item);
     }
 
     /// Requires: the keys are in order, and follow all others.
@@ -162,27 +171,46 @@ impl Dataset {
         Ok(())
     }
 
-    fn pop(&mut self, key: &Bytes, end: End, count: usize, hold: Option<HoldId>) -> Result<(), Mismatch> {
-        let pop = |item: &mut Item| Some((item.value.pop(end, count)?, item.expiry_ms, item.value.is_exhausted()));
-        let (popped, expiry_ms, is_exhausted) = self.keys.update(key, pop).flatten().ok_or(Mismatch)?;
-
-        if is_exhausted {
-            self.remove(key);
+    fn release(&mut self, id: &HoldId, upcoming: &mut Upcoming<'_>) {
+        // A batch releases its latest hold first.
+        if matches!(upcoming.peek(), Some(Effect::Release(_))) {
+            self.holds.remove_downwards(id, |earlier| upcoming.next_if_eq(&&Effect::Release(*earlier)).is_some());
+        } else {
+            self.holds.remove(id);
         }
-        if let Some(id) = hold {
-            self.holds.insert(id, Hold { key: detached(key), expiry_ms, popped });
-        }
-        Ok(())
     }
 
-    fn change_value(&mut self, key: &Bytes, change: &KeyChange, stored: fn(&Bytes) -> Bytes) -> Result<(), Mismatch> {
-        let apply = |item: &mut Item| item.value.apply(change, stored).map(|()| item.value.is_exhausted());
-        let is_exhausted = match self.keys.update(key, apply) {
-            Some(result) => result?,
-            None => {
-                let mut item = Item { value: Value::initial(change)?, expiry_ms: None };
+    /// Applies `first`, and then the changes from `next` for as long as the key exists. The item is decoded and packed only once.
+    fn change_value<'a>(
+        &mut self,
+        key: &Bytes,
+        first: &'a KeyChange,
+        stored: fn(&Bytes) -> Bytes,
+        next: &mut dyn FnMut() -> Option<&'a KeyChange>,
+    ) -> Result<(), Mismatch> {
+        let apply = |item: &mut Item| {
+            for change in std::iter::once(first).chain(std::iter::from_fn(next)) {
+                if let KeyChange::Pop { end, count, hold } = *change {
+                    let popped = item.value.pop(end, count).ok_or(Mismatch)?;
+                    if let Some(id) = hold {
+                        self.holds.insert(id, Hold { key: detached(key), expiry_ms: item.expiry_ms, popped });
+                    }
+                } else {
+                    item.value.apply(change, stored)?;
+                }
+                if item.value.is_exhausted() {
+                    break;
+                }
+            }
+            Ok(item.value.is_exhausted())
+        };
+
+        let is_exhausted = match self.keys.search(key) {
+            (place, Some(_)) => self.keys.0.update(place, |member| apply(&mut member.value))?,
+            (place, None) => {
+                let mut item = Item { value: Value::initial(first)?, expiry_ms: None };
                 let is_exhausted = apply(&mut item)?;
-                self.insert(key, item);
+                self.keys.0.insert(place, &Member { name: detached(key), value: item });
                 is_exhausted
             }
         };
@@ -198,7 +226,7 @@ impl Dataset {
         for change in hold.undo(self) {
             let result = match change {
                 KeyChange::Expire(expiry_ms) => self.expire(&hold.key, expiry_ms),
-                change => self.change_value(&hold.key, &change, detached_from_leaf),
+                change => self.change_value(&hold.key, &change, detached_from_leaf, &mut || None),
             };
             result.expect("it was computed on this dataset");
         }
@@ -215,4 +243,14 @@ impl Dataset {
         }
         self
     }
+}
+
+/// Takes the next effect if it changes the value of this key.
+fn next_value_change<'a>(upcoming: &mut Upcoming<'a>, key: &Bytes) -> Option<&'a KeyChange> {
+    let Effect::Key(next_key, change) = *upcoming.peek()? else { return None };
+    if next_key != key || matches!(change, KeyChange::Delete | KeyChange::Expire(_) | KeyChange::Rename(_)) {
+        return None;
+    }
+    upcoming.next();
+    Some(change)
 }

@@ -1,6 +1,6 @@
 //! A persistent map in the order of its keys.
 
-use crate::sequence::{Iter, Packed, Reader, Sequence, Writer};
+use crate::sequence::{Iter, Packed, Place, Reader, Sequence, Writer};
 use std::ops::Deref;
 
 /// A sorted map that dereferences to its pairs.
@@ -10,22 +10,23 @@ pub(crate) struct Map<K: Packed, V: Packed>(Sequence<(K, V)>);
 impl<K: Ord + Packed, V: Packed> Map<K, V> {
     /// The number of lower keys.
     pub fn count_below(&self, key: &K) -> usize {
-        self.rank(None, &|mut record| record.read::<K>() < *key)
+        let (place, _) = self.search(key);
+        place.index()
     }
 
-    /// The index and the record of a key.
-    fn search(&self, key: &K) -> Option<(usize, Reader<'_>)> {
-        let found = self.find(None, &|mut record| record.read::<K>() <= *key, |mut record| record.read::<K>() >= *key);
-        found.filter(|&(_, mut record)| record.read::<K>() == *key)
+    /// The place of a key, and its record if it exists.
+    fn search(&self, key: &K) -> (Place, Option<Reader<'_>>) {
+        self.0.search(None, |mut record| record.read::<K>().cmp(key))
     }
 
     pub fn contains(&self, key: &K) -> bool {
-        self.search(key).is_some()
+        let (_, record) = self.search(key);
+        record.is_some()
     }
 
     pub fn get(&self, key: &K) -> Option<V> {
-        let (_, mut record) = self.search(key)?;
-        Some(record.read::<(K, V)>().1)
+        let (_, record) = self.search(key);
+        Some(record?.read::<(K, V)>().1)
     }
 
     pub fn keys(&self) -> Iter<'_, K> {
@@ -48,25 +49,33 @@ impl<K: Ord + Packed, V: Packed> Map<K, V> {
     pub(super) fn insert(&mut self, key: K, value: V) {
         // Most keys are ids, which arrive in order.
         if self.last_key().is_none_or(|last| last < key) {
-            return self.0.insert(self.len(), &(key, value));
+            return self.0.insert(self.place_of(self.len()), &(key, value));
         }
         match self.search(&key) {
-            Some((index, _)) => self.0.update(index, |(_, old)| *old = value),
-            None => self.0.insert(self.count_below(&key), &(key, value)),
+            (place, Some(_)) => self.0.overwrite(place, &(key, value)),
+            (place, None) => self.0.insert(place, &(key, value)),
         }
     }
 
     /// `None` if the key is missing.
     pub(super) fn update<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
-        let (index, _) = self.search(key)?;
-        Some(self.0.update(index, |(_, value)| change(value)))
+        let (place, Some(_)) = self.search(key) else { return None };
+        Some(self.0.update(place, |(_, value)| change(value)))
     }
 
     /// `None` if the key is missing.
     pub(super) fn remove(&mut self, key: &K) -> Option<()> {
-        let (index, _) = self.search(key)?;
-        self.0.remove(index..index + 1);
+        let (place, Some(_)) = self.search(key) else { return None };
+        self.0.remove_at(place);
         Some(())
+    }
+
+    /// Removes a key, and with it the keys directly below it for as long as `is_removed` holds.
+    pub(super) fn remove_downwards(&mut self, key: &K, is_removed: impl FnMut(&K) -> bool) {
+        let (place, Some(_)) = self.search(key) else { return };
+        let index = place.index();
+        let below = self.range_as(0..index).rev().take_while(is_removed).count();
+        self.0.remove(index - below..index + 1);
     }
 
     /// Removes this many of the lowest keys, or all.

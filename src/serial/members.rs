@@ -1,6 +1,6 @@
 //! A persistent map in the order of the hashes of its names, so that a hash can serve as the cursor of a scan.
 
-use crate::sequence::{INLINE_NAME_BYTES_MAX, Iter, Packed, Reader, Sequence, Writer};
+use crate::sequence::{INLINE_NAME_BYTES_MAX, Iter, Packed, Place, Reader, Sequence, Writer};
 use crate::vclock::sorted::{Ranking, Score};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
@@ -43,7 +43,7 @@ impl<V: MemberValue> Members<V> {
         self.0.len()
     }
 
-    fn find(&self, name: &[u8]) -> Option<(usize, Reader<'_>)> {
+    fn find(&self, name: &[u8]) -> Option<(Place, Reader<'_>)> {
         let position = member_position(name);
         self.0.find(Some(position), &|record| compare(record, position, name).is_le(), |mut record| {
             // Names tend to differ at their ends.
@@ -88,18 +88,17 @@ impl<V: MemberValue> Members<V> {
         (start..count_below(last + 1), last)
     }
 
-    pub(super) fn insert(&mut self, name: Bytes, value: V) {
-        match self.find(&name) {
-            Some((index, _)) => self.0.update(index, |member| *member = Member { name, value }),
-            None => self.insert_new(name, value),
-        }
+    /// The place of a name, and its record if it exists. Requires: this is not the view of a ranking.
+    pub(super) fn search(&self, name: &[u8]) -> (Place, Option<Reader<'_>>) {
+        let position = member_position(name);
+        self.0.search(Some(position), |record| compare(record, position, name))
     }
 
-    /// Requires: the name is missing.
-    pub(super) fn insert_new(&mut self, name: Bytes, value: V) {
-        let position = member_position(&name);
-        let index = self.0.rank(Some(position), &|record| compare(record, position, &name).is_lt());
-        self.0.insert(index, &Member { name, value });
+    pub(super) fn insert(&mut self, name: Bytes, value: V) {
+        match self.search(&name) {
+            (place, Some(_)) => self.0.overwrite(place, &Member { name, value }),
+            (place, None) => self.0.insert(place, &Member { name, value }),
+        }
     }
 
     /// The last value of each name is kept.
@@ -128,14 +127,14 @@ impl<V: MemberValue> Members<V> {
 
     /// `None` if the name is missing.
     pub(super) fn update<R>(&mut self, name: &[u8], change: impl FnOnce(&mut V) -> R) -> Option<R> {
-        let (index, _) = self.find(name)?;
-        Some(self.0.update(index, |member| change(&mut member.value)))
+        let (place, _) = self.find(name)?;
+        Some(self.0.update(place, |member| change(&mut member.value)))
     }
 
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<V> {
-        let (index, record) = self.find(name)?;
+        let (place, record) = self.find(name)?;
         let value = value_of(record);
-        self.0.remove(index..index + 1);
+        self.0.remove_at(place);
         Some(value)
     }
 }
@@ -145,6 +144,18 @@ impl Members<Score> {
     pub(super) fn view_of(ranking: &Ranking) -> Members<Score> {
         Members(ranking.view_as())
     }
+
+    /// Like [`Members::insert`], and returns the previous score.
+    pub(super) fn replace(&mut self, name: Bytes, score: Score) -> Option<Score> {
+        let (place, record) = self.search(&name);
+        let previous = record.map(value_of);
+        let member = Member { name, value: score };
+        match previous {
+            Some(_) => self.0.overwrite(place, &member),
+            None => self.0.insert(place, &member),
+        }
+        previous
+    }
 }
 
 /// The key by which members are sorted.
@@ -152,11 +163,13 @@ pub(super) fn order_of(name: Bytes) -> (u64, Bytes) {
     (member_position(&name), name)
 }
 
+#[inline]
 fn position_of(mut record: Reader<'_>) -> u64 {
     let name = record.slice();
     if name.len() > INLINE_NAME_BYTES_MAX { record.last_fixed() } else { member_position(name) }
 }
 
+#[inline]
 fn compare(mut record: Reader<'_>, position: u64, name: &[u8]) -> Ordering {
     position_of(record).cmp(&position).then_with(|| record.slice().cmp(name))
 }

@@ -23,7 +23,10 @@ impl SortedSet {
 
         let had_index = self.has_index();
         self.ranking.append(members.iter().cloned());
-        self.update_index(had_index, |index| members.into_iter().for_each(|Scored { score, name }| index.insert_new(name, score)));
+        if had_index {
+            members.into_iter().for_each(|Scored { score, name }| self.scores.insert(name, score));
+        }
+        self.refresh_index(had_index);
     }
 
     /// True if the members are new and follow all others in order, as those of a snapshot do.
@@ -35,18 +38,20 @@ impl SortedSet {
 
     fn insert(&mut self, name: Bytes, score: Score) {
         let had_index = self.has_index();
-        if let Some(score) = self.scores.get(&name) {
+        let previous = if had_index { self.scores.replace(name.clone(), score) } else { self.scores.get(&name) };
+        if let Some(score) = previous {
             self.ranking.remove(&Scored { score, name: name.clone() });
         }
-        self.ranking.insert(Scored { score, name: name.clone() });
-        self.update_index(had_index, |index| index.insert(name, score));
+        self.ranking.insert(Scored { score, name });
+        self.refresh_index(had_index);
     }
 
     /// `None` if the name is missing.
     pub(super) fn remove(&mut self, name: &Bytes) -> Option<()> {
         let had_index = self.has_index();
-        self.ranking.remove(&Scored { score: self.scores.get(name)?, name: name.clone() });
-        self.update_index(had_index, |index| _ = index.remove(name));
+        let score = if had_index { self.scores.remove(name) } else { self.scores.get(name) }?;
+        self.ranking.remove(&Scored { score, name: name.clone() });
+        self.refresh_index(had_index);
         Some(())
     }
 
@@ -54,7 +59,10 @@ impl SortedSet {
         let had_index = self.has_index();
         let members = Vec::from_iter(self.ranking.range(ranks.clone()));
         self.ranking.remove_ranks(ranks);
-        self.update_index(had_index, |index| members.iter().for_each(|member| _ = index.remove(&member.name)));
+        if had_index && self.has_index() {
+            members.iter().for_each(|member| _ = self.scores.remove(&member.name));
+        }
+        self.refresh_index(had_index);
         members
     }
 
@@ -62,13 +70,11 @@ impl SortedSet {
         !self.ranking.is_one_leaf()
     }
 
-    /// Repeats a change of the ranking in the index, unless that has to be created or dropped.
-    fn update_index(&mut self, had_index: bool, change: impl FnOnce(&mut Members<Score>)) {
+    /// Renews the view after a change of the ranking, or creates the index once the ranking has outgrown one leaf.
+    fn refresh_index(&mut self, had_index: bool) {
         if !self.has_index() {
             self.scores = Members::view_of(&self.ranking);
-        } else if had_index {
-            change(&mut self.scores);
-        } else {
+        } else if !had_index {
             self.scores = Members::of(self.ranking.range_as(0..self.ranking.len()));
         }
     }

@@ -5,9 +5,9 @@ use super::stream::{Cursor, Delivery, History, StreamChange, StreamId};
 use super::*;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
-use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -152,6 +152,40 @@ fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
         let reloaded = Dataset::from_parts(dataset.to_parts(1 + step % 200)).unwrap();
         assert_eq!(reloaded, dataset);
         assert_eq!(reloaded.size(), dataset.size());
+    }
+}
+
+/// Changes of one key, which often empty it. Some of them do not fit its value.
+fn run_of_changes(rng: &mut ChaCha8Rng, position: u64) -> Vec<Effect> {
+    let key = *["a", "b", "c"].choose(rng).unwrap();
+    let any_change = |number| match rng.random_range(0..100) {
+        0 => KeyChange::Delete,
+        1 => KeyChange::Rename("a".into()),
+        2..10 => KeyChange::Expire(Some(number)),
+        10..20 => KeyChange::SetScores(vec![scored("job", number as f64)]),
+        20..55 => KeyChange::Insert { index: 0, elements: vec![format!("{number:0100}").into()] },
+        _ => KeyChange::Pop { end: End::Right, count: 1, hold: Some(HoldId { position, number }) },
+    };
+    (0..40).map(any_change).map(|next| change(key, next)).collect()
+}
+
+#[test]
+fn a_record_has_the_result_of_its_effects_one_by_one() {
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    let mut expected = Dataset::default();
+    let mut actual = Dataset::default();
+
+    for round in 0..50 {
+        // The releases skip some holds, and repeat others.
+        let mut effects = Vec::new();
+        for id in expected.holds().keys().rev() {
+            effects.extend(vec![Effect::Release(id); *[0, 1, 1, 1, 1, 2].choose(rng).unwrap()]);
+        }
+        effects.extend((0..4).flat_map(|run| run_of_changes(rng, 4 * round + run)));
+        effects.retain(|effect| expected.clone().apply(effect).is_ok() && expected.apply(effect).is_ok());
+
+        actual.apply_all(&effects).unwrap();
+        assert_eq!(actual, expected, "round {round}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! The members of a sorted set in order.
 
 use super::Score;
-use crate::sequence::{Packed, Reader, Sequence, Writer};
+use crate::sequence::{Packed, Place, Reader, Sequence, Writer};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::{Deref, Range};
@@ -30,14 +30,14 @@ impl Ranking {
 
     /// Requires: no member has its name.
     pub fn insert(&mut self, member: Scored) {
-        self.0.insert(self.rank_of(member.score, &member.name), &member);
+        self.0.insert(self.place_of_member(member.score, &member.name), &member);
     }
 
     /// Requires: it is a member, with this score.
     pub fn remove(&mut self, member: &Scored) {
-        let rank = self.rank_of(member.score, &member.name);
-        debug_assert_eq!(self.at(rank), *member);
-        self.remove_ranks(rank..rank + 1);
+        let place = self.place_of_member(member.score, &member.name);
+        debug_assert_eq!(self.at(place.index()), *member);
+        self.0.remove_at(place);
     }
 
     /// Requires: the members have new names, and follow all others in order.
@@ -55,7 +55,15 @@ impl Ranking {
 
     /// The number of members before this one.
     pub(super) fn rank_of(&self, score: Score, name: &[u8]) -> usize {
-        self.count_before(Some(score), &|other_score, other_name| (other_score, other_name) < (score, name))
+        self.place_of_member(score, name).index()
+    }
+
+    fn place_of_member(&self, score: Score, name: &[u8]) -> Place {
+        let (place, _) = self.search(Some(ordered_bits(score)), |mut record| {
+            let other_name = record.slice();
+            (record.read::<Score>(), other_name).cmp(&(score, name))
+        });
+        place
     }
 
     /// The number of leading members for which `is_before` holds. `boundary` is the score at which that ends, if it is known.
