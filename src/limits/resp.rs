@@ -107,7 +107,8 @@ pub(crate) const RESP_REPLICAS_CACHE_MS: u64 = 1_000;
 /// Maximum bytes in a Sentinel master name. A connection keeps it outside the buffer budget.
 pub(crate) const SENTINEL_NAME_BYTES_MAX: usize = 256;
 
-/// Interval at which a peer that has had Sentinel clients or a PING checks its readiness and its links.
+/// Interval at which a peer that has had Sentinel clients or a PING checks its readiness and its links. A peer with a serial
+/// port always reviews its rank as often.
 pub(crate) const SENTINEL_CHECK_MS: u64 = 250;
 
 /// Consecutive failed checks after which a peer closes its Redis connections. A link that is redialled at once must not cause that.

@@ -156,6 +156,12 @@ impl Peer {
         self.env.cluster.heartbeats.silent_since(since_ms)
     }
 
+    /// Whether a member is in another zone that is not nearby. `None` while the round trip to it is unknown.
+    pub(crate) fn is_in_other_site(&self, member: MemberId) -> Option<bool> {
+        let cluster = &self.env.cluster;
+        cluster.round_trip_ms(member).map(|_| cluster.distance(member).is_other_site())
+    }
+
     /// Logs an alarm, and shows it in the status until the process ends.
     pub(crate) fn raise_alarm(&mut self, text: String) {
         self.env.stats.alarm(text);

@@ -118,6 +118,10 @@ impl Frontends {
         self.lifecycle.stop();
     }
 
+    pub(super) fn is_draining(&self) -> bool {
+        self.lifecycle.is_stopping()
+    }
+
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
         // First, so that each connection has noticed by the time that its port accepts calls again.
@@ -261,6 +265,7 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
         Query::AnnounceRedisAddress(port, address, responder) => drop(responder.send(driver.announce_redis_address(port, address))),
         Query::RedisAddresses(port, responder) => drop(responder.send(driver.redis_addresses(port))),
+        Query::ChooseSerialMaster(scope, responder) => drop(responder.send(driver.choose_serial_master(scope))),
         Query::ReportReferral(member, responder) => {
             driver.report_referral(member);
             _ = responder.send(());

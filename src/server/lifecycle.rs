@@ -45,6 +45,10 @@ impl Lifecycle {
         self.state.send_modify(|state| state.stopping = true);
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.state.borrow().stopping
+    }
+
     pub(super) fn disconnect(&self) {
         self.state.send_modify(|state| state.disconnects += 1);
     }

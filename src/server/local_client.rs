@@ -10,6 +10,7 @@ use super::monitor::Monitor;
 use super::objects::Objects;
 use super::port::{Completion, LaneId, Port, Query, ReadGate, RedisPort, Ticket, Work};
 use super::readiness::{Ability, Obstacle, Readiness};
+use super::succession::MasterScope;
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
@@ -469,6 +470,15 @@ impl LocalClient {
     /// The `HOST:PORT` that each other member has last announced for this frontend. `None` once this peer has stopped.
     pub(crate) async fn redis_addresses(&self) -> Option<BTreeMap<MemberId, String>> {
         self.port.query(|responder| Query::RedisAddresses(self.redis_port(), responder)).await
+    }
+
+    /// Updates this peer's rank, and returns the member at which this frontend's Sentinel clients gather, with its `HOST:PORT`.
+    /// `None` if that is no other member. The clients of the sharded port do not gather.
+    pub(crate) async fn choose_master(&self, scope: MasterScope) -> Option<(MemberId, String)> {
+        match self.redis_port() {
+            RedisPort::Serial => self.port.query(|responder| Query::ChooseSerialMaster(scope, responder)).await.flatten(),
+            RedisPort::Sharded => None,
+        }
     }
 
     /// Tells a member that a Sentinel client has been sent to it: now, or when the two are linked again.

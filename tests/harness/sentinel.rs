@@ -3,7 +3,7 @@
 //! Each application increments a counter of its own in a loop. It prints `at PEER` after each round, and `error TEXT` or
 //! `skipped` for a failed command or a reply that is not the next number.
 
-use super::{Peer, Process, tools, until};
+use super::{Frontend, Peer, Process, tools, until};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -50,6 +50,11 @@ type Program = (&'static str, &'static str, &'static str, Value);
 impl Applications {
     /// `settings` has the master's `name`, and may have a `token` and a `ca` file. `None` if a library is missing.
     pub async fn start(folder: &Path, peers: &[&Peer], settings: Value) -> Option<Applications> {
+        Applications::start_at(Frontend::Resp, folder, peers, settings)
+    }
+
+    /// Like `start`, at either Redis port.
+    pub fn start_at(port: Frontend, folder: &Path, peers: &[&Peer], settings: Value) -> Option<Applications> {
         if !tools::available("python3", &["-c", "import redis"])
             || !has_node_package("ioredis")
             || !tools::available("ruby", &["-e", "require 'redis'"])
@@ -70,17 +75,18 @@ impl Applications {
         if settings.get("token").is_none() {
             programs.push(("predis", "php", "php_sentinel.php", json!({})));
         }
-        Some(Applications::spawn(folder, peers, settings, programs))
+        Some(Applications::spawn(port, folder, peers, settings, programs))
     }
 
     /// Only node-redis, which keeps no list of its own: it goes on with the sentinels that its first peer reports.
     pub fn start_node_redis(folder: &Path, peers: &[&Peer]) -> Option<Applications> {
         let programs = vec![("node-redis", "node", "node_redis_sentinel.mjs", json!({}))];
-        has_node_package("redis").then(|| Applications::spawn(folder, peers, json!({"name": "mymaster"}), programs))
+        has_node_package("redis").then(|| Applications::spawn(Frontend::Resp, folder, peers, json!({"name": "mymaster"}), programs))
     }
 
-    fn spawn(folder: &Path, peers: &[&Peer], mut settings: Value, programs: Vec<Program>) -> Applications {
-        settings["ports"] = peers.iter().map(|peer| peer.resp().rsplit_once(':').unwrap().1.parse::<u16>().unwrap()).collect();
+    fn spawn(port: Frontend, folder: &Path, peers: &[&Peer], mut settings: Value, programs: Vec<Program>) -> Applications {
+        settings["ports"] =
+            peers.iter().map(|peer| peer.address_of(port).rsplit_once(':').unwrap().1.parse::<u16>().unwrap()).collect();
         let mut applications = Vec::new();
         for (name, interpreter, script, options) in programs {
             let arguments = [format!("{ROOT}/tests/resp/{script}"), name.to_string(), settings.to_string(), options.to_string()];

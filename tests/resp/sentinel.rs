@@ -1,4 +1,5 @@
-//! Failover through the Sentinel commands. `security/sentinel.rs` adds TLS and tokens.
+//! Failover through the Sentinel commands. `security/sentinel.rs` adds TLS and tokens, and `sentinel_serial.rs` has
+//! the serial port's choice of one master.
 
 use super::assert_replies;
 use crate::harness::sentinel::Applications;

@@ -5,6 +5,7 @@ use crate::link::SendQueues;
 use crate::ring::MemberId;
 use crate::server::address::check_http_address;
 use crate::server::port::RedisPort;
+use crate::server::succession::PROTOCOL_RANKS;
 use crate::wire::{self, ExtensionKind, FrontendAddresses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +26,8 @@ pub(super) struct RedisDirectory {
 impl Driver {
     /// Sends this peer's addresses to a member, if there is a link.
     pub(super) fn announce_addresses(&mut self, to: MemberId) {
-        if !self.links.contains_key(&to) || (self.http_address.is_none() && self.redis.own.is_empty()) {
+        let Some(link) = self.links.get(&to) else { return };
+        if self.http_address.is_none() && self.redis.own.is_empty() {
             return;
         }
 
@@ -33,9 +35,22 @@ impl Driver {
             http: self.http_address.clone().unwrap_or_default(),
             redis: self.redis.own.get(&RedisPort::Sharded).cloned(),
             serial: self.redis.own.get(&RedisPort::Serial).cloned(),
+            serial_rank: if link.protocol >= PROTOCOL_RANKS { self.ranks.own } else { None },
             has_referred: self.redis.unreported_referrals.remove(&to),
         };
         self.queue_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));
+    }
+
+    pub(super) fn announce_addresses_to_all(&mut self) {
+        for member in self.links.keys().copied().collect::<Vec<_>>() {
+            self.announce_addresses(member);
+        }
+        self.signals.request_flush();
+    }
+
+    /// True if other members can send clients to this port.
+    pub(super) fn announces(&self, port: RedisPort) -> bool {
+        self.redis.own.contains_key(&port)
     }
 
     /// Records a member's addresses. An invalid one only costs redirects, so the link stays up.
@@ -56,6 +71,9 @@ impl Driver {
         }
         if let Some(address) = addresses.serial.filter(|address| is_valid(address, "--resp-serial-advertise")) {
             self.redis.others.insert((member, RedisPort::Serial), address);
+            self.on_rank(member, addresses.serial_rank);
+        } else {
+            self.on_rank(member, None);
         }
 
         if addresses.has_referred {
@@ -77,9 +95,7 @@ impl Driver {
     /// See `LocalClient::announce_redis_address`.
     pub(in crate::server) fn announce_redis_address(&mut self, port: RedisPort, address: Option<String>) -> Arc<Notify> {
         self.redis.own.extend(address.map(|address| (port, address)));
-        for member in self.links.keys().copied().collect::<Vec<_>>() {
-            self.announce_addresses(member);
-        }
+        self.announce_addresses_to_all();
         self.redis.referrals.entry(port).or_default().clone()
     }
 

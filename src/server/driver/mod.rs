@@ -8,6 +8,7 @@ mod effects;
 mod forwarded_reads;
 mod monitoring;
 mod objects;
+mod ranks;
 mod readiness;
 mod reservations;
 mod ring;
@@ -78,6 +79,7 @@ pub(super) struct Driver {
     /// The address to which other peers redirect HTTP clients.
     pub(super) http_address: Option<String>,
     redis: RedisDirectory,
+    ranks: ranks::Ranks,
     /// The artificial delay of frames from other zones.
     pub(super) zone_delay: Option<Duration>,
     pub(super) shared_options: SharedOptions,
@@ -191,6 +193,7 @@ impl Driver {
             object_usage: ObjectUsage::default(),
             http_address: None,
             redis: RedisDirectory::default(),
+            ranks: ranks::Ranks::default(),
             zone_delay: None,
             shared_options: SharedOptions::new(),
             last_backup: LastBackup::default(),

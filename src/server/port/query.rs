@@ -6,7 +6,7 @@ use crate::message::{DatabaseId, ObjectId, RequestError};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::survey::KeyCounts;
-use crate::server::{Readiness, Survey, Usage};
+use crate::server::{MasterScope, Readiness, Survey, Usage};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub(in crate::server) enum Query {
     AnnounceRedisAddress(RedisPort, Option<String>, Sender<Arc<Notify>>),
     /// See `LocalClient::redis_addresses`.
     RedisAddresses(RedisPort, Sender<BTreeMap<MemberId, String>>),
+    /// See `LocalClient::choose_master`.
+    ChooseSerialMaster(MasterScope, Sender<Option<(MemberId, String)>>),
     /// See `LocalClient::report_referral`.
     ReportReferral(MemberId, Sender<()>),
     /// See `Peer::partitions_to_collect`.

@@ -19,6 +19,9 @@ pub struct FrontendAddresses {
     /// The Redis port of the serial databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) serial: Option<String>,
+    /// The sender's place among the masters for Sentinel clients, while its serial port is ready. Requires `serial` and protocol 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) serial_rank: Option<i64>,
 }
 
 /// Appends the sender's addresses to a link's send buffer.
@@ -45,14 +48,29 @@ mod tests {
 
     #[test]
     fn peers_with_and_without_the_appended_fields_understand_each_other() {
-        let addresses = FrontendAddresses { http: "h:1".into(), redis: Some("r:2".into()), has_referred: true, serial: None };
+        let addresses = FrontendAddresses {
+            http: "h:1".into(),
+            redis: Some("r:2".into()),
+            has_referred: true,
+            serial: None,
+            serial_rank: None,
+        };
         let newer = frame(|out| encode_frontend_addresses(&addresses, out));
         assert_eq!(newer.body(), b"\x93\xa3h:1\xa3r:2\xc3");
         assert_eq!(decode_frontend_addresses(&newer), Ok(addresses));
         assert_eq!(decode_http_address(&newer).unwrap(), "h:1");
 
         let older = frame(|out| encode_http_address("h:1", out));
-        let expected = FrontendAddresses { http: "h:1".into(), redis: None, has_referred: false, serial: None };
+        let expected = FrontendAddresses { http: "h:1".into(), redis: None, has_referred: false, serial: None, serial_rank: None };
         assert_eq!(decode_frontend_addresses(&older), Ok(expected));
+    }
+
+    #[test]
+    fn a_rank_follows_the_serial_address() {
+        let serial = Some("s:3".into());
+        let addresses = FrontendAddresses { http: String::new(), redis: None, has_referred: false, serial, serial_rank: Some(-1) };
+        let encoded = frame(|out| encode_frontend_addresses(&addresses, out));
+        assert_eq!(encoded.body(), b"\x95\xa0\xc0\xc2\xa3s:3\xff");
+        assert_eq!(decode_frontend_addresses(&encoded), Ok(addresses));
     }
 }

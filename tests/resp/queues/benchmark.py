@@ -25,7 +25,9 @@ RECOVERY_SECONDS = 25
 def start_henge(binary, directory, first_port):
     """Returns the ports of the sentinels, and the server that the first of them names."""
     peers = Cluster(binary, directory, first_port).peers
-    return [peer.serial_port for peer in peers], peers[0].process
+    reply = peers[0].ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").split()
+    master = next(peer for peer in peers if str(peer.serial_port) in reply)
+    return [peer.serial_port for peer in peers], master.process
 
 
 def start_redis(_binary, directory, first_port):

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 
 /// The name in Redis's sample configuration, which most applications keep.
 const DEFAULT_NAME: &str = "mymaster";
@@ -39,10 +39,19 @@ pub(in crate::gateway::resp) struct Arrival {
 }
 
 /// An address in Sentinel's form, in which an IPv6 host has no brackets.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Address {
     pub(super) host: String,
     pub(super) port: u16,
+}
+
+/// A client that reaches one kind of host may have no route to another, or be unable to resolve it.
+#[derive(PartialEq, Eq)]
+enum HostKind {
+    Loopback,
+    Name,
+    Ipv4 { is_private: bool },
+    Ipv6 { is_private: bool },
 }
 
 /// Chooses the address to give to a client.
@@ -50,6 +59,8 @@ pub(super) struct Advertiser {
     configured: Option<Address>,
     /// The listener's host, if it was given as a name.
     listen_name: Option<String>,
+    /// The address that other members pass on, once the listener is open.
+    public: OnceLock<Address>,
     certificate_warning: Once,
 }
 
@@ -83,6 +94,15 @@ impl Address {
     pub(super) fn parse(address: &str) -> Option<Address> {
         Some(Address { host: host_of(address).into(), port: address.rsplit_once(':')?.1.parse().ok()? })
     }
+
+    fn host_kind(&self) -> HostKind {
+        match self.host.parse::<IpAddr>() {
+            _ if is_loopback(&self.host) => HostKind::Loopback,
+            Ok(IpAddr::V4(ip)) => HostKind::Ipv4 { is_private: ip.is_private() },
+            Ok(IpAddr::V6(ip)) => HostKind::Ipv6 { is_private: ip.is_unique_local() },
+            Err(_) => HostKind::Name,
+        }
+    }
 }
 
 /// `HOST:PORT`, with brackets around an IPv6 host.
@@ -103,6 +123,7 @@ impl Advertiser {
         Advertiser {
             configured: advertise.and_then(Address::parse),
             listen_name: listen_host.parse::<IpAddr>().is_err().then(|| listen_host.to_string()),
+            public: OnceLock::new(),
             certificate_warning: Once::new(),
         }
     }
@@ -127,7 +148,7 @@ impl Advertiser {
         candidates.swap_remove(certified.unwrap_or(0))
     }
 
-    /// The address for other members to pass on, if their clients can reach the listener at `bound`.
+    /// Settles the address for other members to pass on, if their clients can reach the listener at `bound`.
     pub(super) fn public_address(&self, bound: SocketAddr, client: &LocalClient) -> Option<Address> {
         let own_hosts = &client.access().own_hosts;
 
@@ -139,7 +160,14 @@ impl Advertiser {
 
         let mut candidates = self.candidates(bound, own_hosts);
         candidates.retain(|address| !address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
-        candidates.get(first_certified(&candidates, client).unwrap_or(0)).cloned()
+        let address = candidates.get(first_certified(&candidates, client).unwrap_or(0))?;
+        Some(self.public.get_or_init(|| address.clone()).clone())
+    }
+
+    /// True if a client that reaches this peer at `own` can be presumed to reach the address that another member has announced.
+    /// A client that has come through loopback or a second network may reach none of those addresses.
+    pub(super) fn may_refer(&self, own: &Address, other: &Address) -> bool {
+        self.public.get() == Some(own) && own.host_kind() == other.host_kind()
     }
 
     /// At least one address, the most likely to be reachable first.
@@ -166,6 +194,28 @@ fn first_certified(candidates: &[Address], client: &LocalClient) -> Option<usize
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_is_referred_only_from_an_announced_address_to_one_of_its_kind() {
+        for (public, own, other, expected) in [
+            ("db-1:1", "db-1:1", "db-2:1", true),
+            ("10.0.0.1:1", "10.0.0.1:1", "10.0.1.2:1", true),
+            ("127.0.0.1:1", "127.0.0.1:1", "localhost:2", true),
+            ("", "127.0.0.1:1", "127.0.0.1:2", false),
+            ("db-1:1", "10.0.0.1:1", "db-2:1", false),
+            ("10.0.0.1:1", "192.168.0.1:1", "10.0.0.2:1", false),
+            ("db-1:1", "db-1:1", "localhost:1", false),
+            ("10.0.0.1:1", "10.0.0.1:1", "db-2:1", false),
+            ("192.0.2.1:1", "192.0.2.1:1", "10.0.0.2:1", false),
+            ("10.0.0.1:1", "10.0.0.1:1", "[fd00::2]:1", false),
+            ("[2001:db8::1]:1", "[2001:db8::1]:1", "[fd00::2]:1", false),
+        ] {
+            let public = Address::parse(public).map(OnceLock::from).unwrap_or_default();
+            let advertiser = Advertiser { public, ..Advertiser::new(None, "0.0.0.0:1") };
+            let [own, other] = [own, other].map(|address| Address::parse(address).unwrap());
+            assert_eq!(advertiser.may_refer(&own, &other), expected, "from {own} to {other}");
+        }
+    }
 
     #[test]
     fn a_wildcard_is_never_advertised_and_the_configured_address_is_the_only_candidate() {

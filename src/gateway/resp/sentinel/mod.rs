@@ -1,8 +1,9 @@
 //! Redis Sentinel's client interface, with which stock clients fail over between peers.
 //!
-//! Any peer can serve any key, so there is no master to agree on. A ready peer names itself, which the client has just reached. Any
-//! other names a member that it presumes ready, or makes the client try the next address in its list. `monitor` moves the clients
-//! that are already connected.
+//! Any peer can serve any key, so the peers need not agree on a master. At the sharded port, a ready peer names itself. At the
+//! serial port, it names the first member of `server::succession`, since clients are faster together. A peer that is not ready
+//! names a member that it presumes ready, or makes the client try the next address in its list. `monitor` moves the clients that
+//! are already connected.
 
 mod discovery;
 mod events;
@@ -41,7 +42,7 @@ pub(super) struct SentinelSession {
     arrival: Arrival,
     /// The master name that the client last asked for. Clients ignore messages about other names.
     name: Option<Bytes>,
-    switches: watch::Receiver<()>,
+    switches: watch::Receiver<Option<Address>>,
     purpose: Cell<Purpose>,
     /// How often the client has asked for the other sentinels.
     listings: u8,
@@ -159,12 +160,18 @@ impl SentinelSession {
         Step::Async(Box::pin(reply), KeyAccess::Nothing)
     }
 
-    /// Waits until this peer offers itself as the new master, and returns the messages of `+switch-master`. Cancel safe.
+    /// Waits until this peer offers a new master, and returns the messages of `+switch-master`. Cancel safe.
     pub(super) async fn next_switch(&mut self) -> Vec<Bytes> {
         self.switches.changed().await.expect("the session keeps the sender alive");
 
+        let own = self.address();
+        let master = self.switches.borrow_and_update().clone();
+        let Address { host, port } = match master {
+            Some(master) if self.thread.shared.sentinel.advertiser.may_refer(&own, &master) => master,
+            _ => own,
+        };
+
         // The old address is unknown, so the new one stands in for it. Clients read only the name and the new address.
-        let Address { host, port } = self.address();
         let addresses = format!(" {host} {port} {host} {port}");
 
         let names = if self.name.is_some() { self.name.as_slice() } else { &self.thread.shared.sentinel.names };

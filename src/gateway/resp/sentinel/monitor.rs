@@ -1,11 +1,14 @@
 //! Moves Sentinel clients that already have an address, when a peer can no longer serve them.
 //!
 //! Most clients ask again only after they lose their connection, so a peer that stops being ready closes its connections. Jedis
-//! keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member.
+//! keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member
+//! or chooses another master.
 
+use super::discovery::Address;
+use super::others::Other;
 use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
 use crate::ring::MemberId;
-use crate::server::{Ability, LocalClient, Obstacle};
+use crate::server::{Ability, LocalClient, MasterScope, Obstacle};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,19 +16,21 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(SENTINEL_CHECK_MS);
 
 pub(in crate::gateway::resp) struct Monitor {
     ability: Ability,
     /// The result of the latest check.
     was_ready: AtomicBool,
-    /// Checks begin with the first Sentinel client or PING, so that other peers need no timer.
+    /// Checks begin with the first Sentinel client or PING, since nobody else needs their results.
     started: Notify,
     /// Whether a client has been given this peer's address since the last eviction. A data connection does not show how its client
     /// found the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
     has_been_named: AtomicBool,
     evictions: watch::Sender<()>,
-    switches: watch::Sender<()>,
+    switches: watch::Sender<Option<Address>>,
 }
 
 impl Monitor {
@@ -45,8 +50,8 @@ impl Monitor {
         self.evictions.subscribe()
     }
 
-    /// Changes when subscribers must be offered this peer.
-    pub(super) fn switches(&self) -> watch::Receiver<()> {
+    /// Changes when subscribers must be offered a master. The value is its address, or `None` for this peer.
+    pub(super) fn switches(&self) -> watch::Receiver<Option<Address>> {
         self.switches.subscribe()
     }
 
@@ -54,7 +59,7 @@ impl Monitor {
         self.started.notify_one();
     }
 
-    /// Checks that this peer may name itself to a client, and records that it does. Returns the reachable members.
+    /// Checks that this peer may name itself to a client, and presumes that it does. Returns the reachable members.
     pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
         self.start();
         let members = self.check(client).await?;
@@ -68,6 +73,7 @@ impl Monitor {
         tokio::select! {
             never = self.follow_referrals(&referrals) => never,
             never = self.check_periodically(&client) => never,
+            never = maintain_rank(&client), if self.ability == Ability::ServeSerial => never,
         }
     }
 
@@ -84,14 +90,18 @@ impl Monitor {
         self.started.notified().await;
 
         let mut reachable = BTreeSet::new();
+        let mut last_master = master_address(client).await;
         let mut failed_checks = 0_u32;
         loop {
             match self.check(client).await {
                 Ok(members) => {
+                    let master = master_address(client).await;
+
                     // While this peer was not ready, it could not offer itself to the clients of the members that it lost.
-                    if failed_checks > 0 || !reachable.is_subset(&members) {
-                        self.switches.send_replace(());
+                    if failed_checks > 0 || !reachable.is_subset(&members) || master != last_master {
+                        self.switches.send_replace(master.clone());
                     }
+                    last_master = master;
                     reachable = members;
                     failed_checks = 0;
                 }
@@ -105,7 +115,7 @@ impl Monitor {
                     }
                 }
             }
-            sleep(Duration::from_millis(SENTINEL_CHECK_MS)).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -121,4 +131,19 @@ impl Monitor {
         self.was_ready.store(verdict.is_ok(), Relaxed);
         verdict.map(|()| readiness.reachable().clone())
     }
+}
+
+async fn master_address(client: &LocalClient) -> Option<Address> {
+    Other::master(client, MasterScope::Site).await.map(|master| master.address)
+}
+
+/// Keeps this peer's rank current, since other members rely on it even if no client asks here.
+async fn maintain_rank(client: &LocalClient) -> Infallible {
+    while timeout(CHECK_INTERVAL, client.stopping()).await.is_err() {
+        client.choose_master(MasterScope::Site).await;
+    }
+
+    // This withdraws the rank before the connections close, so that no member sends their clients back.
+    client.choose_master(MasterScope::Site).await;
+    std::future::pending().await
 }

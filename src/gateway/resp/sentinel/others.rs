@@ -2,10 +2,11 @@
 
 use super::discovery::Address;
 use crate::ring::MemberId;
-use crate::server::{LocalClient, Readiness};
+use crate::server::{LocalClient, MasterScope, Readiness};
 use rand::seq::IndexedRandom;
 
 /// Another member that serves Redis clients.
+#[derive(Clone)]
 pub(super) struct Other {
     pub(super) member: MemberId,
     pub(super) address: Address,
@@ -17,6 +18,14 @@ pub(super) struct Others {
     /// In the order of their ids, without those that are leaving.
     pub(super) frontends: Vec<Other>,
     readiness: Readiness,
+}
+
+impl Other {
+    /// The member at which clients gather. `None` if that is this peer or no member, and at the sharded port.
+    pub(super) async fn master(client: &LocalClient, scope: MasterScope) -> Option<Other> {
+        let (member, address) = client.choose_master(scope).await?;
+        Some(Other { member, address: Address::parse(&address)?, is_reachable: true })
+    }
 }
 
 impl Others {

@@ -4,7 +4,7 @@ use super::discovery::Address;
 use super::others::{Other, Others};
 use crate::gateway::resp::frontend::PerThread;
 use crate::ops::redis::{CommandResult, ErrorCode, Response};
-use crate::server::{LocalClient, Obstacle};
+use crate::server::{LocalClient, MasterScope, Obstacle, PROTOCOL_RANKS};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -37,14 +37,15 @@ impl Query {
         let response = match (&self.subcommand, admitted) {
             (Subcommand::Sentinels, admitted) => self.list_sentinels(admitted.is_ok()).await?,
             (Subcommand::Address, Ok(_)) if self.is_polling => host_and_port(&self.common_master().await?),
-            (Subcommand::Address, Ok(_)) => host_and_port(&self.own),
+            (Subcommand::Address, Ok(_)) => host_and_port(&self.master().await),
             // The ready peers tell it, and any other address would make it reconnect. The code is Sentinel's, for "ask another".
             (Subcommand::Address, Err(reason)) if self.is_polling => return Some(Err(refusal(ErrorCode::NoMaster, &reason))),
             (Subcommand::Address, Err(_)) => host_and_port(&self.substitute().await?),
-            (Subcommand::Master(name), Ok(members)) => describe_master(name, &self.own, members.len() - 1),
+            (Subcommand::Master(name), Ok(members)) => describe_master(name, &self.master().await, members.len() - 1),
             (Subcommand::Master(name), Err(_)) if self.asks_only_here => describe_master(name, &self.substitute().await?, 0),
             (Subcommand::Masters, Ok(members)) => {
-                Response::Array(sentinel.names.iter().map(|name| describe_master(name, &self.own, members.len() - 1)).collect())
+                let master = self.master().await;
+                Response::Array(sentinel.names.iter().map(|name| describe_master(name, &master, members.len() - 1)).collect())
             }
             // After an error, redis-py 7 would not ask the next peer.
             (Subcommand::Masters, Err(_)) => Response::Array(Vec::new()),
@@ -62,16 +63,36 @@ impl Query {
         (is_ready || !others.is_empty()).then(|| Response::Array(others.iter().map(describe_sentinel).collect()))
     }
 
+    /// The address that a ready peer gives to a client that does not poll.
+    async fn master(&self) -> Address {
+        let advertiser = &self.thread.shared.sentinel.advertiser;
+        match Other::master(self.client(), MasterScope::Site).await {
+            Some(master) if advertiser.may_refer(&self.own, &master.address) => self.refer_to(&master).await,
+            _ => self.own.clone(),
+        }
+    }
+
+    /// The address on which all ready peers agree. Older ones know no ranks, so all go by ids until the cluster is upgraded.
     async fn common_master(&self) -> Option<Address> {
-        let others = Others::observe(self.client()).await?;
-        Some(match others.first_ready() {
-            Some(other) => self.refer_to(other).await,
+        let has_ranks = self.thread.shared.serial.is_some() && self.client().peer_cluster_protocol() >= Some(PROTOCOL_RANKS);
+        let master = if has_ranks {
+            Other::master(self.client(), MasterScope::Cluster).await
+        } else {
+            Others::observe(self.client()).await?.first_ready().cloned()
+        };
+        Some(match master {
+            Some(other) => self.refer_to(&other).await,
             None => self.own.clone(),
         })
     }
 
     async fn substitute(&self) -> Option<Address> {
         let others = Others::observe(self.client()).await?;
+        for scope in [MasterScope::Site, MasterScope::Cluster] {
+            if let Some(master) = Other::master(self.client(), scope).await {
+                return Some(self.refer_to(&master).await);
+            }
+        }
         Some(self.refer_to(others.substitute(self.asks_only_here)?).await)
     }
 
