@@ -15,6 +15,7 @@ use crate::storage::checkpoint::{
 use crate::storage::index::Index;
 use crate::storage::index::hints::Hint;
 use crate::storage::log::corrupt_range::CorruptRange;
+use crate::storage::log::format::Format;
 use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
 use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
@@ -186,7 +187,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
             Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
-        ("record-ring-state", Record::ring_state(&state, &ring_state, false)),
+        ("record-ring-state", Record::ring_state(&state, &ring_state, Format::Base)),
         ("record-register", Record::register(PartitionId(PARTITION), &register(&entry).encode())),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
         ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
@@ -266,7 +267,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let view = GlobalState {
         membership: &[],
         ring_state: None,
-        allows_lives: false,
+        format: Format::Base,
         registers: &Default::default(),
         fences: &fences,
         members: &members,

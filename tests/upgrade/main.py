@@ -137,10 +137,8 @@ def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
 def refuse_old_binary(cluster: Cluster, old: Path) -> None:
     founder = cluster.members[0]
     founder.stop()
-    founder.start(old)
-    wait_until("the old peer to be refused", lambda: "but its cluster requires" in founder.log.read_text())
-    require(not cluster.is_healthy(), "the old release linked with a cluster of the newest protocol")
-    founder.stop()
+    require(not founder.try_start(old), "the old release opened a directory of the newest format")
+    require("newer henge" in founder.log.read_text(), f"the old release gave another reason: {founder.last_log_line()}")
     print(f"{founder.name} can no longer roll back")
 
     founder.start(cluster.program)
@@ -167,8 +165,9 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         restart(cluster, workload, cluster.members[0], old)
         workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
         restart(cluster, workload, cluster.members[0], cluster.program)
-        cluster.run("cluster", "upgrade", "--yes")
-        workload.report("required the newest protocol")
+        workload.report(f"upgraded {cluster.members[0].name} again")
+        with workload.without_failures("required the newest protocol"):
+            cluster.run("cluster", "upgrade", "--yes")
 
         restarted = cluster.members[1]
         with workload.without_failures(f"restarted {restarted.name}", stopping=[restarted]):

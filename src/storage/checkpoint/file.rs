@@ -36,6 +36,8 @@ pub(super) const VERSION_HINT_DELTAS: u32 = 5;
 pub(super) const VERSION_ATTRIBUTES: u32 = 6;
 /// The version of a global file whose cluster writes lives and deadlines.
 pub(super) const VERSION_LIVES: u32 = 7;
+/// The version of a global file whose registers may have heads.
+pub(super) const VERSION_HEADS: u32 = 8;
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,7 +98,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program supports only versions up to {VERSION_LIVES}")]
+    #[error("format version {0}, but this program supports only versions up to {VERSION_HEADS}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -201,8 +203,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
 
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
-    if ![VERSION, VERSION_RING_STATE, VERSION_REGISTERS, VERSION_HINT_DELTAS, VERSION_ATTRIBUTES, VERSION_LIVES].contains(&version)
-    {
+    if !matches!(version, VERSION..=VERSION_REGISTERS | VERSION_HINT_DELTAS..=VERSION_HEADS) {
         return Err(BadFile::Version(version));
     }
 

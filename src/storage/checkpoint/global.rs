@@ -7,7 +7,8 @@
 
 use super::dedup::DedupLog;
 use super::file::{
-    BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_LIVES, VERSION_REGISTERS, VERSION_RING_STATE, Writer, block, corrupt,
+    BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_HEADS, VERSION_LIVES, VERSION_REGISTERS, VERSION_RING_STATE, Writer,
+    block, corrupt,
 };
 use crate::membership::RingState;
 use crate::message::Lsn;
@@ -17,6 +18,7 @@ use crate::storage::index::registers::Registers;
 use crate::storage::io::varint::{Reader, put_slice};
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::BadRecord;
+use crate::storage::log::format::Format;
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::{Members, with_logged_member};
@@ -28,7 +30,7 @@ use std::ops::Range;
 pub(in crate::storage) struct GlobalState<'a> {
     pub membership: &'a [Change],
     pub ring_state: Option<&'a RingState>,
-    pub allows_lives: bool,
+    pub format: Format,
     pub registers: &'a Registers,
     pub fences: &'a Fences,
     pub members: &'a Members,
@@ -39,7 +41,9 @@ pub(in crate::storage) struct GlobalState<'a> {
 impl GlobalState<'_> {
     /// The oldest format that can hold this state.
     fn version(&self) -> u32 {
-        if self.allows_lives {
+        if self.format == Format::Heads {
+            VERSION_HEADS
+        } else if self.format == Format::Lives {
             VERSION_LIVES
         } else if self.ring_state.is_some_and(RingState::needs_format_6) {
             VERSION_ATTRIBUTES
@@ -99,7 +103,7 @@ fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
     writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| {
-        Batch::push(out, &Record::ring_state(state, &state.encode(), global.allows_lives))
+        Batch::push(out, &Record::ring_state(state, &state.encode(), global.format))
     });
     writer.rows(block::RECORDS, global.registers.iter(), |out, (partition, register)| {
         Batch::push(out, &Record::register(partition, &register.encode()));

@@ -413,7 +413,7 @@ impl Checkpoints {
                 let view = GlobalState {
                     membership: index.membership(),
                     ring_state: index.ring_state(),
-                    allows_lives: index.allows_lives(),
+                    format: index.format(),
                     registers: index.registers(),
                     fences,
                     members,

@@ -230,7 +230,7 @@ fn newer_format_version_is_rejected_with_the_file_name() {
         let disk = copy(&harness.disk);
         let mut newer = bytes.clone();
         for (begin, end) in headers {
-            newer[begin + 8] = 8;
+            newer[begin + 8] = 9;
             recompute_checksum(&mut newer[*begin..*end]);
         }
         disk.put(&path, newer);
@@ -238,7 +238,7 @@ fn newer_format_version_is_rejected_with_the_file_name() {
         let log = OpenOptions::new(WALL_MS, 900);
         let refused = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }).expect_err("refused");
         let message = refused.to_string();
-        assert!(message.contains(&path) && message.contains("format version 8") && message.contains("newer henge"), "{message}");
+        assert!(message.contains(&path) && message.contains("format version 9") && message.contains("newer henge"), "{message}");
         // Only the generation number and temporary files may change.
         let may_change = |path: &str| path.starts_with("NODE") || path.starts_with("tmp/");
         let is_kept = |(path, bytes): (&String, &Vec<u8>)| may_change(path) || disk.clone_files().get(path) == Some(bytes);

@@ -18,6 +18,7 @@ use crate::message::Lsn;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::error::BadRecord;
 use crate::storage::log::fields::decode_targets;
+use crate::storage::log::format::Format;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
 use crate::vclock::{
@@ -39,8 +40,7 @@ use usage::Usage;
 pub(super) struct Index {
     membership: Vec<Change>,
     ring_state: Option<RingState>,
-    /// The directory has format 7, which releases that cannot decode lives refuse.
-    allows_lives: bool,
+    format: Format,
     partitions: Vec<Partition>,
     registers: Registers,
     /// Hints for owners that are down.
@@ -131,16 +131,16 @@ impl Index {
     }
 
     pub fn set_ring_state(&mut self, state: RingState) {
-        self.allows_lives |= state.config().has_lives();
+        self.raise_format(Format::required_by(state.config()));
         self.ring_state = Some(state);
     }
 
-    pub fn allows_lives(&self) -> bool {
-        self.allows_lives
+    pub fn format(&self) -> Format {
+        self.format
     }
 
-    pub fn allow_lives(&mut self) {
-        self.allows_lives = true;
+    pub fn raise_format(&mut self, format: Format) {
+        self.format = self.format.max(format);
     }
 
     /// The number of members in the newest known configuration.

@@ -3,6 +3,7 @@
 //! A small entry record (no `retry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
 
 use super::corrupt_range::CorruptRange;
+use super::format::Format;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
 use crate::membership::RingState;
@@ -42,6 +43,8 @@ pub(in crate::storage) mod kind {
     pub const UPGRADED_RING_STATE: u8 = 20;
     /// Since format 7.
     pub const LIVES_RING_STATE: u8 = 21;
+    /// Since format 8.
+    pub const HEADS_RING_STATE: u8 = 22;
 }
 
 /// The index of the [`Record::Membership`] that holds the ring state.
@@ -51,6 +54,8 @@ pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
 const UPGRADED_RING_STATE_INDEX: u32 = 2;
 /// The index of the ring state in a cluster whose values may have lives and deadlines.
 pub(in crate::storage) const LIVES_RING_STATE_INDEX: u32 = 3;
+/// The index of the ring state in a directory whose registers may have heads.
+pub(in crate::storage) const HEADS_RING_STATE_INDEX: u32 = 4;
 /// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
 pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
 pub(in crate::storage) const LAST_REGISTER_INDEX: u32 = FIRST_REGISTER_INDEX + u16::MAX as u32;
@@ -317,14 +322,13 @@ pub(in crate::storage) const REPAIR_MARKER_BYTES: usize = FRAME_BYTES + 4 + 7 * 
 pub(in crate::storage) const ENDED_BYTES: usize = 12;
 
 impl<'a> Record<'a> {
-    /// The record for an encoded ring state. With `allows_lives` it has format 7 whatever the protocol.
-    pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8], allows_lives: bool) -> Record<'a> {
-        let index = if allows_lives || state.config().has_lives() {
-            LIVES_RING_STATE_INDEX
-        } else if state.needs_format_6() {
-            UPGRADED_RING_STATE_INDEX
-        } else {
-            RING_STATE_INDEX
+    /// The record for an encoded ring state. It has at least this format, whatever the protocol.
+    pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8], format: Format) -> Record<'a> {
+        let index = match format.max(Format::required_by(state.config())) {
+            Format::Heads => HEADS_RING_STATE_INDEX,
+            Format::Lives => LIVES_RING_STATE_INDEX,
+            Format::Base if state.needs_format_6() => UPGRADED_RING_STATE_INDEX,
+            Format::Base => RING_STATE_INDEX,
         };
         Record::Membership { index, change: encoded }
     }
@@ -346,6 +350,7 @@ impl<'a> Record<'a> {
             Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
             Record::Membership { index: UPGRADED_RING_STATE_INDEX, .. } => kind::UPGRADED_RING_STATE,
             Record::Membership { index: LIVES_RING_STATE_INDEX, .. } => kind::LIVES_RING_STATE,
+            Record::Membership { index: HEADS_RING_STATE_INDEX, .. } => kind::HEADS_RING_STATE,
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => kind::REGISTER,
             Record::Membership { .. } => kind::MEMBERSHIP,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
@@ -392,7 +397,7 @@ impl<'a> Record<'a> {
                 put_varint(out, position.0);
                 out.put_slice(key);
             }
-            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => out.put_slice(change),
+            Record::Membership { index: RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => out.put_slice(change),
             Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
                 put_varint(out, register_partition(index).0.into());
                 out.put_slice(change);
@@ -450,6 +455,7 @@ impl<'a> Record<'a> {
             kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),
             kind::UPGRADED_RING_STATE => Some(Record::Membership { index: UPGRADED_RING_STATE_INDEX, change: body }),
             kind::LIVES_RING_STATE => Some(Record::Membership { index: LIVES_RING_STATE_INDEX, change: body }),
+            kind::HEADS_RING_STATE => Some(Record::Membership { index: HEADS_RING_STATE_INDEX, change: body }),
             kind::REGISTER => reader.varint_u16().map(|partition| Record::register(PartitionId(partition), reader.rest())),
             kind::PARTITION_DROPPED => reader
                 .partition_and_epoch()

@@ -17,6 +17,7 @@ use crate::storage::io::quarantine::{QUARANTINE_DIR, exists, quarantine};
 use crate::storage::job::{DiskDone, DiskJob, execute};
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{encode_dots, encode_targets};
+use crate::storage::log::format::Format;
 use crate::storage::log::job::{OpenFiles, PrepareSegment, prepare_segment};
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name, segment_path};
@@ -63,13 +64,24 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         salvaged.deltas.clear();
         salvaged.hints.clear();
         salvaged.clocks.clear();
+        salvaged.registers.clear();
     }
+    // Any other batch is not needed, and without the clocks it could revive a value that a plain write has deleted.
+    salvaged.registers.retain(|_, register| register.may_have_tail());
     salvaged.fences.insert(identity.actor, (identity.member, Generation(u32::MAX)));
 
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, rng, first, identity.start)?;
     // The salvaged entries may have lives, even if the record that allowed them is lost.
-    log.append_metadata(&formed, Record::ring_state(&ring_state, &ring_state.encode(), true), &salvaged.fences, &salvaged.members)?;
+    let format = if salvaged.registers.is_empty() { Format::Lives } else { Format::Heads };
+    let encoded = ring_state.encode();
+    log.append_metadata(&formed, Record::ring_state(&ring_state, &encoded, format), &salvaged.fences, &salvaged.members)?;
+
+    for (partition, register) in &mut salvaged.registers {
+        // Later votes may be lost.
+        register.set_recovering(true);
+        log.append(&Record::register(*partition, &register.encode()))?;
+    }
 
     let mut deltas = std::mem::take(&mut salvaged.deltas);
     for (key_id @ (partition, key), latest) in &salvaged.entries {
@@ -180,7 +192,7 @@ pub fn replace_in<D: Disk>(
     let ring_state = RingState::new(config.clone(), None);
     log.append_metadata(
         formed,
-        Record::ring_state(&ring_state, &ring_state.encode(), false),
+        Record::ring_state(&ring_state, &ring_state.encode(), Format::Base),
         &BTreeMap::new(),
         &Members::default(),
     )?;

@@ -21,10 +21,11 @@ use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::{BadRecord, RecoveryError};
 use crate::storage::log::fields::decode_dots;
+use crate::storage::log::format::Format;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{
-    Batch, DedupRecord, FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, LIVES_RING_STATE_INDEX, RING_STATE_INDEX,
-    Record, register_partition,
+    Batch, DedupRecord, FIRST_REGISTER_INDEX, HEADS_RING_STATE_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX,
+    LIVES_RING_STATE_INDEX, RING_STATE_INDEX, Record, register_partition,
 };
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
@@ -327,13 +328,15 @@ impl Replay {
         }
 
         match record {
-            Record::Membership { index: format @ RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
+            Record::Membership { index: format @ RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => {
                 let state = RingState::decode(change).ok_or(BadRecord::RingState)?;
                 let index = self.index.as_mut().ok_or(BadRecord::BeforeMembership)?;
                 index.set_ring_state(state);
-                if *format == LIVES_RING_STATE_INDEX {
-                    index.allow_lives();
-                }
+                index.raise_format(match *format {
+                    HEADS_RING_STATE_INDEX => Format::Heads,
+                    LIVES_RING_STATE_INDEX => Format::Lives,
+                    _ => Format::Base,
+                });
                 Ok(())
             }
             Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {

@@ -4,13 +4,15 @@
 //! their live dots and explicit contexts are used. The partition clock, and the deletions it implies, are discarded (mutants
 //! `hole_clock`, `hole_fill`).
 //!
-//! Registers are discarded too. Every partition of the rebuilt store is incomplete, so it recovers its votes from the other owners.
+//! Every partition of the rebuilt store is incomplete, so it recovers its votes from the other owners. A register is kept only if
+//! it may have the last copy of a journal's acknowledged entries.
 
 use super::deltas::Deltas;
 use crate::broken::mutant;
+use crate::consensus::Register;
 use crate::membership::RingState;
 use crate::message::Lsn;
-use crate::ring::MemberId;
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::checkpoint::reader::{salvage_global, salvage_hints};
 use crate::storage::index::hints::HintDeltas;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
@@ -19,7 +21,8 @@ use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
 use crate::storage::log::record::{
-    FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, LIVES_RING_STATE_INDEX, Malformed, RING_STATE_INDEX, Record,
+    FIRST_REGISTER_INDEX, HEADS_RING_STATE_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record,
+    register_partition,
 };
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
@@ -58,6 +61,8 @@ pub(in crate::storage) struct Salvaged {
     pub changes: BTreeMap<u32, Vec<u8>>,
     /// The newest readable ring state, and the LSN at which it was current.
     pub ring_state: Option<(RingState, Lsn)>,
+    /// Each partition's newest readable register.
+    pub registers: BTreeMap<PartitionId, Register>,
     /// Each key's latest readable record.
     pub entries: BTreeMap<(u16, Vec<u8>), SalvagedEntry>,
     /// The readable deltas after that record, if there is one.
@@ -115,10 +120,12 @@ impl Salvaged {
     /// Merges metadata from the checkpoint that may be missing from the log.
     fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
+            Record::Membership { index: RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => {
                 self.offer_ring_state(position, change)
             }
-            Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
+            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
+                self.offer_register(register_partition(*index), change)
+            }
             Record::Membership { index, change } => {
                 self.changes.entry(*index).or_insert_with(|| change.to_vec());
             }
@@ -135,6 +142,17 @@ impl Salvaged {
     fn offer_ring_state(&mut self, position: Lsn, encoded: &[u8]) {
         let offered = RingState::decode(encoded).map(|state| (state, position));
         self.ring_state = self.ring_state.take().into_iter().chain(offered).max_by_key(|(state, lsn)| (state.config().epoch, *lsn));
+    }
+
+    /// Keeps the newer register. Under one promise, a register can only accept a batch and then settle it.
+    fn offer_register(&mut self, partition: PartitionId, encoded: &[u8]) {
+        let Some(offered) = Register::decode(encoded) else { return };
+        let rank = |register: &Register| (register.promised(), register.votes().accepted_ballot(), register.unsettled().is_empty());
+
+        let known = self.registers.entry(partition).or_default();
+        if rank(&offered) > rank(known) {
+            *known = offered;
+        }
     }
 
     /// Tries every aligned offset in a segment for records with an LSN between `last` and `limit`, exclusive. Returns the last LSN
@@ -174,10 +192,12 @@ impl Salvaged {
 
     fn apply(&mut self, record: &Record<'_>, location: RecordOffset, position: Lsn) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX..=LIVES_RING_STATE_INDEX, change } => {
+            Record::Membership { index: RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => {
                 self.offer_ring_state(position, change)
             }
-            Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
+            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
+                self.offer_register(register_partition(*index), change)
+            }
             Record::Membership { index, change } => {
                 self.changes.insert(*index, change.to_vec());
             }

@@ -148,7 +148,7 @@ impl Store {
     /// Logs the current ring state, registers, clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
         if let Some(state) = self.ring_state().cloned() {
-            self.append(&Record::ring_state(&state, &state.encode(), self.index.allows_lives()));
+            self.append(&Record::ring_state(&state, &state.encode(), self.index.format()));
         }
 
         let registers: Vec<PartitionId> = self.index.registers().iter().map(|(partition, _)| partition).collect();

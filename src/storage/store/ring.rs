@@ -5,6 +5,7 @@ use crate::membership::{PartitionUsage, Resources, RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::{Change, PartitionId};
 use crate::storage::codec::encode_change;
+use crate::storage::log::format::Format;
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use bytes::BytesMut;
@@ -29,7 +30,7 @@ impl Store {
 
         let mut batch = BytesMut::new();
         Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
-        Batch::push(&mut batch, &Record::ring_state(state, &state.encode(), self.index.allows_lives()));
+        Batch::push(&mut batch, &Record::ring_state(state, &state.encode(), self.index.format()));
         for partition in 0..incomplete {
             Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
         }
@@ -64,7 +65,7 @@ impl Store {
     /// the store is not formed.
     pub fn set_ring_state(&mut self, state: &RingState) -> Lsn {
         assert!(!self.index.membership().is_empty(), "a ring state follows the formation");
-        let (position, _) = self.append(&Record::ring_state(state, &state.encode(), self.index.allows_lives()));
+        let (position, _) = self.append(&Record::ring_state(state, &state.encode(), self.index.format()));
         self.want_sync(position);
         self.index.set_ring_state(state.clone());
         position
@@ -79,10 +80,16 @@ impl Store {
     /// Moves the directory to format 7. This must precede any record with lives or deadlines, which 0.3.0 would take for corrupt.
     #[inline]
     pub(crate) fn allow_lives(&mut self) {
-        if !self.index.allows_lives()
+        self.raise_format(Format::Lives);
+    }
+
+    /// Logs the ring state in this format, unless the directory has reached it. No later record is durable before that one.
+    #[inline]
+    pub(super) fn raise_format(&mut self, format: Format) {
+        if self.index.format() < format
             && let Some(state) = self.ring_state_or_initial()
         {
-            self.index.allow_lives();
+            self.index.raise_format(format);
             self.set_ring_state(&state);
         }
     }

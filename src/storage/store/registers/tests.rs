@@ -1,11 +1,14 @@
 //! Registers on every recovery path. The property tests of checkpoints, compaction and unloading also replace registers.
 
-use crate::consensus::Register;
-use crate::message::SyncMode;
+use crate::consensus::{Batch, Delta, Heads, Register};
+use crate::membership::paxos::Ballot;
+use crate::message::journal_key::JournalKey;
+use crate::message::{DatabaseId, SyncMode};
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::{Part, checkpoint_path};
 use crate::storage::testing::harness::{Harness, accepted, copy, manifest_of, open, options};
 use crate::storage::{Record, Store, StoreOpenError, StoreOptions, check};
+use crate::vclock::Actor;
 
 const PARTITION: PartitionId = PartitionId(2);
 /// A harness step that writes a value to `PARTITION`.
@@ -15,6 +18,17 @@ fn vote(harness: &mut Harness, register: &Register) {
     let position = harness.store.set_register(PARTITION, register.clone());
     harness.store.want_durable(position);
     harness.run_until_idle();
+}
+
+/// A register whose batch moves the head of a journal.
+fn appended(round: u64) -> Register {
+    let ballot = Ballot { round, actor: Actor(9) };
+    let deltas = vec![Delta { key: JournalKey::Head.of(DatabaseId::default()), entry: "head".into() }];
+    let batch = Batch { heads: Heads(deltas.clone()), ..Batch::default().followed_by(ballot, round, deltas) };
+
+    let mut register = Register::BLANK;
+    register.accept(ballot, batch).unwrap();
+    register
 }
 
 fn with_sync_mode(sync: SyncMode) -> Harness {
@@ -62,6 +76,36 @@ fn the_first_register_raises_the_checkpoint_version_and_the_spare_has_it_too() {
         assert!(harness.restart().has_images);
         assert_eq!(harness.store.register(PARTITION), &accepted(1, 10));
     }
+}
+
+#[test]
+fn a_register_with_heads_begins_format_8_at_any_protocol() {
+    let mut harness = Harness::new(1);
+    vote(&mut harness, &appended(1));
+
+    // The first restart finds the format in the log, and the second in the checkpoint.
+    for epoch in [1, 2] {
+        harness.restart();
+        harness.set_epoch(epoch);
+        harness.checkpoint();
+        assert_eq!(harness.disk.clone_files()[&path_of(&harness, Part::Global)][8], 8);
+        assert_eq!(harness.store.register(PARTITION), &appended(1));
+    }
+}
+
+#[test]
+fn quarantine_keeps_the_newest_appends_but_not_as_a_voter() {
+    let mut harness = Harness::new(1);
+    vote(&mut harness, &appended(1));
+    harness.checkpoint();
+    vote(&mut harness, &appended(2));
+    vote(&mut harness, &appended(3));
+    harness.corrupt_in_log(&appended(2).encode());
+    harness.quarantine();
+
+    let register = harness.store.register(PARTITION);
+    assert_eq!(register.votes(), appended(3).votes());
+    assert!(register.is_recovering());
 }
 
 #[test]

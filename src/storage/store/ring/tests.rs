@@ -72,6 +72,19 @@ fn a_directory_that_allows_lives_keeps_format_7_at_any_protocol() {
 }
 
 #[test]
+fn format_8_begins_with_protocol_8() {
+    let mut harness = with_checkpoint();
+    let initial = harness.set_epoch(1);
+    for version in [7u8, 8] {
+        let config = RingConfig { protocol: version.into(), ..initial.config().clone() };
+        harness.store.set_ring_state(&RingState::new(config, None));
+        harness.checkpoint();
+        let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
+        assert_eq!(harness.disk.clone_files()[&path][8], version);
+    }
+}
+
+#[test]
 fn a_corrupt_ring_state_is_rewritten_from_memory() {
     let mut harness = Harness::new(1);
     harness.set_epoch(1);
