@@ -9,6 +9,11 @@ use crate::message::{DatabaseId, KeyStep, PlainRead, PlainRequest, Why, database
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::LazyLock;
+
+/// The key of each journal's head, by database.
+static JOURNAL_HEADS: LazyLock<Vec<Bytes>> =
+    LazyLock::new(|| DatabaseId::all().map(|database| JournalKey::Head.of(database)).collect());
 
 /// A level of access. Each includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -164,6 +169,10 @@ impl<'a> Action<'a> {
             AdminRequest::Time | AdminRequest::Warnings => Action::Status,
             AdminRequest::Activity(_) => Action::Supervise,
             AdminRequest::BackupCompleted => Action::Unlimited(Rights::Read),
+            AdminRequest::JournalTail(database) => match JOURNAL_HEADS.get(usize::from(*database)) {
+                Some(head) => Action::Read(head),
+                None => Action::Unlimited(Rights::Read),
+            },
             AdminRequest::Propose(_) => Action::Admin,
             AdminRequest::Exchange(_) => Action::Peer,
         }

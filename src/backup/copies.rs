@@ -1,10 +1,11 @@
 //! Merges copies of a cluster's data directories, as a read of all replicas would. A copy is a replica that has fallen behind, so
 //! it does not matter when each was taken.
 
+use crate::consensus::Register;
 use crate::message::{KeySnapshot, Manifest, is_internal_key};
 use crate::ring::{ClusterId, PartitionId, partition_of};
 use crate::storage::{Disk, DiskError, StoppedStore, StoredKey};
-use crate::vclock::Entry;
+use crate::vclock::{Dot, Entry};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -132,8 +133,30 @@ impl<D: Disk> Copies<D> {
         Ok(None)
     }
 
+    /// The register with the batch that a proposer would adopt, if any copy has accepted one.
+    ///
+    /// Ballots keep rising through ring changes, but members that a forced recovery has given up may have had higher ones than the
+    /// survivors. Among copies of one batch, an unsettled one still has the deltas.
+    pub(super) fn newest_register(&self, partition: PartitionId) -> Option<&Register> {
+        let ranked = self.0.iter().filter_map(|(_, store)| {
+            let register = store.register(partition);
+            let rank = (store.forced_recoveries(), register.votes().accepted_ballot()?, register.unsettled().len());
+            Some((rank, register))
+        });
+        ranked.max_by_key(|(rank, _)| *rank).map(|(_, register)| register)
+    }
+
+    /// True if the partition's clock has the dot in any copy.
+    pub(super) fn has_seen(&self, partition: PartitionId, dot: Dot) -> bool {
+        self.0.iter().any(|(_, store)| store.clock(partition).contains(dot))
+    }
+
+    pub(super) fn partition_of(&self, key: &[u8]) -> PartitionId {
+        partition_of(key, self.0[0].1.partitions())
+    }
+
     fn replicas(&mut self, key: &Bytes) -> impl Iterator<Item = Result<StoredKey, CopiesError>> {
-        let partition = partition_of(key, self.0[0].1.partitions());
+        let partition = self.partition_of(key);
         self.0
             .iter_mut()
             .map(move |(name, store)| store.read(partition, key).map_err(|error| CopiesError::Disk(name.clone(), error)))

@@ -6,6 +6,16 @@ use crate::message::journal_key::JournalKey;
 use crate::serial::{self, Catalog, Dataset, Head, Replay};
 use crate::storage::Disk;
 use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The end of a journal according to the newest register.
+#[derive(Default)]
+struct Tail {
+    /// The entries that no copy has applied, by position.
+    entries: BTreeMap<u64, Bytes>,
+    /// The journal has reached at least this position.
+    position_min: u64,
+}
 
 impl<D: Disk> Copies<D> {
     pub(crate) fn has_journal(&mut self, database: DatabaseId) -> Result<bool, CopiesError> {
@@ -15,7 +25,13 @@ impl<D: Disk> Copies<D> {
     /// The latest state that the copies have, and whether that is the state at the head of the journal.
     pub(crate) fn read_serial(&mut self, database: DatabaseId) -> Result<(Dataset, bool), CopiesError> {
         let Some(mut replay) = self.read_snapshot(database)? else { return Ok((Dataset::default(), false)) };
-        while let Some(entry) = self.journal_value(database, JournalKey::Entry(replay.position().wrapping_add(1)))? {
+        let mut tail = self.read_tail(database);
+        loop {
+            // An entry under its key has been chosen, so it overrules a rival in the register.
+            let position = replay.position().wrapping_add(1);
+            let stored = self.journal_value(database, JournalKey::Entry(position))?;
+            let Some(entry) = stored.or_else(|| tail.entries.remove(&position)) else { break };
+
             let before = replay.dataset.clone();
             if replay.push(&entry).is_err() {
                 return Ok((before, false));
@@ -24,8 +40,24 @@ impl<D: Disk> Copies<D> {
 
         // A copy may have stopped between the two writes of a commit, or lack the second.
         let head = self.journal_value(database, JournalKey::Head)?.and_then(|head| serial::decode::<Head>(&head).ok());
-        let is_whole = head.is_some_and(|head| head.position <= replay.position());
+        let is_whole = head.is_some_and(|head| head.position.max(tail.position_min) <= replay.position());
         Ok((replay.dataset, is_whole))
+    }
+
+    /// Takes only entries from the register. Any other write is under its key before it is acknowledged.
+    fn read_tail(&self, database: DatabaseId) -> Tail {
+        let head_key = JournalKey::Head.of(database);
+        let partition = self.partition_of(&head_key);
+        let Some(register) = self.newest_register(partition) else { return Tail::default() };
+        let is_seen = |dot| self.has_seen(partition, dot);
+
+        let head = register.journal_head(database, is_seen).and_then(|head| serial::decode::<Head>(&head).ok());
+        let mut position_min = head.map_or(0, |head| head.position);
+        if register.unsettled().iter().any(|delta| delta.key == head_key) {
+            // The last step may be an unacknowledged reset, which moves the head without an entry.
+            position_min = position_min.saturating_sub(1);
+        }
+        Tail { entries: register.journal_tail(database, is_seen), position_min }
     }
 
     /// `None` if it is incomplete or damaged.

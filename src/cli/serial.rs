@@ -4,11 +4,14 @@ use super::clock::RemoteClock;
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilter;
 use super::patience::Patience;
-use crate::client::Client;
-use crate::message::{DatabaseId, Failure, Quorum, RestoreMode, Restored};
+use crate::client::{Admin, Client};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_JOURNAL_TAIL};
+use crate::message::{DatabaseId, Failure, Quorum, RequestError, RestoreMode, Restored};
 use crate::ops::journal::{CatchUpError, Journal};
 use crate::serial::{Dataset, FormatError, Replay};
 use bytes::Bytes;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
 
 pub(super) struct SerialSource<'a> {
     pub client: &'a Client,
@@ -52,12 +55,49 @@ impl SerialSource<'_> {
             match journal.catch_up(&mut copy, &mut |_, _| {}).await {
                 Ok(()) => Ok((copy.dataset, None)),
                 Err(CatchUpError::Failed(failure)) if !matches!(r, Quorum::Exactly(_)) => Err(failure),
-                Err(_) => journal.salvage(r).await.map(|salvage| (salvage.copy.dataset, salvage.damage)),
+                Err(CatchUpError::Failed(_)) => self.read_without_majority(database, r).await,
+                Err(CatchUpError::Damaged(..)) => journal.salvage(r).await.map(|salvage| (salvage.copy.dataset, salvage.damage)),
             }
         };
 
         let (dataset, damage) = self.patience.retry(read).await?;
         Ok((self.filter.extract(dataset), damage))
+    }
+
+    /// Reads a journal's keys, and adds the last entries from the registers, since no round can commit those.
+    async fn read_without_majority(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<FormatError>), RequestError> {
+        // Entries move from the registers to the keys, so the opposite order could miss one.
+        let tail = self.newest_tail(database).await;
+        let salvage = Journal::new(self.client, database).salvage(r).await?;
+        let mut copy = salvage.copy;
+        if salvage.damage.is_some() {
+            return Ok((copy.dataset, salvage.damage));
+        }
+
+        while let Some(entry) = tail.get(&copy.position().wrapping_add(1)) {
+            let before = copy.dataset.clone();
+            if let Err(damage) = copy.push(entry) {
+                return Ok((before, Some(damage)));
+            }
+        }
+        Ok((copy.dataset, None))
+    }
+
+    /// The unapplied entries of the batch with the highest ballot among the peers that respond, by position.
+    async fn newest_tail(&self, database: DatabaseId) -> BTreeMap<u64, Bytes> {
+        let requests = self.client.known_addresses().into_iter().map(|address| async move {
+            let admin = Admin::connect_with(&address, self.client.connector()).await.ok()?;
+            if admin.protocol() < PROTOCOL_JOURNAL_TAIL {
+                return None;
+            }
+            match admin.request(AdminRequest::JournalTail(database.index() as u8)).await {
+                Ok(AdminReply::JournalTail(ballot, entries)) => Some((ballot, entries)),
+                _ => None,
+            }
+        });
+
+        let tails = join_all(requests).await.into_iter().flatten();
+        tails.max_by_key(|(ballot, entries)| (*ballot, entries.len())).map(|(_, entries)| entries).unwrap_or_default()
     }
 }
 

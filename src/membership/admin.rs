@@ -1,8 +1,10 @@
 //! Requests that inspect and change the membership, and their replies. They need protocol 2.
 
+use super::paxos::Ballot;
 use super::{Command, Consent, PROTOCOL_REPLICAS, Progress, RingConfig};
 use crate::activity::{Counters, Report};
 use crate::ring::{Change, Founder, MemberId};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -34,6 +36,9 @@ pub enum AdminRequest {
     /// Returns [`AdminReply::Warnings`]. Needs protocol 8.
     #[doc(hidden)]
     Warnings,
+    /// Returns [`AdminReply::JournalTail`] for the serial database with this number. Needs protocol 8.
+    #[doc(hidden)]
+    JournalTail(u8),
 }
 
 /// The values of a peer's options that must be equal at all peers, by name. One that does not apply to the peer is left out.
@@ -95,6 +100,9 @@ pub enum AdminReply {
     /// Recent troubles of the peer's clients, such as aborted scripts, for `henge status`. They name no key.
     #[doc(hidden)]
     Warnings(Vec<String>),
+    /// The ballot that the peer has accepted last in a journal's partition, and that batch's unapplied entries by position.
+    #[doc(hidden)]
+    JournalTail(Option<Ballot>, BTreeMap<u64, Bytes>),
 }
 
 impl AdminReply {

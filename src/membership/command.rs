@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// A forced recovery skips this many epochs, so that it outranks whatever the lost members had agreed on.
-const RECOVERY_EPOCHS: u64 = 1_000_000;
+pub(crate) const RECOVERY_EPOCHS: u64 = 1_000_000;
 
 /// An operator's request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -22,6 +22,8 @@ pub(crate) use admin::Impairments;
 pub(crate) use admin::SharedOptions;
 pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, RoundTrips, Snapshot};
 pub use agent::{Agent, Control, Progress, RingState, Status};
+#[cfg(feature = "server")]
+pub(crate) use command::RECOVERY_EPOCHS;
 pub use command::{Command, Consent, PlanError};
 pub use config::{Phase, RingConfig, Transition};
 pub use route::{Route, Topology};
@@ -44,5 +46,8 @@ pub(crate) const PROTOCOL_TIME: u16 = 8;
 /// The protocol version that introduced [`AdminRequest::Warnings`].
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_WARNINGS: u16 = 8;
+/// The protocol version that introduced [`AdminRequest::JournalTail`].
+#[cfg(feature = "cli")]
+pub(crate) const PROTOCOL_JOURNAL_TAIL: u16 = 8;
 /// The protocol version that introduced changes of N.
 pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

@@ -3,8 +3,9 @@
 use super::request::admit::not_formed;
 use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Effect, Now, Peer};
-use crate::membership::{PROTOCOL, RingConfig, RingState};
-use crate::message::{FailureKind, Lsn, PlainReply, PlainRequest, RequestError};
+use crate::membership::{AdminReply, PROTOCOL, RingConfig, RingState};
+use crate::message::journal_key::JournalKey;
+use crate::message::{DatabaseId, FailureKind, Lsn, PlainReply, PlainRequest, RequestError};
 use crate::ring::{Change, ClusterId, MemberId, Placement, PlacementError};
 
 /// Why this peer cannot form a cluster.
@@ -38,6 +39,19 @@ impl Peer {
             _ => unreachable!("data requests are admitted separately"),
         };
         send_reply(&mut self.env.cx(now, outbox), to, reply, after);
+    }
+
+    /// The entries of a journal that this peer has only in its register, for a backup that finds no majority to commit them.
+    pub(super) fn journal_tail(&self, number: u8) -> AdminReply {
+        let Some(database) = DatabaseId::new(number.into()) else {
+            return AdminReply::Refused(format!("there is no database {number}"));
+        };
+
+        let partition = self.env.cluster.partition_of(&JournalKey::Head.of(database));
+        let store = self.replica.store();
+        let register = store.register(partition);
+        let entries = register.journal_tail(database, |dot| store.clock(partition).contains(dot));
+        AdminReply::JournalTail(register.votes().accepted_ballot(), entries)
     }
 
     /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is

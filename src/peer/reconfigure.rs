@@ -25,6 +25,7 @@ impl Peer {
             AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
             AdminRequest::RoundTrips => self.ring.reply(from, AdminReply::RoundTrips(self.round_trips())),
             AdminRequest::Time => self.ring.reply(from, AdminReply::Time(now.wall_ms, self.checked_time(now).is_some())),
+            AdminRequest::JournalTail(database) => self.ring.reply(from, self.journal_tail(database)),
             AdminRequest::Options
             | AdminRequest::BackupCompleted
             | AdminRequest::Activity(_)

@@ -309,6 +309,7 @@ fn native() -> Vec<Operation> {
         admin(Need::AnyToken, AdminRequest::Counters),
         admin(Need::AnyToken, AdminRequest::Time),
         admin(Need::ReadAll, AdminRequest::BackupCompleted),
+        admin(Need::ReadAll, AdminRequest::JournalTail(0)),
         admin(Need::Admin, AdminRequest::Activity(0)),
         admin(Need::Admin, AdminRequest::Propose(Proposal { epoch: 99, command: Command::Cancel, consent: Consent::default() })),
         admin(Need::Peer, AdminRequest::Exchange(None)),

@@ -130,7 +130,8 @@ impl RingControl {
 
     /// Queues a reply behind the stored state. Nothing relies on a report, so that is sent even if the disk is stalled.
     pub fn reply(&mut self, to: Origin, reply: AdminReply) {
-        let is_report = matches!(reply, AdminReply::Report(_) | AdminReply::RoundTrips(_) | AdminReply::Time(..));
+        let is_report =
+            matches!(reply, AdminReply::Report(_) | AdminReply::RoundTrips(_) | AdminReply::Time(..) | AdminReply::JournalTail(..));
         let effect = Effect::Respond { to, response: Response::Admin(Box::new(reply)), after: Lsn(0) };
         if is_report {
             self.held.push_front((Lsn(0), effect));

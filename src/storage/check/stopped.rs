@@ -3,7 +3,8 @@
 use super::CheckError;
 use super::read_only::ReadOnlyDisk;
 use super::records::Records;
-use crate::membership::{RingConfig, Topology};
+use crate::consensus::Register;
+use crate::membership::{RECOVERY_EPOCHS, RingConfig, Topology};
 use crate::ring::{Change, ClusterId, MemberId, PartitionId};
 use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError};
@@ -104,6 +105,11 @@ impl<D: Disk> StoppedStore<D> {
         self.topology.config().allows_attributes()
     }
 
+    /// The number of forced recoveries that the directory's peer has learned of.
+    pub(crate) fn forced_recoveries(&self) -> u64 {
+        self.topology.config().epoch / RECOVERY_EPOCHS
+    }
+
     /// The cluster's partition count.
     pub fn partitions(&self) -> u16 {
         self.index.partitions().len() as u16
@@ -116,6 +122,14 @@ impl<D: Disk> StoppedStore<D> {
     pub fn complete_replica_of(&self, partition: PartitionId) -> Option<usize> {
         let owners = self.topology.routes()[usize::from(partition.0)].owners();
         (owners.contains(&self.member) && self.index.partition(partition).is_complete()).then_some(owners.len())
+    }
+
+    pub(crate) fn register(&self, partition: PartitionId) -> &Register {
+        self.index.registers().get(partition)
+    }
+
+    pub(crate) fn clock(&self, partition: PartitionId) -> &DotSet {
+        self.index.partition(partition).clock()
     }
 
     /// The keys with this prefix that have a replica or a hint here, including internal ones. They are unordered and may repeat.
