@@ -87,6 +87,7 @@ fn admin_requests_match_the_golden_file() {
         AdminRequest::Counters,
         AdminRequest::Time,
         AdminRequest::Warnings,
+        AdminRequest::JournalTail(3),
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -160,6 +161,7 @@ fn admin_replies_match_the_golden_file() {
         impaired,
         AdminReply::Time(9, true),
         AdminReply::Warnings(vec!["slow".into()]),
+        AdminReply::JournalTail(Some(Ballot { round: 2, actor: Actor(6) }), [(5, "e".into())].into()),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::consensus::ticket::{Sender, Ticket};
-use crate::consensus::{Batch, Delta, KeyState, Proposal, ReadRequest, ReadResponse};
+use crate::consensus::{
+    Batch, Delta, Heads, KeyState, PeekRequest, PeekResponse, Proposal, ReadRequest, ReadResponse, TentativeReply,
+};
 use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
@@ -256,6 +258,26 @@ fn consensus_messages() -> Vec<ConsensusMessage> {
     ]
 }
 
+/// The messages of protocol 8, and batches with heads in the encodings by hand and by serde.
+fn journal_messages() -> Vec<ConsensusMessage> {
+    let id = OperationId(7);
+    let partition = 3;
+    let outcome = TransactionOutcome { results: Vec::new(), failed_condition: None, fencing_token: 11, is_abridged: false };
+    let with_heads = Batch { heads: Heads(vec![Delta { key: "h".into(), entry: "v".into() }]), ..batch("e".into()) };
+    let mut votes = Acceptor::NEW;
+    votes.accept(BALLOT, with_heads.clone());
+
+    vec![
+        ConsensusMessage::Tentative(TentativeReply { partition, epoch: 8, ballot: BALLOT, id, outcome }),
+        ConsensusMessage::Peek(PeekRequest { partition, epoch: 8, id, key: "h".into() }),
+        ConsensusMessage::PeekResult(PeekResponse { id, is_voter: true, ballot: Some(BALLOT), head: Some("v".into()) }),
+        ConsensusMessage::PeekResult(PeekResponse { id, is_voter: false, ballot: None, head: None }),
+        ConsensusMessage::Accept { partition, ballot: BALLOT, batch: with_heads.clone() },
+        ConsensusMessage::Accept { partition, ballot: BALLOT, batch: Batch { receipts: "r".into(), ..with_heads } },
+        ConsensusMessage::Promise { partition, votes, is_voter: true },
+    ]
+}
+
 #[test]
 fn consensus_messages_match_the_golden_file() {
     let samples = consensus_messages();
@@ -265,7 +287,7 @@ fn consensus_messages_match_the_golden_file() {
 #[test]
 fn rounds_match_the_golden_file() {
     let samples = Vec::from_iter(consensus_messages().into_iter().map(ConsensusMessage::into_current));
-    let frames = Vec::from_iter(samples.chunks(2).map(<[_]>::to_vec));
+    let frames = Vec::from_iter(samples.chunks(2).chain(journal_messages().chunks(1)).map(<[_]>::to_vec));
     let encode = |messages: &Vec<_>, out: &mut BytesMut| encode_rounds(messages, out).map(drop);
     assert_golden(ExtensionKind::Rounds, &frames, encode, |frame| Ok(decode_rounds(frame).unwrap()));
 }
