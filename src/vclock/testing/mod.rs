@@ -7,8 +7,13 @@ use super::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp};
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use proptest::prelude::*;
+use proptest::string::{RegexGeneratorStrategy, string_regex};
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
 use std::cell::Cell;
+use std::sync::LazyLock;
+
+/// Short printable text. If the pattern itself were the strategy, proptest would compile it again for every value.
+static PRINTABLE: LazyLock<RegexGeneratorStrategy<String>> = LazyLock::new(|| string_regex("\\PC{0,12}").unwrap());
 
 /// Checks a property on `cases` inputs from a fixed seed, and prints how many ran.
 pub(crate) fn check<S: Strategy>(label: &str, cases: u32, strategy: S, property: impl Fn(S::Value) -> Result<(), TestCaseError>) {
@@ -33,7 +38,7 @@ pub(super) fn name() -> impl Strategy<Value = String> {
         3 => prop::sample::select(vec!["", "a.b", ".", "\\", "\\e", "\0", "\u{1}", "\0\u{1}a", "\"",
             "é", "名前", "\u{1F5FF}", " ", "\n",
             "$serde_json::private::Number", "$serde_json::private::RawValue"]).prop_map(str::to_owned),
-        1 => "\\PC{0,12}",
+        1 => &*PRINTABLE,
     ]
 }
 
