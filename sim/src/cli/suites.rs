@@ -88,11 +88,13 @@ fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
 }
 
 /// The stages of the gate. None depends on timing or the machine, so the result is reproducible.
+///
+/// Directed runs use one core and seeds use all, so the seeds come last, when the other stages of CI may have ended.
 const GATE: [(&str, &str); 4] = [
-    ("seeds", "run --seeds 0..1300 --coverage"),
-    ("repeat", "repeat --seeds 1300..1350"),
-    ("crash", "crash --histories 1 --every 16"),
     ("mutants", "mutants --quick"),
+    ("crash", "crash --histories 1 --every 16"),
+    ("repeat", "repeat --seeds 1300..1350"),
+    ("seeds", "run --seeds 0..1300 --coverage"),
 ];
 
 /// Runs the simulator checks that every commit must pass.
