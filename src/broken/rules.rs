@@ -891,6 +891,84 @@ rules! {
     DeleteKeepsHolds("delete_keeps_holds", "serial", Gate),
     /// A silent client's pop is confirmed although its host has not acknowledged the reply.
     LostReplyConfirmed("lost_reply_confirmed", "server", Gate),
+    /// A settled batch loses its heads, so that appends and peeks need ordinary rounds.
+    SettleDropsHeads("settle_drops_heads", "consensus", Gate),
+    /// The sender of an append gets no tentative reply, and waits for a second round trip.
+    SenderAwaitsProposer("sender_awaits_proposer", "peer", Gate),
+    /// A sequencer takes the exclusive lock although no other peer writes.
+    UncontendedRoundLocks("uncontended_round_locks", "ops", Gate),
+    /// A read waits for an append that changes none of its keys.
+    ReadAwaitsAnyAppend("read_awaits_any_append", "ops", Gate),
+    /// A batch of appends replaces the uncommitted deltas of the one before it.
+    DeltasUnrepeated("deltas_unrepeated", "consensus", Gate),
+    /// Deltas are no longer repeated once their commit has been sent.
+    DeltasRepeatedOnce("deltas_repeated_once", "peer", Gate),
+    /// A batch of appends is settled as soon as it is chosen.
+    SettledBeforeCommit("settled_before_commit", "peer", Gate),
+    /// A batch repeats any amount of uncommitted deltas.
+    RepeatsUnbounded("repeats_unbounded", "peer", Gate),
+    /// The first append to a journal is acknowledged before a plain read can find it.
+    FirstAppendUncommitted("first_append_uncommitted", "peer", Gate),
+    /// An ordinary round that moves a head leaves the old one in its batch.
+    OrdinaryRoundKeepsHeads("ordinary_round_keeps_heads", "peer", Gate),
+    /// An ordinary round or a barrier begins without the commit of the appends before it.
+    ReadBeforeCommit("read_before_commit", "peer", Gate),
+    /// An append is refused by the proposer's own head, without an ordinary round.
+    RefusalSkipsRead("refusal_skips_read", "peer", Gate),
+    /// An append skips its read although the replicas may be full.
+    AppendIgnoresRoom("append_ignores_room", "peer", Gate),
+    /// Appends go on without reads after a batch had to be sent again.
+    ResendKeepsRoom("resend_keeps_room", "peer", Gate),
+    /// A read that full replicas also serve counts as proof of room.
+    AnyReadFindsRoom("any_read_finds_room", "peer", Gate),
+    /// A proposer sends a tentative reply before its own vote is synced.
+    TentativeUnsynced("tentative_unsynced", "peer", Gate),
+    /// A sender takes a tentative reply before its own vote is synced.
+    SenderLearnsUnsynced("sender_learns_unsynced", "peer", Gate),
+    /// A sender takes a tentative reply although it has not accepted the batch.
+    SenderLearnsWithoutVote("sender_learns_without_vote", "peer", Gate),
+    /// A sender gets a tentative reply although it forms no quorum with the proposer.
+    TentativeWithoutQuorum("tentative_without_quorum", "peer", Gate),
+    /// An owner that has lost its votes counts towards the majority of a peek.
+    PeekCountsNonVoter("peek_counts_non_voter", "peer", Gate),
+    /// A sender that has lost its votes takes a tentative reply.
+    NonVoterLearns("non_voter_learns", "peer", Gate),
+    /// Batches have heads while an older peer may run.
+    HeadsUngated("heads_ungated", "peer", Gate),
+    /// Peeks are sent while an older peer may run.
+    PeeksUngated("peeks_ungated", "peer", Gate),
+    /// An idle peer deletes expired keys at once, and so races with the last writer.
+    IdlePeerRunsUpkeep("idle_peer_runs_upkeep", "ops", Gate),
+    /// A peek ends with its first response.
+    PeekWithoutMajority("peek_without_majority", "peer", Gate),
+    /// A peek takes the first head instead of the one with the highest ballot.
+    PeekTakesFirstHead("peek_takes_first_head", "peer", Gate),
+    /// A read does not wait for its peer's append, which changes its key.
+    ReadPassesOwnAppend("read_passes_own_append", "ops", Gate),
+    /// A read does not wait for its peer's append of a flush.
+    ReadPassesOwnFlush("read_passes_own_flush", "ops", Gate),
+    /// A copy counts as current at the position of a peek's head, whatever its digest.
+    PeekComparesPositions("peek_compares_positions", "ops", Gate),
+    /// A read takes another peer's entry for its own peer's append at that position.
+    RivalTakenForOwnAppend("rival_taken_for_own_append", "ops", Gate),
+    /// A serial read passes an earlier write of its connection.
+    ReadPassesWrite("read_passes_write", "ops", Gate),
+    /// A serial write passes an earlier read of its connection.
+    WritePassesRead("write_passes_read", "ops", Gate),
+    /// A serial read passes an earlier one of its connection, which needs a round.
+    ReadPassesRead("read_passes_read", "ops", Gate),
+    /// A batch that has lost a race runs again without the lock.
+    LoserRunsUnlocked("loser_runs_unlocked", "ops", Gate),
+    /// An append without the exclusive lock does not wait for that lock's holder.
+    AppendSkipsSharedLock("append_skips_shared_lock", "ops", Gate),
+    /// A record of several entries is appended without the lock.
+    LongRecordUnlocked("long_record_unlocked", "ops", Gate),
+    /// A read joins a peek that has already left.
+    ReadJoinsSentPeek("read_joins_sent_peek", "ops", Gate),
+    /// A read beside the rounds finds a key expired, and does not write that to the journal.
+    ReadExpiresLocally("read_expires_locally", "ops", Gate),
+    /// The round after a lost race begins without the lock.
+    ContentionForgotten("contention_forgotten", "ops", Gate),
     /// A driver sends messages and responses without waiting for the WAL.
     EffectReleasedEarly("effect_released_early", "link", Gate),
     /// A message is not translated for a link of an older protocol.

@@ -15,6 +15,7 @@ impl Promises {
         let (partition, promised) = match message {
             ConsensusMessage::Promise { partition, votes, .. } => (*partition, votes.promised()),
             ConsensusMessage::Accepted { partition, ballot, .. } => (*partition, Some(ballot.next())),
+            ConsensusMessage::Tentative(reply) => (reply.partition, Some(reply.ballot.next())),
             _ => return,
         };
         let highest = self.0.entry(partition).or_default();

@@ -2,8 +2,8 @@
 
 use super::{Plan, SECOND};
 use crate::rng::SimRng;
-use henge::unstable::DatabaseId;
 use henge::unstable::redis::{MaxmemoryPolicy, SerialEviction};
+use henge::unstable::{DatabaseId, JournalSettings};
 
 /// The start of the keys that the clients of a cache write.
 pub(crate) const CACHE_PREFIX: &str = "cache:";
@@ -29,6 +29,8 @@ pub struct SerialPlan {
     pub cache: Option<CacheScope>,
     /// The longest time for which one request blocks its sequencer (microseconds).
     pub work_max: Option<u64>,
+    /// The sizes of the journal, in place of the tiny ones.
+    pub journal: Option<JournalSettings>,
     /// The fault that replaces all others.
     pub lone_fault: Option<LoneFault>,
 }

@@ -243,6 +243,15 @@ impl Summary {
         row("jobs of a serial database", stats.serial_jobs.to_string());
         row("evicted serial keys", stats.serial_evictions.to_string());
         row("serial writes without memory", stats.serial_refusals.to_string());
+        row("mixed serial pipelines", stats.serial_pipelines.to_string());
+        row("serial shortcuts", format!("{} tentative replies, {} peeks", stats.tentative_replies, stats.peeks));
+        row(
+            "faults beside appends",
+            format!(
+                "{} replies in ring changes, {} after lost disks, {} registers in blackouts",
+                stats.appends_in_ring_changes, stats.appends_after_lost_disks, stats.unsettled_in_blackouts
+            ),
+        );
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
@@ -295,6 +304,12 @@ impl Stats {
         self.serial_jobs += other.serial_jobs;
         self.serial_evictions += other.serial_evictions;
         self.serial_refusals += other.serial_refusals;
+        self.serial_pipelines += other.serial_pipelines;
+        self.peeks += other.peeks;
+        self.tentative_replies += other.tentative_replies;
+        self.appends_in_ring_changes += other.appends_in_ring_changes;
+        self.appends_after_lost_disks += other.appends_after_lost_disks;
+        self.unsettled_in_blackouts += other.unsettled_in_blackouts;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;

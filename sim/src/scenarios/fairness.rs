@@ -2,6 +2,7 @@
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
+use super::serial::lose_a_race;
 use super::transactions::{self, MOMENT, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
@@ -76,7 +77,7 @@ fn expect_increment(world: &mut World, port: Port, node: usize, time_max: u64) {
     expect(world, "fairness", is_served, &format!("an increment has replied {reply:?} after {time} µs"));
 }
 
-/// Requires: a fault has just begun. One peer then runs a long script, while a client of another keeps writing its key.
+/// Requires: any fault has just begun. One peer then runs a long script, while a client of another keeps writing its key.
 fn work_beside_writer(mut world: World, port: Port, [worker, writer]: [usize; 2], length: u64) -> Vec<Violation> {
     let began = world.time;
     wait(&mut world, SETTLING);
@@ -91,6 +92,12 @@ fn work_beside_writer(mut world: World, port: Port, [worker, writer]: [usize; 2]
     let has_worked = matches!(reply, Some(Response::Integer(_))) && !world.turns.runs.is_empty();
     expect(&mut world, "scenario", has_worked, &format!("the script has replied {reply:?}, or has taken no time"));
     finish(world)
+}
+
+/// The busy writer c has lost no race, and so never asks for the exclusive lock.
+pub(super) fn long_batch_loses_a_race(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    work_beside_writer(world, Port::Serial, [b, c], SECOND / 4)
 }
 
 /// The dead owner depends on the seed.
@@ -114,6 +121,7 @@ pub(super) fn long_script_beside_dead_owner(seed: u64, print_trace: bool) -> Vec
 /// The batch takes longer than a lock without renewals lasts, even if nobody waits for it.
 pub(super) fn batch_outlasts_all_timeouts(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, c, b);
     let long = send(&mut world, Port::Serial, c, long_increment(KEY, 0, 33 * SECOND));
     wait(&mut world, MOMENT);
     send(&mut world, Port::Serial, b, format!("INCR {KEY}"));
@@ -126,6 +134,7 @@ pub(super) fn batch_outlasts_all_timeouts(seed: u64, print_trace: bool) -> Vec<V
 /// The holder c is frozen or killed in the middle of a long batch.
 pub(super) fn working_holder_fails(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, c, b);
     send(&mut world, Port::Serial, c, long_increment(KEY, 0, 3 * SECOND));
     wait(&mut world, SECOND);
 
@@ -141,6 +150,7 @@ pub(super) fn working_holder_fails(seed: u64, print_trace: bool) -> Vec<Violatio
 /// The holder a is also the proposer, so its commit waits for its own stalled disk.
 pub(super) fn holder_waits_for_its_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, a, b);
     world.nodes[a].disk_delay = 4 * SECOND;
     send(&mut world, Port::Serial, a, format!("INCR {KEY}"));
     wait(&mut world, FAILOVER);

@@ -1,6 +1,7 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
 mod abandonment;
+mod appends;
 mod channels;
 mod clocks;
 pub mod directed;
@@ -19,6 +20,7 @@ mod lifetimes;
 mod links;
 mod objects;
 mod ordering;
+mod peeks;
 mod prior_reads;
 mod redis;
 mod replica_repair;

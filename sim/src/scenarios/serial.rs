@@ -17,8 +17,12 @@ use henge::consensus::ConsensusMessage;
 use henge::unstable::redis::Response::{self, Integer};
 use henge::unstable::{SubscriberId, Topic};
 
+pub(super) fn serial_plan(seed: u64) -> Plan {
+    Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }
+}
+
 pub(super) fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
-    let world = start(Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
+    let world = start(serial_plan(seed), print_trace);
     let owners = world.owners_of(world.journal_partition()).try_into().expect("there are three owners");
     (world, owners)
 }
@@ -54,6 +58,34 @@ pub(super) fn bulk(text: &'static str) -> Response {
     Response::Bulk(text.into())
 }
 
+/// True for the proposal of a write. Only those have tickets, and the fields of a proposal are private.
+pub(super) fn is_write(message: &ConsensusMessage) -> bool {
+    matches!(message, ConsensusMessage::Propose(proposal) if format!("{proposal:?}").contains("Ticket"))
+}
+
+/// Holds the outcomes of the transactions that a peer forwards.
+pub(super) fn hold_replies(world: &mut World, node: usize) {
+    use ConsensusMessage::{Forwarded, Tentative};
+    hold(world, move |_, to, message| to == node && matches!(message, Forwarded { .. } | Tentative(_)));
+}
+
+/// Delivers the held messages, and holds no more.
+pub(super) fn resume(world: &mut World) {
+    world.stop_intercepting();
+    release(world);
+}
+
+pub(super) fn drop_held_messages(world: &mut World) {
+    world.take_held_messages();
+    world.stop_intercepting();
+}
+
+/// Makes a peer begin its rounds with the exclusive lock for the next second. Requires: it has a copy, and gets no notices.
+pub(super) fn lose_a_race(world: &mut World, loser: usize, winner: usize) {
+    check(world, winner, "SET race won", OK);
+    check(world, loser, "SET race lost", OK);
+}
+
 /// Peer b is frozen while the entries after its copy are replaced by a snapshot.
 pub(super) fn copy_falls_behind_a_trim(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);
@@ -82,17 +114,18 @@ pub(super) fn holder_reloads(seed: u64, print_trace: bool) -> Vec<Violation> {
     }
     world.poll_until(3 * SECOND, "serial", "the journal is trimmed", |world| world.internal_keys_at(a) < 8);
 
-    hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
-    let slow = send(&mut world, c, "SREM members 0");
+    hold_replies(&mut world, c);
+    let slow = send(&mut world, c, "SADD members last");
     wait(&mut world, SECOND / 10);
+    // The refusal of its append makes c take the lock.
+    release(&mut world);
     let other = send(&mut world, b, "INCR count");
     wait(&mut world, 3 * SECOND);
     release(&mut world);
     wait(&mut world, 3 * SECOND);
     expect(&mut world, "fairness", other.is_resolved(), "a write waits for the reload of another peer");
 
-    world.stop_intercepting();
-    release(&mut world);
+    resume(&mut world);
     expect_reply(&mut world, slow, Integer(1));
     expect_reply(&mut world, other, Integer(1));
     finish(world)
@@ -194,16 +227,18 @@ pub(super) fn stale_copy_answers(seed: u64, print_trace: bool) -> Vec<Violation>
     check(&mut world, b, "SADD members m", Integer(1));
     check(&mut world, c, "SREM members m", Integer(1));
 
-    hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
-    send(&mut world, c, "GET count");
-    wait(&mut world, SECOND / 20);
-    check(&mut world, b, "INCR count", Integer(2));
-    let later = send(&mut world, c, "GET count");
-    wait(&mut world, 1_000);
+    // The first read runs beside the rounds, and the second in one.
+    for (write, read, expected) in [("SET first 1", "EXISTS first", 1), ("SET second 1", "DBSIZE", 3)] {
+        hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::PeekResult(_)));
+        send(&mut world, c, read);
+        wait(&mut world, SECOND / 20);
+        check(&mut world, b, write, OK);
+        let later = send(&mut world, c, read);
+        wait(&mut world, 1_000);
 
-    world.stop_intercepting();
-    release(&mut world);
-    expect_reply(&mut world, later, bulk("2"));
+        resume(&mut world);
+        expect_reply(&mut world, later, Integer(expected));
+    }
     finish(world)
 }
 
@@ -211,6 +246,7 @@ pub(super) fn stale_copy_answers(seed: u64, print_trace: bool) -> Vec<Violation>
 pub(super) fn key_expires_at_a_fast_clock(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     check(&mut world, b, "SET lease 1 EX 20", OK);
+    check(&mut world, c, "EXISTS lease", Integer(1));
     world.nodes[c].clock.set_wall_offset(world.time, 30_000);
     check(&mut world, c, "EXISTS lease", Integer(0));
     world.go_down_for(c, Down::Kill, SECOND);
@@ -266,13 +302,31 @@ pub(super) fn pops_are_not_delivered(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
+/// A record of c stalls after its first entry, for longer than b would yield to a writer without the lock.
+pub(super) fn long_record_stalls(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    check(&mut world, c, "INCR count", Integer(1));
+
+    hold_replies(&mut world, c);
+    let large = send(&mut world, c, &format!("SET large {}", "x".repeat(1_000)));
+    wait(&mut world, SECOND / 10);
+    let small = send(&mut world, b, "INCR count");
+    wait(&mut world, SECOND * 8 / 10);
+    expect(&mut world, "serial", !small.is_resolved(), "the record has been interrupted");
+
+    resume(&mut world);
+    expect_reply(&mut world, large, OK);
+    expect_reply(&mut world, small, Integer(2));
+    finish(world)
+}
+
 /// The commits of c are slow, and a short pause within its record costs it the lock, for which b waits.
 pub(super) fn record_outlasts_its_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
     const ENTRIES: usize = 24;
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     check(&mut world, c, "INCR count", Integer(1));
 
-    hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
+    hold_replies(&mut world, c);
     let large = send(&mut world, c, &format!("SET large {}", "x".repeat((ENTRIES - 1) * 512)));
     wait(&mut world, SECOND / 10);
     let small = send(&mut world, b, "INCR count");
@@ -306,8 +360,7 @@ pub(super) fn blocked_clients_time_out(seed: u64, print_trace: bool) -> Vec<Viol
     wait(&mut world, SECOND * 6 / 10);
     expect(&mut world, "serial", idle.is_resolved(), "a blocked client has not timed out");
 
-    world.stop_intercepting();
-    release(&mut world);
+    resume(&mut world);
     expect_reply(&mut world, idle, Response::NullArray);
     expect_reply(&mut world, push, Integer(1));
     expect_reply(&mut world, served, bulk("job"));

@@ -2,22 +2,18 @@
 
 use super::directed::{SECOND, wait};
 use super::ring_changes::finish;
-use super::serial::{bulk, call, check, check_fails, expect_reply, send, start_owners};
+use super::serial::{
+    bulk, call, check, check_fails, drop_held_messages, expect_reply, hold_replies, is_write, lose_a_race, send, start_owners,
+};
 use super::transactions::hold;
 use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::serial::HOLD_TIMEOUT;
 use crate::world::tasks::Promise;
-use henge::consensus::ConsensusMessage;
 use henge::unstable::redis::Response::{self, Integer};
 
 /// Longer than the deadline of a commit.
 const OUTAGE: u64 = 7 * SECOND;
-
-fn drop_held_messages(world: &mut World) {
-    world.take_held_messages();
-    world.stop_intercepting();
-}
 
 /// A commit of c never arrives. Its client waits, while a later one is refused.
 pub(super) fn commit_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
@@ -39,7 +35,7 @@ pub(super) fn reply_to_a_commit_is_lost(seed: u64, print_trace: bool) -> Vec<Vio
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     for (job, length) in [("short".to_string(), 1), ("x".repeat(1_000), 2)] {
         check(&mut world, c, "LLEN jobs", Integer(length - 1));
-        hold(&mut world, move |_, to, message| to == c && matches!(message, ConsensusMessage::Forwarded { .. }));
+        hold_replies(&mut world, c);
         let waiting = send(&mut world, c, &format!("LPUSH jobs {job}"));
         wait(&mut world, OUTAGE);
 
@@ -55,7 +51,7 @@ pub(super) fn commit_arrives_late(seed: u64, print_trace: bool) -> Vec<Violation
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     check(&mut world, c, "INCR count", Integer(1));
     wait(&mut world, SECOND);
-    hold(&mut world, move |from, _, message| from == c && has_ticket(message));
+    hold(&mut world, move |from, _, message| from == c && is_write(message));
     let waiting = send(&mut world, c, "INCR count");
     wait(&mut world, OUTAGE);
 
@@ -67,11 +63,6 @@ pub(super) fn commit_arrives_late(seed: u64, print_trace: bool) -> Vec<Violation
     expect_reply(&mut world, waiting, Integer(2));
     check(&mut world, b, "GET count", bulk("2"));
     finish(world)
-}
-
-/// Only writes have tickets. The fields of a proposal are private.
-fn has_ticket(message: &ConsensusMessage) -> bool {
-    format!("{message:?}").contains("Ticket")
 }
 
 /// A commit of c is lost, and b then runs the same command when its clock shows the same millisecond.
@@ -96,14 +87,9 @@ pub(super) fn equal_record_wins(seed: u64, print_trace: bool) -> Vec<Violation> 
 /// Sends INCR, whose batch runs at a later time by the peer's clock. The other clocks would follow one that stayed ahead.
 fn increment_at(world: &mut World, node: usize, shown_time: u64) -> Promise<Response> {
     const MILLISECOND: u64 = SECOND / 1_000;
-    let batch_time = world.time + 10 * MILLISECOND;
+    world.nodes[node].clock.set_wall_offset(world.time, ((shown_time - world.time) / MILLISECOND) as i64);
     let reply = send(world, node, "INCR count");
-
-    // The peer has asked for the lock, and finds the grant when it resumes.
-    wait(world, MILLISECOND / 10);
-    world.nodes[node].paused_until = batch_time;
-    world.nodes[node].clock.set_wall_offset(world.time, ((shown_time - batch_time) / MILLISECOND) as i64);
-    world.run_to(batch_time + MILLISECOND);
+    wait(world, MILLISECOND);
     world.nodes[node].clock.set_wall_offset(world.time, 0);
     reply
 }
@@ -121,7 +107,8 @@ pub(super) fn record_of_a_job_is_refused(seed: u64, print_trace: bool) -> Vec<Vi
     let popped = call(&mut world, c, "RPOP jobs");
 
     hold(&mut world, move |from, _, _| from == c);
-    send(&mut world, c, "LLEN jobs");
+    // A read without keys takes a round, behind which the record waits.
+    send(&mut world, c, "DBSIZE");
     wait(&mut world, SECOND / 10);
     let record = send(&mut world, c, "HSET unacked 1 job");
     wait(&mut world, 2 * SECOND);
@@ -141,6 +128,7 @@ pub(super) fn pop_is_confirmed_before_its_record_fails(seed: u64, print_trace: b
     let (mut world, [a, _, c]) = start_owners(seed, print_trace);
     world.plan.serial.memory_bytes_max = Some(4 << 10);
     check(&mut world, c, &format!("LPUSH jobs {JOB}"), Integer(1));
+    lose_a_race(&mut world, c, a);
     let popped = call(&mut world, c, "RPOP jobs");
 
     let record = send(&mut world, c, &format!("HSET unacked 1 {JOB}{}", "x".repeat(8 << 10)));

@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::oracle::Violation;
-use henge::consensus::Register;
+use henge::consensus::{ConsensusMessage, Register};
 use henge::peer::Peer;
 use henge::ring::PartitionId;
 
@@ -14,6 +14,36 @@ impl World {
     fn register(&self, n: usize, partition: PartitionId) -> Option<&Register> {
         let store = self.nodes[n].peer.as_ref()?.store();
         store.has_partition(partition).then(|| store.register(partition))
+    }
+
+    /// The size of the writes in a peer's register, or 0 if the peer is down.
+    pub(crate) fn unsettled_bytes(&self, n: usize, partition: PartitionId) -> usize {
+        let deltas = self.register(n, partition).into_iter().flat_map(Register::unsettled);
+        deltas.map(|delta| delta.key.len() + delta.entry.len()).sum()
+    }
+
+    /// Records the vote in a message that a peer sends, and counts the messages of journals.
+    pub(super) fn observe_consensus(&mut self, n: usize, message: &ConsensusMessage) {
+        self.nodes[n].shadow.promises.record(message);
+        match message {
+            ConsensusMessage::Peek(_) => self.stats.peeks += 1,
+            ConsensusMessage::Tentative(_) => {
+                let is_ring_changing = self.plan.ring.is_some() && self.config().phase().is_some();
+                self.stats.tentative_replies += 1;
+                self.stats.appends_in_ring_changes += u64::from(is_ring_changing);
+                self.stats.appends_after_lost_disks += u64::from(self.disks_lost > 0);
+            }
+            _ => {}
+        }
+    }
+
+    /// Counts the registers that hold writes of the journal's partition, just before all peers lose power.
+    pub(super) fn observe_blackout(&mut self) {
+        if self.stats.peeks > 0 {
+            let partition = self.journal_partition();
+            let registers = (0..self.nodes.len()).filter(|n| self.unsettled_bytes(*n, partition) > 0).count();
+            self.stats.unsettled_in_blackouts += registers as u64;
+        }
     }
 
     /// Durability oracle, for the votes of a peer that has just started.

@@ -174,7 +174,7 @@ impl World {
                         self.fire_armed_disaster(n, to[0], message);
                         self.maybe_block_hint(n, to[0], message);
                     }
-                    PeerMessage::Consensus(messages) => messages.iter().for_each(|it| self.nodes[n].shadow.promises.record(it)),
+                    PeerMessage::Consensus(messages) => messages.iter().for_each(|it| self.observe_consensus(n, it)),
                     PeerMessage::Control(control) if let Control::Status(status) | Control::Probe(status) = &**control => {
                         self.nodes[n].voter = status.can_vote.then_some(self.nodes[n].actor);
                     }

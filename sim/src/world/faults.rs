@@ -161,6 +161,7 @@ impl World {
             Fault::Crash => self.crash(n, name, rng),
             Fault::Blackout => {
                 self.record(name, |_| "all peers lose power".to_string());
+                self.observe_blackout();
                 (0..self.nodes.len()).for_each(|n| self.go_down(n, Down::PowerCut));
             }
             Fault::Pause => {

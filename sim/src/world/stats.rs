@@ -66,6 +66,18 @@ pub struct Stats {
     pub serial_evictions: u64,
     /// Writes that a full serial database without a cache has refused.
     pub serial_refusals: u64,
+    /// Serial pipelines of reads and writes whose order was checked.
+    pub serial_pipelines: u64,
+    /// Peeks at the head of a journal.
+    pub peeks: u64,
+    /// Tentative replies to appends.
+    pub tentative_replies: u64,
+    /// Tentative replies during a ring change.
+    pub appends_in_ring_changes: u64,
+    /// Tentative replies after the loss of a disk.
+    pub appends_after_lost_disks: u64,
+    /// Registers of a journal's partition that were unsettled when all peers lost power.
+    pub unsettled_in_blackouts: u64,
     /// Histories of plain Redis commands whose order was checked.
     pub ordered_histories: u64,
     /// Checked histories of keys with a linearizable prefix.

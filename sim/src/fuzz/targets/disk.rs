@@ -74,7 +74,7 @@ pub(super) fn targets() -> Vec<Target> {
         // As for `changes`, with lists of ballots and of deltas.
         target(
             "registers",
-            || membership_bodies("record-register"),
+            || [membership_bodies("record-register"), vec![REGISTER_WITH_HEAD.to_vec()]].concat(),
             |_| {},
             msgpack::mutate_structure,
             check_register,
@@ -253,6 +253,10 @@ fn check_ring_state(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> 
         Some(state) => Ok(Outcome::Accepted(outcome_class("ring state", &[state.config().participants().count(), input.len()]))),
     }
 }
+
+/// A settled batch with one head and no receipts.
+const REGISTER_WITH_HEAD: &[u8] =
+    b"\x92\x92\x92\x06\x01\x92\x92\x05\x01\x95\x90\x07\x90\xc4\x00\x91\x92\xc4\x01\x68\xc4\x01\x65\xc2";
 
 fn check_register(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Some(register) = probe.decode(|| Register::decode(input)) else {

@@ -10,7 +10,7 @@ use crate::scenarios::{
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{inquiries, journal_damage};
+use crate::scenarios::{appends, inquiries, journal_damage, peeks};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -59,7 +59,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a batch outlasts all timeouts of its lock",
         run: fairness::batch_outlasts_all_timeouts,
-        detects: &[Rule::WorkingHolderPassedOver],
+        detects: &[Rule::ContentionForgotten, Rule::WorkingHolderPassedOver],
     },
     Directed { name: "a holder reloads its database", run: serial::holder_reloads, detects: &[Rule::ReloadKeepsTurn] },
     Directed { name: "a working holder fails", run: fairness::working_holder_fails, detects: &[] },
@@ -942,8 +942,76 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a stale serial copy answers",
         run: serial::stale_copy_answers,
-        detects: &[Rule::IdleBatchUnconfirmed, Rule::BatchClosedAfterRead],
+        detects: &[Rule::ReadJoinsSentPeek, Rule::IdleBatchUnconfirmed, Rule::BatchClosedAfterRead],
     },
+    Directed {
+        name: "the waits of serial commands are counted",
+        run: appends::waits_are_counted,
+        detects: &[Rule::SettleDropsHeads, Rule::SenderAwaitsProposer, Rule::UncontendedRoundLocks, Rule::ReadAwaitsAnyAppend],
+    },
+    Directed {
+        name: "power fails before appends are committed",
+        run: appends::power_fails_before_the_commits,
+        detects: &[Rule::DeltasUnrepeated, Rule::DeltasRepeatedOnce, Rule::SettledBeforeCommit],
+    },
+    Directed { name: "the commits of appends fall behind", run: appends::commits_fall_behind, detects: &[Rule::RepeatsUnbounded] },
+    Directed {
+        name: "plain reads follow appends",
+        run: appends::plain_reads_follow,
+        detects: &[Rule::FirstAppendUncommitted, Rule::OrdinaryRoundKeepsHeads, Rule::ReadBeforeCommit, Rule::RefusalSkipsRead],
+    },
+    Directed {
+        name: "a batch of appends is ignored once",
+        run: appends::batch_is_ignored_once,
+        detects: &[Rule::AppendIgnoresRoom, Rule::ResendKeepsRoom, Rule::AnyReadFindsRoom],
+    },
+    Directed {
+        name: "the votes for an append are late",
+        run: appends::votes_are_late,
+        detects: &[Rule::TentativeUnsynced, Rule::SenderLearnsUnsynced, Rule::SenderLearnsWithoutVote],
+    },
+    Directed {
+        name: "two of five owners vote for an append",
+        run: appends::two_of_five_vote,
+        detects: &[Rule::TentativeWithoutQuorum],
+    },
+    Directed {
+        name: "an owner of a journal has a new disk",
+        run: appends::owner_has_a_new_disk,
+        detects: &[Rule::PeekCountsNonVoter, Rule::NonVoterLearns],
+    },
+    Directed {
+        name: "a journal is used before the upgrade",
+        run: appends::cluster_is_not_upgraded,
+        detects: &[Rule::HeadsUngated, Rule::PeeksUngated],
+    },
+    Directed { name: "the last writer of a journal dies", run: appends::last_writer_dies, detects: &[Rule::IdlePeerRunsUpkeep] },
+    Directed {
+        name: "a reader has missed a batch",
+        run: peeks::reader_has_missed_a_batch,
+        detects: &[Rule::PeekWithoutMajority, Rule::PeekTakesFirstHead],
+    },
+    Directed {
+        name: "an append is visible before its reply",
+        run: peeks::own_append_is_visible_elsewhere,
+        detects: &[Rule::ReadPassesOwnAppend, Rule::ReadPassesOwnFlush],
+    },
+    Directed {
+        name: "a position has another entry",
+        run: peeks::position_has_another_entry,
+        detects: &[Rule::PeekComparesPositions, Rule::RivalTakenForOwnAppend],
+    },
+    Directed {
+        name: "serial pipelines are held up",
+        run: peeks::pipelines_are_held_up,
+        detects: &[Rule::ReadPassesWrite, Rule::WritePassesRead, Rule::ReadPassesRead],
+    },
+    Directed {
+        name: "a long batch loses a race",
+        run: fairness::long_batch_loses_a_race,
+        detects: &[Rule::LoserRunsUnlocked, Rule::AppendSkipsSharedLock],
+    },
+    Directed { name: "a record of several entries stalls", run: serial::long_record_stalls, detects: &[Rule::LongRecordUnlocked] },
     Directed { name: "an append to a journal is lost", run: serial_outages::commit_is_lost, detects: &[Rule::UnknownBatchKept] },
     Directed {
         name: "the reply to an append is lost",
@@ -978,7 +1046,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a serial key expires at a fast clock",
         run: serial::key_expires_at_a_fast_clock,
-        detects: &[Rule::ExpiryUnlogged],
+        detects: &[Rule::ReadExpiresLocally, Rule::ExpiryUnlogged],
     },
     Directed {
         name: "another peer pushes without a notice",

@@ -136,6 +136,24 @@ impl Connection {
         self.pipeline(requests, |_, _| {}).await
     }
 
+    /// Sends two commands to a serial port. The second follows after `pause` microseconds, whether or not the first has a reply.
+    pub async fn send_apart(&mut self, commands: [&str; 2], pause: u64) -> [Response; 2] {
+        let requests = commands.map(|command| Request::from(command.to_string()));
+        let [first, second] = requests.each_ref().map(|request| self.dispatch_request(request));
+        let frontend = &self.frontend;
+        let run = async |step: Step, request: &Request, delay: u64| {
+            frontend.task.wait_up_to(delay, 0).await;
+            let (Ok(response) | Err(response)) = match step {
+                Step::Async(future, _) | Step::Block(future, ..) => future.await,
+                Step::Response(response) | Step::Close(response) => Ok(response),
+                Step::Plain(..) => unreachable!("a serial port has no plain commands"),
+            };
+            report(frontend, request.clone(), response.clone(), true);
+            response
+        };
+        tokio::join!(biased; run(first, &requests[0], 0), run(second, &requests[1], pause)).into()
+    }
+
     /// Sends requests without waiting for their replies. `observe` runs the progress of each, by index.
     pub(super) async fn pipeline(&mut self, requests: &[Request], observe: impl Fn(usize, Progress) + 'static) -> Vec<Response> {
         let (mut queue, observe, runs) = (Queue::default(), Rc::new(observe), OnceCell::new());

@@ -2,6 +2,7 @@
 
 use super::worker::{Worker, write_reply};
 use super::{HOLD_TIMEOUT, SECOND};
+use crate::oracle::Violation;
 use crate::oracle::redis::{OK, Outcome};
 use crate::oracle::serial::{Count, History, LeaseRead, Pop, Push, Refusal};
 use crate::plan::schedule::Kind;
@@ -114,7 +115,7 @@ fn number(response: &Response) -> Option<i64> {
 impl Client {
     /// `lease` is the latest key with a TTL.
     async fn take_turn(mut self, lease: Option<u64>, plan: SerialPlan) {
-        let choice = self.task.rng().weighted(&[6, 4, 3, 1, 1, 2, 2, 1, 3, 3, 8, 2, 2]);
+        let choice = self.task.rng().weighted(&[6, 4, 3, 1, 1, 2, 2, 1, 3, 3, 8, 2, 2, 3]);
         match choice {
             0 => self.push().await,
             1 => _ = self.pop("RPOP jobs", true).await,
@@ -128,6 +129,7 @@ impl Client {
             10 => self.change_collection().await,
             11 => self.shrink_collection().await,
             12 if let Some(work_max) = plan.work_max => self.increment_slowly(work_max).await,
+            13 => self.read_beside_increment().await,
             _ => self.create_lease(if plan.cache == Some(CacheScope::Volatile) { LOCK_TTLS_MS } else { TTLS_MS }).await,
         }
     }
@@ -178,26 +180,59 @@ impl Client {
     }
 
     pub async fn read_count(&mut self, command: &str) -> Option<i64> {
-        let (during, Outcome::Replied(reply)) = self.send(command.to_string()).await else { return None };
-        let value = number(&reply).unwrap_or_else(|| panic!("{command} has replied {reply:?}"));
+        let (during, outcome) = self.send(command.to_string()).await;
+        self.record_read(during, outcome)
+    }
+
+    fn record_read(&self, during: Range<u64>, outcome: Outcome) -> Option<i64> {
+        let Outcome::Replied(reply) = outcome else { return None };
+        let value = number(&reply).unwrap_or_else(|| panic!("a read of the counter has replied {reply:?}"));
         self.history.borrow_mut().counts.push(Count { during, value, is_increment: false });
         Some(value)
     }
 
     async fn increment(&mut self, request: Request) -> Push {
         self.history.borrow_mut().possible_increments += 1;
-        match self.send(request).await {
-            (_, Outcome::Unknown) => Push::Unknown,
-            (_, Outcome::Refused | Outcome::Replied(Response::NullArray)) => {
+        let (during, outcome) = self.send(request).await;
+        self.record_increment(during, outcome)
+    }
+
+    fn record_increment(&self, during: Range<u64>, outcome: Outcome) -> Push {
+        match outcome {
+            Outcome::Unknown => Push::Unknown,
+            Outcome::Refused | Outcome::Replied(Response::NullArray) => {
                 self.history.borrow_mut().possible_increments -= 1;
                 Push::Refused
             }
-            (during, Outcome::Replied(reply)) => {
+            Outcome::Replied(reply) => {
                 let value = number(&reply).unwrap_or_else(|| panic!("an increment has replied {reply:?}"));
                 self.history.borrow_mut().counts.push(Count { during, value, is_increment: true });
                 Push::Acknowledged(value)
             }
         }
+    }
+
+    /// Pipelines a read and an increment, in either order. The read must show the increment exactly if it comes second.
+    async fn read_beside_increment(&mut self) {
+        let reads_first = self.task.rng().chance(0.5);
+        let pause = self.task.rng().log_uniform(1, 10_000) - 1;
+        let commands = if reads_first { ["GET count", "INCR count"] } else { ["INCR count", "GET count"] };
+
+        self.history.borrow_mut().possible_increments += 1;
+        let start = self.task.true_time();
+        let [first, second] = self.connection.send_apart(commands, pause).await;
+        let during = start..self.task.true_time();
+
+        let (read, increment) = if reads_first { (first, second) } else { (second, first) };
+        let read = self.record_read(during.clone(), read.into());
+        let (Some(value), Push::Acknowledged(count)) = (read, self.record_increment(during, increment.into())) else { return };
+        self.task.effect(move |world| {
+            world.stats.serial_pipelines += 1;
+            if (value < count) != reads_first && !world.has_lost_majority(world.journal_partition()) {
+                let what = format!("the pipeline {commands:?} has read {value}, and counted to {count}");
+                world.violations.push(Violation::new("serial", what));
+            }
+        });
     }
 
     async fn increment_with_watch(&mut self) {

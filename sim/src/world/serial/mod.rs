@@ -100,7 +100,8 @@ impl World {
     fn open_serial_port(&mut self, node: usize) -> usize {
         // Under load, a reader on a slow network needs longer than a scripted one.
         let retention = Duration::from_millis(if self.plan.has_serial_clients { 4_000 } else { 500 });
-        let journal = JournalSettings { fragment_bytes: 512, snapshot_bytes_min: 12 << 10, retention };
+        let tiny = JournalSettings { fragment_bytes: 512, snapshot_bytes_min: 12 << 10, retention };
+        let journal = self.plan.serial.journal.unwrap_or(tiny);
         let hold_timeout = Duration::from_micros(HOLD_TIMEOUT);
         let eviction = self.plan.serial.eviction();
         let defaults = SerialSettings::with_memory(self.plan.serial.memory_bytes_at(node));

@@ -1,0 +1,104 @@
+//! Directed runs for the reads that a sequencer answers beside its rounds. Peer a is the proposer, and no notices arrive.
+
+use super::appends::{INSTANT, start_journal};
+use super::directed::wait;
+use super::ring_changes::{expect, finish};
+use super::serial::{bulk, check, drop_held_messages, expect_reply, hold_replies, is_write, resume, send, serial_plan};
+use super::transactions::hold;
+use crate::oracle::Violation;
+use crate::oracle::redis::OK;
+use crate::world::World;
+use crate::world::serial::journal_prefix;
+use crate::world::tasks::Promise;
+use bytes::Bytes;
+use henge::consensus::ConsensusMessage::{Accept, PeekResult};
+use henge::unstable::redis::Response::{self, Array, Integer, Null};
+
+fn hold_writes(world: &mut World, node: usize) {
+    hold(world, move |from, _, message| from == node && is_write(message));
+}
+
+/// Sends two commands on one connection, `pause` microseconds apart, and lets them get as far as they can.
+fn send_pair(world: &mut World, node: usize, commands: [&'static str; 2], pause: u64) -> Promise<Response> {
+    let client =
+        world.serial_client(node, async move |mut connection, _| Array(connection.send_apart(commands, pause).await.into()));
+    let replies = world.spawn(node, client);
+    wait(world, pause + INSTANT);
+    replies
+}
+
+/// Peer b has missed an append, so the first response to its peek has the head of its copy.
+pub(super) fn reader_has_missed_a_batch(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_journal(serial_plan(seed), print_trace);
+    hold(&mut world, move |_, to, message| to == b && matches!(message, Accept { .. }));
+    check(&mut world, a, "INCR count", Integer(1));
+    check(&mut world, b, "GET count", bulk("1"));
+    drop_held_messages(&mut world);
+    finish(world)
+}
+
+/// Peer b shows the effect of an append whose sender c still waits for the reply.
+pub(super) fn own_append_is_visible_elsewhere(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_journal(serial_plan(seed), print_trace);
+    for (command, reply, count) in [("INCR count", Integer(1), bulk("1")), ("FLUSHDB", OK, Null)] {
+        hold_replies(&mut world, c);
+        let write = send(&mut world, c, command);
+        wait(&mut world, INSTANT);
+        check(&mut world, b, "GET count", count.clone());
+
+        let read = send(&mut world, c, "GET count");
+        wait(&mut world, INSTANT);
+        expect(&mut world, "scenario", !write.is_resolved(), "the append has ended");
+        resume(&mut world);
+        expect_reply(&mut world, read, count);
+        expect_reply(&mut world, write, reply);
+    }
+    finish(world)
+}
+
+/// A position gets another entry than a peer expects. First the journal starts over, as it can after the loss of a majority. Then
+/// a takes the position of c's append.
+pub(super) fn position_has_another_entry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, _, c]) = start_journal(serial_plan(seed), print_trace);
+    let key = |kind: u8, number: u64| Bytes::from([&journal_prefix()[..], &[kind], &number.to_be_bytes()].concat());
+    world.delete_journal_keys(&[key(b'h', 0), key(b'e', 1)]);
+    check(&mut world, a, "SET count 7", OK);
+    check(&mut world, c, "GET count", bulk("7"));
+
+    hold_writes(&mut world, c);
+    let write = send(&mut world, c, "SET other 1");
+    wait(&mut world, INSTANT);
+    check(&mut world, a, "INCR count", Integer(8));
+    let read = send(&mut world, c, "GET count");
+    wait(&mut world, INSTANT);
+
+    resume(&mut world);
+    expect_reply(&mut world, read, bulk("8"));
+    expect_reply(&mut world, write, OK);
+    finish(world)
+}
+
+/// In three pipelines at c, the first command is held up while the second could run.
+pub(super) fn pipelines_are_held_up(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, _, c]) = start_journal(serial_plan(seed), print_trace);
+    hold_writes(&mut world, c);
+    let replies = send_pair(&mut world, c, ["INCR count", "GET count"], INSTANT);
+    resume(&mut world);
+    expect_reply(&mut world, replies, Array(vec![Integer(1), bulk("1")]));
+
+    hold(&mut world, move |_, to, message| to == c && matches!(message, PeekResult(_)));
+    let replies = send_pair(&mut world, c, ["GET count", "INCR count"], INSTANT);
+    resume(&mut world);
+    expect_reply(&mut world, replies, Array(vec![bulk("1"), Integer(2)]));
+
+    // The first read finds an expired key, and so joins a round, which loses a race.
+    check(&mut world, a, "SET lease 1 EX 20", OK);
+    check(&mut world, c, "EXISTS lease", Integer(1));
+    world.nodes[c].clock.set_wall_offset(world.time, 30_000);
+    hold_writes(&mut world, c);
+    let replies = send_pair(&mut world, c, ["MGET lease count", "GET count"], 0);
+    check(&mut world, a, "INCR count", Integer(3));
+    resume(&mut world);
+    expect_reply(&mut world, replies, Array(vec![Array(vec![Null, bulk("3")]), bulk("3")]));
+    finish(world)
+}
