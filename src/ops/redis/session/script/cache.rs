@@ -3,7 +3,7 @@
 use crate::broken::mutant;
 use crate::limits::{RESP_SCRIPT_BYTES_MAX, RESP_SCRIPT_CACHE_BYTES_MAX};
 use crate::ops::redis::response::Response;
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use aws_lc_rs::digest::{Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -17,6 +17,8 @@ const DIGEST_BYTES: usize = 40;
 pub(in crate::ops::redis::session) struct Script {
     /// In lower-case hex.
     pub sha1: String,
+    /// Identifies the script in an interpreter. With SHA-1, a collision could replace the script of another client.
+    pub sha256: Digest,
     pub original: Box<[u8]>,
     /// The length of its `#!` line, or 0.
     header: usize,
@@ -70,6 +72,7 @@ impl Script {
         let may_write = header == 0 || allows_writes(&String::from_utf8_lossy(&original[2..header]))?;
         Ok(Script {
             sha1: sha1_hex(original),
+            sha256: digest(&SHA256, original),
             original: original.into(),
             header,
             compiles_quickly: AtomicBool::new(false),

@@ -66,7 +66,9 @@ fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>
     };
     match result {
         Err(Response::Error(error)) if !is_protected => Err(Error::external(Raised::Command(error.to_string()))),
-        Ok(response) | Err(response) => Ok(Converter::new(lua, &run.meter).response_to_lua(&response)?),
+        Ok(response) | Err(response) => {
+            Converter::new(lua, &run.meter).build(response.bytes(), |converter| Ok(converter.response_to_lua(&response)?))
+        }
     }
 }
 

@@ -74,14 +74,14 @@ fn write_table(converter: &Converter, table: &Table, depth: usize, out: &mut Vec
 }
 
 fn unpack(lua: &Lua, run: &Invocation, input: &mut &[u8], limit: usize) -> Result<MultiValue> {
-    let converter = Converter::new(lua, &run.meter);
+    let mut converter = Converter::new(lua, &run.meter);
     let mut values = MultiValue::new();
     while !input.is_empty() && values.len() < limit {
         if values.len() == VALUES_MAX {
             return Err(Error::runtime("too many values to unpack at once; use unpack_one or unpack_limit"));
         }
         skip_values(input, 1).ok_or_else(|| invalid("Missing bytes in input."))?;
-        values.push_back(read_value(&converter, input, 0)?);
+        values.push_back(converter.build(input.len(), |converter| read_value(converter, input, 0))?);
     }
     Ok(values)
 }

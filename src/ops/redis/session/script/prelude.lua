@@ -15,6 +15,8 @@ local VALUES_MAX = 8000
 local JSON_DEPTH_MAX = 1000
 -- The most elements that one call may move, which cannot be interrupted. A table with gaps can seem far longer than it is.
 local ELEMENTS_MAX = 2 ^ 21
+-- A native function always has room for this many arguments.
+local DIRECT_ARGUMENTS_MAX = 256
 
 -- Lua 5.1 does not collect when an allocation fails, and its incremental steps fall behind large strings. So it runs a whole
 -- cycle whenever memory has grown by half.
@@ -358,7 +360,11 @@ redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.0", 0x70000
 -- A script that passes too many arguments to a native function starts over in the heavy lane, which has these instead.
 local listed = {}
 for name, is_protected in next, { call = false, pcall = true } do
-  listed[name] = function(...) return native.call_list({ count = select("#", ...), is_protected = is_protected, ... }) end
+  listed[name] = function(...)
+    local count = select("#", ...)
+    if count <= DIRECT_ARGUMENTS_MAX then return native[name](...) end
+    return native.call_list({ count = count, is_protected = is_protected, ... })
+  end
 end
 
 local function refuse(message)

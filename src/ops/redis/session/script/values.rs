@@ -9,6 +9,12 @@ use mlua::{Function, Lua, Table, Value};
 
 /// Approximate memory of one element, besides its data.
 const ELEMENT_BYTES: usize = 96;
+/// The elements of a list between two checks of the time. Each string has a check of its own.
+const ELEMENTS_PER_CHECK: usize = 64;
+/// A longer list grows as its elements are counted.
+const RESERVED_ELEMENTS_MAX: usize = 256;
+/// The values from this much input take under 400 KiB, even if each byte becomes a table.
+const SMALL_INPUT_BYTES_MAX: usize = 2 << 10;
 /// The name of `string.format` in the registry.
 pub(super) const FORMAT: &str = "format";
 
@@ -30,9 +36,30 @@ impl<'a> Converter<'a> {
 
     /// Counts an element with this much data. Even a small one may be slow, if its hash collides with many others.
     pub fn charge(&mut self, bytes: usize) -> Result<(), Abort> {
+        self.take_room(bytes)?;
+        self.meter.check()
+    }
+
+    fn take_room(&mut self, bytes: usize) -> Result<(), Abort> {
         self.check_room(ELEMENT_BYTES + bytes)?;
         self.bytes_left -= ELEMENT_BYTES + bytes;
-        self.meter.check()
+        Ok(())
+    }
+
+    /// Builds Lua values from this many bytes of a reply or of MessagePack. `convert` must not run Lua code.
+    ///
+    /// Under a memory limit, mlua makes a protected call and two closures for each allocation. So the limit is lifted for a
+    /// conversion that cannot reach it.
+    pub fn build<T>(&mut self, input_bytes: usize, convert: impl FnOnce(&mut Self) -> mlua::Result<T>) -> mlua::Result<T> {
+        // One more string can double the interpreter's table of all strings.
+        if input_bytes > SMALL_INPUT_BYTES_MAX || self.lua.used_memory() > self.meter.memory_max / 4 {
+            return convert(self);
+        }
+
+        let limit = self.lua.set_memory_limit(0)?;
+        let built = convert(self);
+        self.lua.set_memory_limit(limit)?;
+        built
     }
 
     pub fn string(&mut self, bytes: &[u8]) -> Result<Value, Abort> {
@@ -46,10 +73,17 @@ impl<'a> Converter<'a> {
         items: impl IntoIterator<Item = T>,
         convert: impl Fn(&mut Self, T) -> Result<Value, Abort>,
     ) -> Result<Value, Abort> {
-        let list = self.lua.create_table()?;
-        for item in items {
-            self.charge(0)?;
-            list.raw_push(convert(self, item)?)?;
+        let items = items.into_iter();
+        // Growth also gives a power of two. The length of a list in which a script leaves gaps depends on that.
+        let capacity = items.size_hint().0.min(RESERVED_ELEMENTS_MAX).next_power_of_two();
+        let list = self.lua.create_table_with_capacity(capacity, 0)?;
+
+        for (index, item) in (1_usize..).zip(items) {
+            self.take_room(0)?;
+            if index.is_multiple_of(ELEMENTS_PER_CHECK) {
+                self.meter.check()?;
+            }
+            list.raw_seti(index, convert(self, item)?)?;
         }
         Ok(Value::Table(list))
     }
@@ -84,7 +118,7 @@ impl<'a> Converter<'a> {
 
     /// The arguments of `redis.call`. `None` unless all are strings or numbers.
     pub fn arguments(&mut self, values: impl Iterator<Item = mlua::Result<Value>>) -> Result<Option<Args>, Abort> {
-        let mut args = Args::new();
+        let mut args = Args::with_capacity(values.size_hint().0);
         for value in values {
             let value = value?;
             args.push(match value {
@@ -101,7 +135,7 @@ impl<'a> Converter<'a> {
     }
 
     fn bytes(&mut self, bytes: &[u8]) -> Result<Bytes, Abort> {
-        self.charge(bytes.len())?;
+        self.take_room(bytes.len())?;
         Ok(Bytes::copy_from_slice(bytes))
     }
 
@@ -160,4 +194,26 @@ impl<'a> Converter<'a> {
 /// The text of an error or a status.
 pub(super) fn line_of(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(RESP_SCRIPT_LINE_BYTES_MAX)]).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{CountingClock, Lane};
+    use super::*;
+    use crate::ops::redis::allowance::Allowance;
+    use std::rc::Rc;
+
+    #[test]
+    fn the_memory_limit_holds_however_many_small_values_are_built() {
+        let lua = Lua::new();
+        let meter = Meter::start(Lane::Light, Allowance::default(), Rc::new(CountingClock::default()));
+        let mut converter = Converter::new(&lua, &meter);
+        lua.set_memory_limit(meter.memory_max).unwrap();
+
+        converter.build::<()>(1, |_| Err(mlua::Error::runtime("malformed"))).unwrap_err();
+        let strings: mlua::Result<Vec<_>> = (0..meter.memory_max / 1_000)
+            .map(|number| converter.build(1_000, |_| lua.create_string(format!("{number:1000}"))))
+            .collect();
+        assert!(matches!(strings, Err(mlua::Error::MemoryError(_))));
+    }
 }

@@ -25,7 +25,7 @@ pub(in crate::ops::redis::session) struct Vm {
     run: Function,
     /// The globals of scripts.
     environment: Table,
-    /// Functions by their source.
+    /// Functions by the SHA-256 of their source.
     compiled: Table,
     /// The parser does not protect this string from the collector, and would use it after it is freed (CVE-2025-49844).
     _chunk_name: LuaString,
@@ -63,8 +63,8 @@ impl Vm {
 
     /// Compiles a script, unless it has done so before. The inner error is one of syntax.
     pub(super) fn compile(&self, script: &Script, meter: &Meter) -> Result<Result<Function, Response>, Abort> {
-        let source = self.lua.create_string(script.code())?;
-        if let Some(function) = self.compiled.raw_get(&source)? {
+        let digest = self.lua.create_string(script.sha256)?;
+        if let Some(function) = self.compiled.raw_get(&digest)? {
             return Ok(Ok(function));
         }
 
@@ -91,7 +91,7 @@ impl Vm {
             script.compiles_quickly.store(true, Relaxed);
         }
 
-        self.compiled.raw_set(source, &function)?;
+        self.compiled.raw_set(digest, &function)?;
         Ok(Ok(function))
     }
 
