@@ -11,18 +11,18 @@ use crate::message::{
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authority, Authorizer, RedisBackend, ReplyBudget, Uploaded};
 use crate::ops::s3::{self, UploadId};
-use crate::server::{LocalClient, Principal, Source, Stored};
+use crate::server::{Identity, LocalClient, Source, Stored};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-impl Authority for Principal {
+impl Authority for Identity {
     fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
-        Principal::authorize(self, action)
+        Identity::authorize(self, action)
     }
 
     fn may(&self, action: Action<'_>) -> bool {
-        Principal::may(self, action)
+        Identity::may(self, action)
     }
 
     fn user(&self) -> &str {
@@ -41,7 +41,7 @@ impl RedisBackend for LocalClient {
     }
 
     fn authorizer(&self) -> Authorizer {
-        Arc::new(self.principal().clone())
+        self.principal().identity()
     }
 
     fn user(&self) -> &str {

@@ -6,7 +6,7 @@ mod replica;
 mod requests;
 mod s3_credentials;
 
-pub(crate) use principal::Principal;
+pub(crate) use principal::{Identity, Principal};
 pub(super) use renewal::RenewalWatch;
 pub(super) use replica::{TokenReplica, expire_tokens, store_tokens};
 pub(super) use requests::serve_access_request;

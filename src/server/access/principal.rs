@@ -15,8 +15,9 @@ use tokio::sync::Notify;
 #[derive(Clone, Debug)]
 pub(crate) struct Principal(Arc<Identity>);
 
+/// The name and rights that the clones of a [`Principal`] share.
 #[derive(Debug)]
-struct Identity {
+pub(crate) struct Identity {
     name: String,
     authority: Authority,
     is_revoked: AtomicBool,
@@ -42,9 +43,13 @@ impl Principal {
         Principal(Arc::new(Identity { name, authority, is_revoked, revocation: Notify::new(), failures }))
     }
 
+    pub(crate) fn identity(&self) -> Arc<Identity> {
+        self.0.clone()
+    }
+
     /// The token's name. The others are in parentheses, which no token's name has.
     pub(crate) fn name(&self) -> &str {
-        &self.0.name
+        self.0.name()
     }
 
     /// Like `name`, for an operator who looks for a client. One that needs no token has a peer's rights, but is no peer.
@@ -56,7 +61,7 @@ impl Principal {
     /// Fails with [`RequestError::is_permission_denied`] unless the action is allowed.
     #[inline]
     pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
-        if self.may(action) { Ok(()) } else { Err(self.deny(action)) }
+        self.0.authorize(action)
     }
 
     /// Authorizes every step of a transaction.
@@ -67,12 +72,7 @@ impl Principal {
     /// Like `authorize`, to decide what a reply shows.
     #[inline]
     pub(crate) fn may(&self, action: Action<'_>) -> bool {
-        match &self.0.authority {
-            Authority::Peer => true,
-            Authority::Granted(grant) => !self.is_revoked() && grant.allows(action),
-            Authority::Guest => !self.is_revoked() && action == Action::Status,
-            Authority::Anonymous => false,
-        }
+        self.0.may(action)
     }
 
     /// True if it may write at least some keys with this prefix.
@@ -122,7 +122,7 @@ impl Principal {
     }
 
     pub(crate) fn is_revoked(&self) -> bool {
-        self.0.is_revoked.load(Ordering::SeqCst)
+        self.0.is_revoked()
     }
 
     /// Completes when the token is revoked, with the failure for work in progress.
@@ -132,7 +132,7 @@ impl Principal {
         if !self.is_revoked() {
             revocation.await;
         }
-        self.deny(Action::Status)
+        self.0.deny(Action::Status)
     }
 
     /// Completes when a connection with this principal must close.
@@ -149,10 +149,35 @@ impl Principal {
     pub(super) fn is(&self, name: &str, authority: &Authority) -> bool {
         self.0.name == name && self.0.authority == *authority
     }
+}
+
+impl Identity {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    #[inline]
+    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+        if self.may(action) { Ok(()) } else { Err(self.deny(action)) }
+    }
+
+    #[inline]
+    pub(crate) fn may(&self, action: Action<'_>) -> bool {
+        match &self.authority {
+            Authority::Peer => true,
+            Authority::Granted(grant) => !self.is_revoked() && grant.allows(action),
+            Authority::Guest => !self.is_revoked() && action == Action::Status,
+            Authority::Anonymous => false,
+        }
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::SeqCst)
+    }
 
     #[cold]
     fn deny(&self, action: Action<'_>) -> RequestError {
-        let Identity { name, authority, failures, .. } = &*self.0;
+        let Identity { name, authority, failures, .. } = self;
         failures.authorization.fetch_add(1, Ordering::Relaxed);
         RequestError::permission_denied(match authority {
             Authority::Granted(_) if self.is_revoked() => format!("token {name} has been revoked, or has expired"),

@@ -235,7 +235,8 @@ impl<T: Clone> Queue<T> {
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
     pub fn push(&mut self, future: CommandFuture, access: KeyAccess, tag: T, bytes: usize) {
         self.writers += usize::from(access.may_block());
-        let state = if self.is_blocked(&access) { State::Waiting(future) } else { State::Running(future) };
+        let may_start = self.follows_running_serial(&access) || !self.is_blocked(&access);
+        let state = if may_start { State::Running(future) } else { State::Waiting(future) };
         self.push_slot(Slot { access, state, tag, bytes, runner: None });
     }
 
@@ -272,6 +273,12 @@ impl<T: Clone> Queue<T> {
         let run = Run::of(command);
         let state = if is_blocked { State::Waiting(runner.clone().start(run)) } else { State::Gathering(run) };
         self.push_slot(Slot { access, state, tag, bytes, runner: Some(runner) });
+    }
+
+    /// True if the last command runs in the same serial database. Whatever could block the next would have blocked that one.
+    fn follows_running_serial(&self, access: &KeyAccess) -> bool {
+        matches!(access, KeyAccess::Serial(_))
+            && self.slots.back().is_some_and(|last| matches!(last.state, State::Running(_)) && last.access == *access)
     }
 
     #[inline]

@@ -17,6 +17,7 @@ use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -56,6 +57,11 @@ impl Detached {
             uncounted: RefCell::default(),
             missing_object: OnceCell::new(),
         }
+    }
+
+    /// True if the backend was made with this very authorizer.
+    pub fn acts_for(&self, authorizer: &Authorizer) -> bool {
+        Arc::ptr_eq(&self.authorizer, authorizer)
     }
 
     /// Runs a command on this backend, in which nothing waits.

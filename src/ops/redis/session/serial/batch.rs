@@ -29,11 +29,14 @@ use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A batch takes no further request after this much processor time, since the other peers wait for its lock.
 const TIME_MAX: Duration = Duration::from_millis(20);
+/// A batch may be full long before the end of its queue, so it reserves room for only this many results.
+const RESERVED_RESULTS_MAX: usize = 1_024;
 
 /// The work that a batch may do.
 #[derive(Clone, Copy)]
@@ -80,7 +83,7 @@ pub(super) struct RequestResult {
     pub hold: Option<HoldId>,
     pub has_effects: bool,
     pub lookups: Lookups,
-    refusal: Option<Refusal>,
+    refusal: Option<Box<Refusal>>,
 }
 
 /// The details of a request whose data has no memory.
@@ -120,6 +123,8 @@ struct Builder<'s, 'a, B> {
     observed_effects: usize,
     /// The numbers of receivers that PUBLISH has needed.
     fetched: Fetched,
+    /// The database of the previous request, which has a copy of `fetched`.
+    last_db: Option<Rc<Database<Detached>>>,
     new_entries: NewEntries,
     reply_bytes: usize,
     /// On the sequencer's clock.
@@ -129,6 +134,7 @@ struct Builder<'s, 'a, B> {
 impl<B: RedisBackend> Sequencer<'_, B> {
     pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
         let mut builder = Builder::new(self, time, scope);
+        builder.results.queued.reserve(self.queue.len().min(RESERVED_RESULTS_MAX));
         builder.results.unserved_keys = self.waiters.changed.clone();
         if let Scope::WithUpkeep = scope {
             builder.run_upkeep();
@@ -207,6 +213,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             next_hold: HoldId { position: sequencer.copy.position(), number: sequencer.runtime().random_fraction().to_bits() },
             observed_effects: 0,
             fetched: Fetched::default(),
+            last_db: None,
             new_entries: NewEntries::default(),
             reply_bytes: 0,
             deadline: sequencer.clock.now().unwrap_or_default() + TIME_MAX,
@@ -270,7 +277,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let outcome = self.run(request).await.map_err(|no_room| request.reply_room.ask(no_room)).ok()?;
         let mut workspace = self.workspace.borrow_mut();
 
-        if let Some(Refusal { excess, unrecorded }) = &outcome.refusal {
+        if let Some(Refusal { excess, unrecorded }) = outcome.refusal.as_deref() {
             if excess.fits_at.is_some() && self.sequencer.may_await_eviction() {
                 self.results.eviction.awaited_total = excess.fits_at;
                 return None;
@@ -378,7 +385,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         if let Err(refusal) = self.check_room(request, purpose, &workspace, start) {
             workspace.roll_back(start);
             let error = ErrorCode::OutOfMemory.reply(self.room.limit.shortage.advice());
-            return Ok(RequestResult { refusal: Some(refusal), ..RequestResult::undone(error) });
+            return Ok(RequestResult { refusal: Some(Box::new(refusal)), ..RequestResult::undone(error) });
         }
 
         let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
@@ -387,8 +394,12 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         }
 
         self.reply_bytes += response.bytes();
-        if has_effects {
-            self.results.writers.extend(request.requester.clone());
+        // The requests of a pipeline are neighbours.
+        if has_effects
+            && let Some(writer) = &request.requester
+            && self.results.writers.last().is_none_or(|last| !Arc::ptr_eq(last, writer))
+        {
+            self.results.writers.push(writer.clone());
         }
 
         let wait = wait.filter(|_| matches!(request.program, Program::Command(_)));
@@ -419,7 +430,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     /// The purpose of a request that has run since `start`.
     fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
         let holds = workspace.dataset().holds();
-        let follows_own_pop = request.sender.last_hold().is_some_and(|id| holds.contains(&id));
+        let follows_own_pop = !holds.is_empty() && request.sender.last_hold().is_some_and(|id| holds.contains(&id));
         let is_compound = request.is_compound();
         let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
         let may_record_job = is_compound && (!holds.is_empty() || expects_record());
@@ -445,21 +456,32 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     }
 
     /// Also returns the channels for which PUBLISH has replied 0, because their receivers had not been counted.
-    fn attempt(&self, request: &Request) -> (CommandResult, Vec<Bytes>) {
-        let Sequencer { journal, shared, clock, .. } = self.sequencer;
-        let backend = Detached::new(
-            request.authorizer.clone(),
-            self.sequencer.runtime().random_fraction(),
-            self.workspace.borrow().time_ms(),
-            journal.backend.cluster_protocol(),
-            self.fetched.clone(),
-        );
-        let mode = Mode::Serial(self.workspace.clone());
-        let db = Rc::new(Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) });
-
+    fn attempt(&mut self, request: &Request) -> (CommandResult, Vec<Bytes>) {
+        let db = self.database_for(request);
         self.workspace.borrow_mut().next_hold = self.hold_for(request);
+
+        let Sequencer { shared, clock, .. } = self.sequencer;
         let runner = Runner { shared, clock, workspace: &self.workspace, db };
         (runner.run(&request.program), runner.db.backend.uncounted.take())
+    }
+
+    /// The workspace with the rights of a request. Consecutive requests of one user share it.
+    fn database_for(&mut self, request: &Request) -> Rc<Database<Detached>> {
+        let time_ms = self.workspace.borrow().time_ms();
+        if let Some(db) = &self.last_db
+            && db.backend.acts_for(&request.authorizer)
+            && db.backend.wall_ms() == time_ms
+        {
+            return db.clone();
+        }
+
+        let Sequencer { journal, shared, .. } = self.sequencer;
+        let seed = self.sequencer.runtime().random_fraction();
+        let protocol = journal.backend.cluster_protocol();
+        let backend = Detached::new(request.authorizer.clone(), seed, time_ms, protocol, self.fetched.clone());
+        let mode = Mode::Serial(self.workspace.clone());
+        let db = Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) };
+        self.last_db.insert(Rc::new(db)).clone()
     }
 
     /// Returns true if any of the channels has a receiver.
@@ -467,6 +489,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let call = ChannelCall::CountReceivers(channels.clone());
         let counts = self.sequencer.journal.backend.call_channels(call).await.unwrap_or_default().counts;
 
+        self.last_db = None;
         self.fetched.receivers.extend(channels.into_iter().zip(counts.iter().copied()));
         counts.iter().any(|count| *count > 0)
     }

@@ -18,8 +18,6 @@ use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::script::Script;
 use crate::serial::{Dataset, Notifications};
 use bytes::Bytes;
-use futures_channel::oneshot;
-use futures_util::FutureExt;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -98,7 +96,11 @@ impl SerialClient {
 
     fn run<B: RedisBackend>(&self, db: Rc<Database<B>>, program: Program, may_write: bool) -> CommandFuture {
         let client = self.clone();
-        Box::pin(async move { client.submit(&*db.backend, db.selected, program, may_write).await })
+        // The future of `submit` would keep further copies of the program.
+        Box::pin(async move {
+            let room = client.enqueue(&*db.backend, db.selected, program, may_write)?;
+            client.await_reply(&*db.backend, db.selected, room).await
+        })
     }
 
     async fn flush_all<B: RedisBackend>(self, db: Rc<Database<B>>, mut args: Args) -> CommandResult {
@@ -129,6 +131,17 @@ impl SerialClient {
     }
 
     async fn submit<B: RedisBackend>(&self, backend: &B, database: DatabaseId, program: Program, may_write: bool) -> CommandResult {
+        let room = self.enqueue(backend, database, program, may_write)?;
+        self.await_reply(backend, database, room).await
+    }
+
+    fn enqueue<B: RedisBackend>(
+        &self,
+        backend: &B,
+        database: DatabaseId,
+        program: Program,
+        may_write: bool,
+    ) -> Result<Arc<ReplyRoom>, Response> {
         if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SERIAL) {
             return Err(needs_upgrade().into());
         }
@@ -136,7 +149,6 @@ impl SerialClient {
         let inbox = &self.databases.inboxes[database.index()];
         let may_record = may_write && !matches!(&program, Program::Command(args) if Command::<B>::of(args).is_blocking());
 
-        let (reply, mut replied) = oneshot::channel();
         let sender = self.sender.clone();
         sender.database.store(database.index(), Ordering::Relaxed);
         let room = Arc::new(ReplyRoom::new(backend.reply_budget()));
@@ -151,18 +163,16 @@ impl SerialClient {
             requester: backend.requester(),
             sender,
             reply_room: room.clone(),
-            reply,
         };
         inbox.push_request(request);
+        Ok(room)
+    }
 
-        let replied = poll_fn(|context| {
-            if room.poll(context.waker()) {
-                inbox.update(|_| {});
-            }
-            replied.poll_unpin(context)
-        });
-        let stopped = |_| ErrorCode::Unknown.reply("this peer is stopping; it is not known whether the command took effect");
-        let Reply { response, messages, charge } = replied.await.map_err(stopped)?;
+    async fn await_reply(&self, backend: &impl RedisBackend, database: DatabaseId, room: Arc<ReplyRoom>) -> CommandResult {
+        let inbox = &self.databases.inboxes[database.index()];
+        let replied = poll_fn(|context| room.poll(context.waker(), || inbox.update(|_| {})));
+        let stopped = || ErrorCode::Unknown.reply("this peer is stopping; it is not known whether the command took effect");
+        let Reply { response, messages, charge } = replied.await.ok_or_else(stopped)?;
         if !messages.is_empty() {
             // This fails only if the peer has stopped. The request has committed all the same, and delivery is at most once.
             _ = Box::pin(backend.call_channels(ChannelCall::Publish(messages))).await;

@@ -48,8 +48,15 @@ pub(super) struct Mail {
 
 impl<T: Default> Inbox<T> {
     pub fn update(&self, change: impl FnOnce(&mut T)) {
-        change(self.lock().get_or_insert_default());
-        self.reader.wake();
+        let mut mail = self.lock();
+        let is_first = mail.is_none();
+        change(mail.get_or_insert_default());
+        drop(mail);
+
+        // The reader sleeps only while there is no mail.
+        if is_first {
+            self.reader.wake();
+        }
     }
 
     pub fn take(&self) -> T {
@@ -71,12 +78,13 @@ impl<T: Default> Inbox<T> {
 
 impl Inbox {
     pub fn push_request(&self, request: Request) {
-        let is_keyed_read = request.is_keyed_read;
+        let mut is_first_read = false;
         self.update(|mail| {
-            mail.has_keyed_reads |= is_keyed_read;
+            is_first_read = request.is_keyed_read && !mail.has_keyed_reads;
+            mail.has_keyed_reads |= request.is_keyed_read;
             mail.requests.push(request);
         });
-        if is_keyed_read {
+        if is_first_read {
             self.busy_reader.wake();
         }
     }

@@ -15,7 +15,6 @@ use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::{Args, Command, Handler};
 use crate::ops::redis::session::script::{Detached, Script};
 use crate::serial::{HoldId, Notifications};
-use futures_channel::oneshot;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,7 +34,12 @@ pub(super) struct Request {
     pub requester: Option<SharedRequester>,
     pub sender: Arc<Sender>,
     pub reply_room: Arc<ReplyRoom>,
-    pub reply: oneshot::Sender<Reply>,
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        self.reply_room.close();
+    }
 }
 
 /// The state of a request's connection.
@@ -132,7 +136,7 @@ pub(super) struct Reply {
 
 impl Request {
     pub fn is_abandoned(&self) -> bool {
-        self.reply.is_canceled() || self.is_given_up()
+        self.reply_room.is_deserted() || self.is_given_up()
     }
 
     /// True for a write that Redis would have run, and that this peer drops.
@@ -147,7 +151,7 @@ impl Request {
 
     /// True if nobody will read the reply.
     pub fn discards_reply(&self) -> bool {
-        self.sender.discards_replies.load(Ordering::Relaxed) || self.reply.is_canceled()
+        self.sender.discards_replies.load(Ordering::Relaxed) || self.reply_room.is_deserted()
     }
 
     /// True while the request must not run, because its reply would have no memory.
@@ -175,7 +179,7 @@ impl Request {
         self.sender.reply_bytes.fetch_add(reply.response.bytes(), Ordering::Relaxed);
 
         // If the connection has gone, the reply is dropped, which returns any popped elements.
-        _ = self.reply.send(reply);
+        self.reply_room.put(reply);
     }
 }
 
