@@ -55,7 +55,7 @@ def draw_chart(systems: Sequence[System], results: Results) -> str:
 
 
 def bars(x: int, top: int, metric: Metric, rounds_by_system: list[list[Sample]]) -> list[str]:
-    values = [median(sample[metric] for sample in rounds) for rounds in rounds_by_system]
+    values = [median(sample[metric] for sample in rounds) if rounds else 0 for rounds in rounds_by_system]
     scale = BAR_WIDTH_MAX / (max(values) or 1)
 
     elements = []

@@ -8,8 +8,18 @@ from dataclasses import replace
 
 from callgrind import Instructions, UnderCallgrind
 from common_commands import COMMANDS, MIXES, RATE_LIMITER, Row
+from delays import DelayedHenge, DelayedRedis
 from fan_out import FanOut
-from generators import CpuTime, Fill, HengeBench, Once, RedisBenchmark, RespLoad
+from generators import (
+    CpuTime,
+    Fill,
+    HengeBench,
+    Once,
+    OneWriter,
+    RedisBenchmark,
+    RespLoad,
+)
+from job_libraries import BULLMQ, SIDEKIQ, Jobs
 from programs import OTHER_BUILD, REDIS_SERVER
 from runner import Comparison, Workload
 from systems import SERIAL_PORT_OFFSET, Henge, Kvrocks, Redis
@@ -62,6 +72,40 @@ def serial(rounds: int = 3, requests: int = 50_000, keys: int = 50_000, backlog:
         replace(pop, relative_to="RPOP"),
     ]
     return Comparison([henge, spread, waiting], workloads, rounds, [(henge, waiting), (spread, waiting)], waits_for_idle=True)
+
+
+def applications(rounds: int = 3, seconds: float = 1.0, keys: int = 50_000) -> Comparison:
+    """One client, pipelines, BullMQ and Sidekiq at one serial port of three, beside Valkey and any BASELINE. Needs .ci/install."""
+    henge = Henge("henge", flags="--memory 2GiB --resp-allow flush", port_offset=SERIAL_PORT_OFFSET)
+    waiting = Redis("Valkey WAITAOF")
+    systems = [*with_baseline(henge), VALKEY, waiting]
+    rows = {row.name: row for row in COMMANDS}
+
+    def workload(name: str, clients: int, pipeline: int) -> Workload:
+        load = replace(rows[name].load(keys), seconds=seconds, clients=clients, pipeline=pipeline, after={waiting: "WAITAOF 1 1 0"})
+        return Workload(f"{name} c{clients} P{pipeline}", load, rows[name].needs(keys))
+
+    workloads = [Workload("SET c1 P1", OneWriter(keys, seconds, waiting)), workload("GET", clients=1, pipeline=1)]
+    workloads += [workload(name, clients=50, pipeline=16) for name in ("SET", "GET", "EXPIRE")]
+    # The libraries cannot send WAITAOF.
+    for library in (BULLMQ, SIDEKIQ):
+        workloads.append(Workload(library.name, Jobs(library, 3 * seconds), phase="jobs", omits=[waiting]))
+    return Comparison(systems, workloads, rounds, ratios=[(henge, other) for other in systems[1:]], waits_for_idle=True)
+
+
+def delayed(rounds: int = 3, seconds: float = 1.0, keys: int = 100) -> Comparison:
+    """One client of the serial port, with 2 ms more for each round trip between nodes and each sync. Needs Linux and cc."""
+    henge = DelayedHenge("henge", port_offset=SERIAL_PORT_OFFSET)
+    waiting = DelayedRedis("Valkey WAITAOF")
+    systems = [*with_baseline(henge), DelayedRedis("Valkey"), waiting]
+
+    # A GET at henge waits for round trips but no sync, and so shows the delay that its timers really add.
+    [get] = (row for row in COMMANDS if row.name == "GET")
+    workloads = [
+        Workload("SET c1 P1", OneWriter(keys, seconds, waiting)),
+        Workload("GET c1 P1", replace(get.load(keys), seconds=seconds, clients=1, pipeline=1), get.needs(keys)),
+    ]
+    return Comparison(systems, workloads, rounds, ratios=[(henge, other) for other in systems[1:]], waits_for_idle=True)
 
 
 def valkey(rounds: int = 3, requests: int = 100_000, keys: int = 50_000, pipeline: int = 16) -> Comparison:
@@ -221,6 +265,8 @@ def channels(rounds: int = 3, subscribers: int = 100, messages: int = 32_000) ->
 COMPARISONS: list[Callable[..., Comparison]] = [
     commands,
     serial,
+    applications,
+    delayed,
     valkey,
     instructions,
     baseline,

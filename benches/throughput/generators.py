@@ -4,12 +4,15 @@ import csv
 import hashlib
 import json
 import resource
+import socket
 import sys
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cache
 from pathlib import Path
+from statistics import median
 from typing import Literal, Protocol
 
 from peers import load_generator, require
@@ -135,6 +138,35 @@ def children_cpu_seconds() -> float:
     """Counts only processes that have exited, and so none of the servers."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
+
+
+@dataclass
+class OneWriter:
+    """One client at the first node, which waits for the reply to each SET."""
+
+    keys: int
+    seconds: float
+    # At this system, WAITAOF follows each reply. In a pipeline with the SET, it takes hundreds of milliseconds for a lone client.
+    waits_at: System
+
+    def run(self, turn: Turn) -> Sample:
+        latencies: list[float] = []
+        with socket.create_connection(("127.0.0.1", turn.deployment.resp_ports[0])) as server, server.makefile("rb") as replies:
+
+            def call(command: str, first_line: bytes) -> None:
+                server.sendall(f"{command}\r\n".encode())
+                line = replies.readline()
+                require(line.strip() == first_line, f"{turn.system.name} replied {line!r}")
+
+            deadline = time.monotonic() + self.seconds
+            while (began := time.monotonic()) < deadline or not latencies:
+                call(f"SET single:{len(latencies) % self.keys} {VALUE}", b"+OK")
+                if turn.system == self.waits_at:
+                    call("WAITAOF 1 1 0", b"*2")
+                    replies.readline()
+                    replies.readline()
+                latencies.append(time.monotonic() - began)
+        return {Metric.RATE: len(latencies) / sum(latencies), Metric.P50: 1000 * median(latencies)}
 
 
 @dataclass

@@ -24,7 +24,7 @@ def print_metric(metric: Metric, comparison: Comparison, results: Results) -> No
     rows = []
     for name, samples in results.items():
         # Generators differ in what they measure.
-        if all(metric in rounds[0] for rounds in samples.values()):
+        if any(samples.values()) and all(metric in rounds[0] for rounds in samples.values() if rounds):
             cells = [summary(metric, samples[system]) for system in comparison.systems]
             cells += [ratio(samples[numerator], samples[denominator]) for numerator, denominator in ratios]
             rows.append([name, *cells])
@@ -54,6 +54,9 @@ def print_workload_ratios(comparison: Comparison, results: Results) -> None:
 
 
 def summary(metric: Metric, samples: list[Sample]) -> str:
+    if not samples:
+        return "-"
+
     values = [sample[metric] for sample in samples]
     if metric is Metric.ERRORS:
         return f"{sum(values):,.0f}"
@@ -68,13 +71,13 @@ def rates(samples: list[Sample]) -> list[float]:
 
 
 def ratio(numerator: list[Sample], denominator: list[Sample]) -> str:
-    if 0 in rates(denominator):
+    if not numerator or not denominator or 0 in rates(denominator):
         return "-"
     return f"{median(rates(numerator)) / median(rates(denominator)):.2f}"
 
 
 def spread(numerator: list[Sample], denominator: list[Sample]) -> str:
-    if 0 in rates(denominator):
+    if not numerator or not denominator or 0 in rates(denominator):
         return "-"
 
     by_round = [ours / theirs for ours, theirs in zip(rates(numerator), rates(denominator), strict=True)]

@@ -35,6 +35,8 @@ class Workload:
     relative_to: str | None = None
     # All rounds of one phase end before the next phase begins.
     phase: str = ""
+    # The systems at which the workload does not run.
+    omits: Sequence[System] = ()
 
 
 @dataclass
@@ -104,6 +106,9 @@ def run_phase(comparison: Comparison, workloads: list[Workload], deployments: di
     for number in range(1, comparison.rounds + 1):
         for workload in workloads:
             for system in order:
+                if system in workload.omits:
+                    continue
+
                 print(f"round {number} of {comparison.rounds}: {workload.name} at {system.name}", file=sys.stderr)
                 turn = Turn(system, deployments[system], is_first_round=number == 1)
                 if workload.prepare:

@@ -46,6 +46,10 @@ class System(ABC):
     # True if even a load that is meant for the first node goes to all that accept writes.
     spreads_clients: bool = field(default=False, kw_only=True)
 
+    def launcher(self, directory: Path) -> list[str]:
+        """The command under which the servers run, if any."""
+        return []
+
     @abstractmethod
     def start(self, directory: Path, base_port: int, cleanup: ExitStack) -> Deployment:
         """Returns once all nodes replicate. Node i, from 1, listens at `base_port` + i."""
@@ -59,10 +63,6 @@ class Henge(System):
     peers: int = 3
     flags: str = ""
     port_offset: int = RESP_PORT_OFFSET
-
-    def launcher(self, directory: Path) -> list[str]:
-        """The command under which the cluster runs, if any."""
-        return []
 
     def start(self, directory: Path, base_port: int, cleanup: ExitStack) -> Deployment:
         data = directory / "data"
@@ -89,6 +89,10 @@ class PrimaryWithReplicas(System):
     @abstractmethod
     def settings(self) -> dict[str, str]: ...
 
+    def replication_port(self, primary: int, cleanup: ExitStack) -> int:
+        """The port through which the replicas reach the primary."""
+        return primary
+
     def start(self, directory: Path, base_port: int, cleanup: ExitStack) -> Deployment:
         def start_node(port: int) -> int:
             data = directory / str(port)
@@ -97,14 +101,15 @@ class PrimaryWithReplicas(System):
             command = [self.program.find(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(data)]
             for name, value in self.settings().items():
                 command += [f"--{name}", value]
-            return serve(command, data / "log", "Ready to accept connections", cleanup)
+            return serve(self.launcher(data) + command, data / "log", "Ready to accept connections", cleanup)
 
         primary = base_port + 1
         replicas = [primary + 1, primary + 2]
         pids = [start_node(port) for port in (primary, *replicas)]
 
+        source = self.replication_port(primary, cleanup)
         for port in replicas:
-            reply = output_of("redis-cli", "-p", port, "slaveof", "127.0.0.1", primary)
+            reply = output_of("redis-cli", "-p", port, "slaveof", "127.0.0.1", source)
             require(reply == "OK", f"a node of {self.name} refused to replicate: {reply}")
         wait_until(f"the replicas of {self.name}", lambda: all(map(is_replicating, replicas)))
         return Deployment(directory, pids, [primary])

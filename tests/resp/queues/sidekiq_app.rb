@@ -77,4 +77,4 @@ def produce
   Array.new(threads) { |first| Thread.new { stream(first, threads) } }.each(&:join)
 end
 
-(FAULTS || CACHE ? produce : exercise) unless Sidekiq.server?
+(FAULTS || CACHE || FLOOD ? produce : exercise) unless Sidekiq.server?
