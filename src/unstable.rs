@@ -56,6 +56,38 @@ pub fn compared_installs(peer: &crate::peer::Peer) -> u64 {
     peer.store().compared_installs()
 }
 
+/// The parts of consensus that only append rounds use.
+pub mod appends {
+    use crate::consensus::{Batch, Delta, Heads, Proposer, Register};
+    use crate::membership::paxos::Ballot;
+    use bytes::Bytes;
+
+    /// The journal heads that a batch carries forward.
+    pub fn heads(batch: &Batch) -> &[Delta] {
+        &batch.heads.0
+    }
+
+    /// The encoded receipts that a batch carries forward.
+    pub fn receipts(batch: &Batch) -> &Bytes {
+        &batch.receipts
+    }
+
+    /// Proposes a batch with new receipts and heads. A proposer that is still committing repeats its deltas.
+    pub fn propose_with(proposer: &mut Proposer, fencing_token: u64, deltas: Vec<Delta>, receipts: Bytes, heads: Vec<Delta>) {
+        proposer.propose_with(fencing_token, deltas, receipts, Heads(heads));
+    }
+
+    /// Reports that a quorum has synced this many of the chosen batch's first writes.
+    pub fn on_committed_prefix(proposer: &mut Proposer, count: usize) {
+        proposer.on_committed_prefix(count);
+    }
+
+    /// True if the replica has itself voted for the batch of this ballot, and has promised nothing since.
+    pub fn has_just_accepted(register: &Register, ballot: Ballot) -> bool {
+        register.has_just_accepted(ballot)
+    }
+}
+
 /// The rules of a link between two members.
 pub mod link {
     pub use crate::link::*;

@@ -4,12 +4,14 @@
 //! and checks that the real phases and routes preserve data. `rounds` checks that the real registers and proposers order
 //! transactions. `lock` assumes that, and adds expiry and plain writes. `object` does the same for garbage collection.
 //! `tokens` checks the replication of the token table. `ordering` checks that Redis writes under the key lock are linearizable.
+//! `rounds` also covers appends and peeks. `reads` assumes those, and checks that the serial port is linearizable.
 //! Members are named by letters, and sets of them by strings.
 
 mod consensus;
 mod lock;
 mod object;
 mod ordering;
+mod reads;
 mod rounds;
 mod tokens;
 mod transfer;
@@ -49,10 +51,19 @@ pub const MUTANTS: &[(Rule, &str)] = &[
 
 /// All cases, quick and thorough.
 pub fn cases() -> Vec<Case> {
-    [consensus::cases(), transfer::cases(), rounds::cases(), lock::cases(), object::cases(), tokens::cases(), ordering::cases()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        consensus::cases(),
+        transfer::cases(),
+        rounds::cases(),
+        reads::cases(),
+        lock::cases(),
+        object::cases(),
+        tokens::cases(),
+        ordering::cases(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// A model with fixed bounds.

@@ -4,19 +4,31 @@
 //! Requests reach replicas one at a time, in any order, repeatedly or never. Responses count at once, but their proposer may then
 //! pause or give up. Pulls happen as early as they may, when they copy the least. Every read is also judged as a read-only round.
 
+mod appends;
+mod journal_cases;
+mod peeks;
+mod tentative;
+
 use super::{Case, Counts, Failure, Id, Scenario, Set, search};
-use henge::consensus::{Batch, Delta, Proposer, Register, Stage, Votes};
+use appends::{PrefixCommit, head_of};
+use henge::consensus::{Batch, Proposer, Register, Stage, Votes};
 use henge::membership::paxos::{Acceptor, Ballot};
 use henge::membership::{Phase, Route};
 use henge::vclock::Actor;
+use peeks::Peek;
 use stateright::{Model, Property};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tentative::TentativeReply;
 
 /// The phases in which the quorums differ.
 const PHASES: [Phase; 5] = [Phase::Prepare, Phase::DualWrite, Phase::Copy, Phase::Switch, Phase::Release];
 
 pub(super) fn cases() -> Vec<Case> {
+    [transaction_cases(), journal_cases::with_all_rules(), journal_cases::without_one_rule()].into_iter().flatten().collect()
+}
+
+fn transaction_cases() -> Vec<Case> {
     let plan = |prepares, writes| Plan { old: "ABC", target: "ABC", prepares, writes, readers: Set::named("B"), ..Plan::default() };
     let change = |old, target, prepares, writes| Plan { old, target, ..plan(prepares, writes) };
     let (compete, retry, wipe) = (plan("B", "AB"), plan("AB", "A"), plan("B", "A").wipe("C"));
@@ -74,10 +86,43 @@ enum Safeguard {
     RecoveryPull,
     TallyRestart,
     SealingRound,
+    RepeatedDeltas,
+    PrefixQuorum,
+    PrefixRestart,
+    CommitBeforeSettle,
+    CommitBeforeRead,
+    HeadFromBatch,
+    HeadUpdate,
+    HeadWriteBack,
+    RefusalRound,
+    AppendReceipts,
+    ProposerSync,
+    SenderSync,
+    SenderIsVoter,
+    SenderOwnVote,
+    SenderQuorum,
+    CurrentProcess,
+    PeekQuorum,
+    PeekVoters,
+    PeekEpoch,
+    PeekHighestBallot,
+    PeekAtHeads,
+}
+
+/// What the writes of a case change.
+#[derive(Clone, Copy, PartialEq, Default)]
+enum Subject {
+    #[default]
+    Keys,
+    /// A journal whose head is in the registers. Each write takes an append round or an ordinary one.
+    Journal,
+    /// A journal whose head is in no register yet. Only A has learned that batches may have heads.
+    UpgradedJournal,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Plan {
+    subject: Subject,
     old: &'static str,
     target: &'static str,
     /// A member may prepare, or propose a write, once for each occurrence of its letter.
@@ -101,6 +146,12 @@ struct Plan {
     wipeable: Set,
     /// The member that seals the clock gap left by the crash.
     sealer: &'static str,
+    /// The peers that may learn of an epoch late, in addition to the proposers.
+    lagging: Set,
+    /// The writes that are attempts of one transaction, which appends to the empty journal.
+    attempts: Writes,
+    /// Whether one peek may get its first response long before the others.
+    has_slow_peek: bool,
     omitted: Option<Safeguard>,
 }
 
@@ -158,6 +209,9 @@ struct Peer {
     progress: Progress,
     /// The write whose client is waiting, with its original ballot.
     pending: Option<(Ballot, Writes)>,
+    /// True while the proposer collects votes for an append round.
+    is_appending: bool,
+    prefix_commit: Option<PrefixCommit>,
     /// The ballot of its last commit.
     committed: Option<Ballot>,
 }
@@ -192,6 +246,12 @@ struct State {
     may_delay: bool,
     crashable: Set,
     wipeable: Set,
+    tentative_replies: Vec<TentativeReply>,
+    slow_peek: Option<Peek>,
+    /// The entries up to the latest head that a round has returned. Its client fetches them with plain reads.
+    fetchable: Writes,
+    /// True once one of the plan's `attempts` has been refused. Its sender then runs the commands again.
+    is_refused: bool,
     has_fork: bool,
     has_stale_read: bool,
     has_false_success: bool,
@@ -202,6 +262,10 @@ enum Action {
     Prepare(Id),
     Send(Id),
     Deliver { from: Id, to: Id },
+    DeliverUnsynced { from: Id, to: Id },
+    Append(Id),
+    CommitPrefix { from: Id, to: Id },
+    BeginPeek(Id),
     Delay(Id),
     DeliverLate(Id),
     Settle { from: Id, to: Id },
@@ -225,7 +289,23 @@ fn first_unused(letters: &str, id: Id, used: u8) -> Option<u8> {
 impl Peer {
     fn new(id: Id, actor: Actor, epoch: usize) -> Peer {
         let (register, proposer, progress) = (Register::BLANK, Proposer::new(id.member(), actor), Progress::default());
-        Peer { epoch, data: 0, register, synced: None, survey: None, proposer, progress, pending: None, committed: None }
+        Peer {
+            epoch,
+            data: 0,
+            register,
+            synced: None,
+            survey: None,
+            proposer,
+            progress,
+            pending: None,
+            is_appending: false,
+            prefix_commit: None,
+            committed: None,
+        }
+    }
+
+    fn is_voter(&self) -> bool {
+        !self.register.is_recovering()
     }
 
     /// Handles the request of the sender's current stage.
@@ -254,9 +334,10 @@ impl State {
     fn choose(&mut self, ballot: Ballot, batch: &Batch) {
         let chain = batch.fencing_token() as Writes;
         self.has_fork |= chain & !self.chosen != 0 && self.chosen & !chain != 0;
-        self.has_fork |= batch.deltas().iter().any(|delta| delta.key[0] | delta.entry[0] != chain);
+        self.has_fork |= batch.deltas().last().is_some_and(|delta| delta.key[0] | delta.entry[0] != chain);
         let later = self.peers.iter().map(|peer| peer.register.votes()).filter(|votes| votes.accepted_ballot() > Some(ballot));
         self.has_fork |= later.filter_map(Acceptor::value).any(|later| chain & !(later.fencing_token() as Writes) != 0);
+        self.has_fork |= head_of(batch).is_some_and(|head| head != chain);
         self.chosen |= chain;
     }
 
@@ -290,13 +371,17 @@ impl Rounds {
             replica.synced = (!syncs || !self.has(Safeguard::VoteSync)).then_some(on_disk);
         }
         let (response, replica) = (replica.serve(&sender.proposer), state.peers[to.index()].clone());
-        let (is_voter, Peer { proposer, progress, .. }) = (!replica.register.is_recovering(), state.peer(from));
+        if from == to && sender.is_appending && response.is_ok() {
+            self.send_tentative_reply(state, from);
+        }
+        let (is_voter, Peer { proposer, progress, prefix_commit, .. }) = (replica.is_voter(), state.peer(from));
         match (stage, response) {
             (_, Err(promised)) if is_vote || self.has(Safeguard::ReadBallot) => _ = proposer.on_rejected(promised),
             _ if is_vote && may_crash && !syncs => {}
             (Stage::Preparing, _) => proposer.on_promise(to.member(), replica.register.votes(), is_voter, route),
             (Stage::Accepting, _) => proposer.on_accepted(to.member(), proposer.ballot(), is_voter, route),
             (Stage::Committing, _) => {
+                *prefix_commit = None;
                 progress.tally.insert(to.member(), true);
                 if progress.tally.is_quorum(route) || !self.has(Safeguard::CommitQuorum) {
                     self.finish_commit(state, from);
@@ -318,11 +403,14 @@ impl Rounds {
             state.choose(sender.proposer.ballot(), sender.proposer.batch());
             if sender.proposer.batch().deltas().is_empty() {
                 self.finish_commit(state, from);
+            } else if sender.is_appending {
+                self.finish_append(state, from);
             }
         }
     }
 
     fn finish_commit(&self, state: &mut State, at: Id) {
+        state.fetchable |= head_of(state.peers[at.index()].proposer.batch()).unwrap_or(0);
         let peer = state.peer(at);
         let ballot = peer.proposer.ballot();
         peer.committed = self.plan.settles_late.then_some(ballot);
@@ -345,13 +433,7 @@ impl Rounds {
         if gap != 0 {
             self.seal(state, at);
         }
-        if let Some(write) = first_unused(self.plan.writes, at, state.proposed) {
-            state.proposed |= write;
-            let Peer { proposer, pending, .. } = state.peer(at);
-            *pending = Some((proposer.ballot(), write));
-            let delta = Delta { key: vec![write].into(), entry: vec![read].into() };
-            proposer.propose(proposer.batch().fencing_token() | u64::from(write), vec![delta]);
-        }
+        self.evaluate(state, at, read);
     }
 
     fn seal(&self, state: &mut State, at: Id) {
@@ -370,6 +452,10 @@ impl Rounds {
         if remote.proposer.stage() == Stage::Committing && self.has(Safeguard::TallyRestart) {
             remote.progress = Progress::default();
         }
+        if self.has(Safeguard::PrefixRestart) {
+            remote.prefix_commit = None;
+        }
+        self.ignore_earlier_process(state, source, at);
         if remaining.len() > 1 && self.has(Safeguard::FullSurvey) {
             state.peer(at).survey = Some((remaining.without(source), votes));
             return Some(());
@@ -401,6 +487,7 @@ impl Rounds {
                 state.prepared |= first_unused(self.plan.prepares, at, state.prepared)?;
                 let peer = state.peer(at);
                 peer.proposer.prepare(&peer.register);
+                peer.abandon_appends();
                 self.apply(state, Action::Send(at))?;
             }
             Action::Send(at) => {
@@ -411,6 +498,10 @@ impl Rounds {
                 self.deliver(state, at, at, false);
             }
             Action::Deliver { from, to } => self.deliver(state, from, to, true),
+            Action::DeliverUnsynced { from, to } => self.deliver(state, from, to, false),
+            Action::Append(at) => self.append(state, at)?,
+            Action::CommitPrefix { from, to } => state.commit_prefix(from, to)?,
+            Action::BeginPeek(at) => self.begin_slow_peek(state, at),
             Action::Delay(from) => (state.delayed, state.may_delay) = (Some(Arc::new(state.peer(from).proposer.clone())), false),
             Action::DeliverLate(to) => state.delayed.take().and_then(|sender| state.peer(to).serve(&sender).ok())?,
             Action::Settle { from, to } => {
@@ -441,9 +532,9 @@ impl Rounds {
             }
             Action::Advance => {
                 state.epoch += 1;
-                // Only a proposer can do harm by lagging.
-                let proposers = Set::named(self.plan.prepares).or(Set::named(self.plan.writes));
-                self.peers.iter().filter(|id| !proposers.has(*id)).for_each(|id| self.learn(state, id));
+                // In ordinary rounds, only a proposer can do harm by lagging.
+                let lagging = Set::named(self.plan.prepares).or(Set::named(self.plan.writes)).or(self.plan.lagging);
+                self.peers.iter().filter(|id| !lagging.has(*id)).for_each(|id| self.learn(state, id));
             }
             Action::Learn(at) => self.learn(state, at),
         }
@@ -472,13 +563,16 @@ impl Rounds {
         })
     }
 
-    fn invariants() -> [Property<Self>; 5] {
+    fn invariants() -> [Property<Self>; 8] {
         [
             Property::<Self>::always("each batch builds on all that are chosen under lower ballots", |_, state| !state.has_fork),
             Property::<Self>::always("a round reads every write chosen before it began", |_, state| !state.has_stale_read),
             Property::<Self>::always("an acknowledged write is chosen", |_, state| !state.has_false_success),
             Property::<Self>::always("no retried or sealed write is chosen", |_, state| state.chosen & state.discarded == 0),
             Property::<Self>::always("a ballot has one batch", |_, state| state.has_one_batch_per_ballot()),
+            Property::<Self>::always("a transaction runs once, or not at all if it is refused", Rounds::runs_once),
+            Property::<Self>::always("a plain read finds every entry that a round has reported", Rounds::are_entries_fetchable),
+            Property::<Self>::always("a peek covers every entry acknowledged before it began", Rounds::are_peeks_current),
         ]
     }
 }
@@ -501,6 +595,9 @@ impl Model for Rounds {
                 }
             }
         }
+        if self.plan.subject == Subject::Journal {
+            self.record_first_head(&mut state, first);
+        }
         vec![State { may_delay: self.plan.may_delay, crashable: self.plan.crashable, wipeable: self.plan.wipeable, ..state }]
     }
 
@@ -517,6 +614,9 @@ impl Model for Rounds {
                 actions.extend((state.may_delay && stage != Stage::Ready).then_some(Action::Delay(at)));
             } else if stage != Stage::Idle {
                 actions.push(Action::Send(at));
+            }
+            if self.is_journal() {
+                self.journal_actions(state, at, actions);
             }
             if peer.committed.is_some() {
                 let unsettled = self.peers.iter().filter(|to| !state.peers[to.index()].register.unsettled().is_empty());
@@ -538,6 +638,8 @@ impl Model for Rounds {
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
         let mut next = state.clone();
         self.apply(&mut next, action)?;
+        self.learn_from_tentative_replies(&mut next);
+        self.advance_appends(&mut next);
         self.normalize(&mut next);
         (next != *state).then_some(next)
     }
@@ -551,7 +653,7 @@ impl Model for Rounds {
         let coverage = [
             Property::<Self>::sometimes("every write is applied after every fault and phase of the case", |model, state| {
                 (state.crashable, state.wipeable, state.may_delay, state.gap) == (Set::EMPTY, Set::EMPTY, false, 0)
-                    && state.chosen.count_ones() as usize == model.plan.writes.len()
+                    && (state.chosen | model.plan.attempts).count_ones() as usize == model.plan.writes.len()
                     && state.peers.iter().all(|peer| peer.survey.is_none() && peer.epoch + 1 == model.routes.len())
                     && state.peers.iter().any(|peer| peer.data == state.chosen)
             }),
@@ -564,6 +666,6 @@ impl Model for Rounds {
                 state.discarded != 0 || model.plan.is_cold || !model.plan.prepares.contains('A')
             }),
         ];
-        Rounds::invariants().into_iter().chain(coverage).collect()
+        Rounds::invariants().into_iter().chain(coverage).chain(self.journal_coverage()).collect()
     }
 }
