@@ -23,6 +23,7 @@ mod hashes;
 mod hot_keys;
 mod info;
 mod journal_damage;
+mod journal_tail;
 mod json;
 #[cfg(target_os = "linux")]
 mod large_reads;
@@ -51,6 +52,7 @@ mod samples;
 mod scores;
 mod scripts;
 mod sentinel;
+mod sentinel_serial;
 mod serial;
 #[cfg(target_os = "linux")]
 mod serial_budget;

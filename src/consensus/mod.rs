@@ -14,6 +14,8 @@ mod quorum;
 #[cfg(feature = "server")]
 pub(crate) mod receipts;
 mod register;
+#[cfg(feature = "server")]
+mod tail;
 pub(crate) mod ticket;
 
 pub(crate) use heads::Heads;

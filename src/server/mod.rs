@@ -56,7 +56,7 @@ mod task;
 mod workers;
 
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
-pub(crate) use access::{AuthenticationError, Principal, S3Credentials};
+pub(crate) use access::{AuthenticationError, Identity, Principal, S3Credentials};
 pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
 pub(crate) use browser::Browser;
