@@ -78,10 +78,12 @@ pub enum ConsensusMessage {
 /// A reply that holds if the batch of `ballot` is chosen. Its proposer is a voter, and has synced its own vote for that batch.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TentativeReply {
-    pub(crate) partition: u16,
+    /// The journal's partition.
+    pub partition: u16,
     /// The ring epoch in which the proposer and the recipient form a quorum.
     pub(crate) epoch: u64,
-    pub(crate) ballot: Ballot,
+    /// The ballot under which the proposer has accepted the batch.
+    pub ballot: Ballot,
     pub(crate) id: OperationId,
     pub(crate) outcome: TransactionOutcome,
 }

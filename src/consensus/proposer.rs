@@ -143,6 +143,7 @@ impl Proposer {
     /// registers, and so repeats its deltas.
     pub(crate) fn propose_with(&mut self, fencing_token: u64, mut deltas: Vec<Delta>, receipts: Bytes, heads: Heads) {
         if self.stage == Stage::Committing {
+            mutant!(DeltasUnrepeated, self.batch.deltas.clear());
             deltas.splice(..0, std::mem::take(&mut self.batch.deltas));
             self.on_committed();
         }

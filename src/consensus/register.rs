@@ -118,6 +118,7 @@ impl Batch {
 
     pub(super) fn settle(&mut self) {
         self.deltas = Vec::new();
+        mutant!(SettleDropsHeads, self.heads = Heads::default());
         mutant!(SettleDropsReceipts, self.receipts.clear());
     }
 }

@@ -69,9 +69,15 @@ fn takes_batch(cluster: &Cluster, replica: &mut Replica, id: PartitionId, ballot
 /// final reply decides.
 pub(super) fn learn(cx: &mut Cx<'_>, store: &mut Store, TentativeReply { partition, epoch, ballot, id, outcome }: TentativeReply) {
     let partition = PartitionId(partition);
-    let counts = cx.cluster.epoch() == Some(epoch) && cx.cluster.is_holder(partition) && is_voter(store, partition);
-    if counts && store.register(partition).has_just_accepted(ballot) {
-        respond(cx, store, partition, cx.cluster.me(), ConsensusMessage::Forwarded { id, reply: Ok(outcome) });
+    let mut counts = cx.cluster.epoch() == Some(epoch) && cx.cluster.is_holder(partition) && is_voter(store, partition);
+    mutant!(NonVoterLearns, counts = true);
+    let mut has_voted = store.register(partition).has_just_accepted(ballot);
+    mutant!(SenderLearnsWithoutVote, has_voted = true);
+
+    if counts && has_voted {
+        let reply = ConsensusMessage::Forwarded { id, reply: Ok(outcome) };
+        mutant!(SenderLearnsUnsynced, cx.send_consensus([cx.cluster.me()], reply.clone()));
+        respond(cx, store, partition, cx.cluster.me(), reply);
     }
 }
 

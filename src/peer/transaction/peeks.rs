@@ -5,6 +5,7 @@
 
 use super::acceptor::is_voter;
 use super::in_flight::InFlight;
+use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, PROTOCOL_APPENDS, PeekRequest, PeekResponse, Votes};
 use crate::membership::paxos::Ballot;
 use crate::message::{Found, KeyResult, OperationId, Recipients, TransactionOutcome, Value};
@@ -46,7 +47,9 @@ impl Peeks {
     pub fn start(&mut self, cx: &mut Cx<'_>, partition: PartitionId, call: PendingCall) -> Option<PendingCall> {
         let cluster = cx.cluster;
         let config = cluster.topology().map(|topology| topology.config());
-        let Some(config) = config.filter(|config| config.protocol >= PROTOCOL_APPENDS) else { return Some(call) };
+        let mut protocol_min = PROTOCOL_APPENDS;
+        mutant!(PeeksUngated, protocol_min = 0);
+        let Some(config) = config.filter(|config| config.protocol >= protocol_min) else { return Some(call) };
 
         let outstanding =
             Recipients::from_iter(cluster.owners_of(partition).iter().copied().filter(|owner| cluster.is_live(*owner)));
@@ -75,12 +78,17 @@ impl Peeks {
         let peek = self.running.get_mut(&id).filter(|peek| cx.now.monotonic_ms < peek.deadline_ms)?;
         peek.outstanding.retain(|owner| *owner != from);
         peek.votes.insert(from, is_voter);
-        if is_voter && ballot > peek.ballot {
+        mutant!(PeekCountsNonVoter, peek.votes.insert(from, true));
+
+        let mut is_highest = ballot > peek.ballot;
+        mutant!(PeekTakesFirstHead, is_highest = peek.ballot.is_none());
+        if is_voter && is_highest {
             peek.ballot = ballot;
             peek.head = head;
         }
 
-        let has_quorum = peek.votes.is_read_quorum(cx.cluster.route(peek.partition));
+        let mut has_quorum = peek.votes.is_read_quorum(cx.cluster.route(peek.partition));
+        mutant!(PeekWithoutMajority, has_quorum = true);
         if !has_quorum && !peek.outstanding.is_empty() {
             return None;
         }

@@ -4,6 +4,7 @@
 //! plain writes, and its plain reads follow an ordinary round. The commit of an append leaves with the next accept, and shares its sync.
 
 use super::{Barrier, Flow, RoundKind, Rounds};
+use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, Heads, PROTOCOL_APPENDS, Stage, TentativeReply, Votes};
 use crate::coordinator::{MergedKey, MergedKeys};
 use crate::message::Acks;
@@ -29,14 +30,25 @@ impl Rounds {
     pub(super) fn drive_chosen(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         if self.is_appending() {
             self.decide(cx, replica, in_flight, Some(true), &Acks::new());
+            mutant!(SettledBeforeCommit, self.unsettled = Some((self.proposer.ballot(), 0)));
             self.commit_due_ms = cx.now.monotonic_ms + COMMIT_DELAY_MS;
         }
         self.forget_committed(cx.cluster);
 
-        if self.undecided.is_none() && self.batch_bytes() <= REPEATED_BYTES_MAX {
+        let mut may_repeat = self.batch_bytes() <= REPEATED_BYTES_MAX;
+        mutant!(RepeatsUnbounded, may_repeat = true);
+        if self.undecided.is_none() && may_repeat {
             if self.try_append(cx, replica, in_flight) {
                 return Continue(());
             }
+            mutant!(
+                ReadBeforeCommit,
+                if self.has_work() {
+                    self.commit = None;
+                    self.proposer.on_committed();
+                    return Continue(());
+                }
+            );
             if !self.has_work() && cx.now.monotonic_ms < self.commit_due_ms {
                 return Break(Some(self.commit_due_ms));
             }
@@ -46,6 +58,7 @@ impl Rounds {
 
     /// Evaluates the waiting calls without a read, if all are appends that will succeed. Returns false if they need an ordinary round.
     pub(super) fn try_append(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> bool {
+        mutant!(AppendIgnoresRoom, self.has_room = true);
         if !self.has_room || self.read.is_some() || self.barrier != Barrier::None {
             return false;
         }
@@ -78,7 +91,8 @@ impl Rounds {
         for transaction in self.calls.unproposed() {
             let append = transaction.as_append()?;
             let mut head = heads.get(append.head_key)?;
-            let is_at_head = head.live().first().is_some_and(|version| version.value == append.base);
+            let mut is_at_head = head.live().first().is_some_and(|version| version.value == append.base);
+            mutant!(RefusalSkipsRead, is_at_head = true);
             let has_rival = keys.iter().any(|(key, _)| key == append.head_key);
 
             // After the loss of a majority, an entry can exist beyond the head.
@@ -96,8 +110,10 @@ impl Rounds {
     /// The heads of the next batch, given the keys after its evaluation. A round that only reads a head records it too.
     pub(super) fn next_heads(&self, cluster: &Cluster, keys: &MergedKeys) -> Heads {
         let mut heads = self.proposer.batch().heads.clone();
+        let mut is_upgraded = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_APPENDS);
+        mutant!(HeadsUngated, is_upgraded = true);
         // Another proposer may have learned of the upgrade sooner.
-        if heads.is_empty() && cluster.topology().is_none_or(|topology| topology.config().protocol < PROTOCOL_APPENDS) {
+        if heads.is_empty() && !is_upgraded {
             return heads;
         }
 
@@ -114,6 +130,7 @@ impl Rounds {
 
     /// Sends their replies to the senders whose own vote will complete a quorum, once this peer's vote is synced.
     pub(super) fn send_tentative_replies(&self, cx: &mut Cx<'_>, store: &mut Store) {
+        mutant!(SenderAwaitsProposer, return);
         if !self.is_appending() || !is_voter(store, self.partition) {
             return;
         }
@@ -121,9 +138,12 @@ impl Rounds {
         let Some(epoch) = cluster.epoch() else { return };
 
         for (sender, id, outcome) in self.calls.forwarded_outcomes() {
-            if Votes::from_iter([cluster.me(), sender]).is_quorum(cluster.route(self.partition)) {
+            let mut is_quorum = Votes::from_iter([cluster.me(), sender]).is_quorum(cluster.route(self.partition));
+            mutant!(TentativeWithoutQuorum, is_quorum = true);
+            if is_quorum {
                 let ballot = self.proposer.ballot();
                 let reply = TentativeReply { partition: self.partition.0, epoch, ballot, id, outcome: outcome.clone() };
+                mutant!(TentativeUnsynced, cx.send_consensus([sender], ConsensusMessage::Tentative(reply.clone())));
                 respond(cx, store, self.partition, sender, ConsensusMessage::Tentative(reply));
             }
         }
@@ -140,7 +160,9 @@ impl Rounds {
     fn forget_committed(&mut self, cluster: &Cluster) {
         let deltas = self.proposer.batch().deltas().len();
         let route = cluster.route(self.partition);
-        if let Some(commit) = self.commit.take_if(|commit| commit.len() < deltas && commit.result(route).is_some()) {
+        let mut has_ended = self.commit.as_ref().is_some_and(|commit| commit.result(route).is_some());
+        mutant!(DeltasRepeatedOnce, has_ended = true);
+        if has_ended && let Some(commit) = self.commit.take_if(|commit| commit.len() < deltas) {
             self.proposer.on_committed_prefix(commit.len());
         }
     }

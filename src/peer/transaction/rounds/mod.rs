@@ -15,6 +15,7 @@ use crate::coordinator::{Changes, Environment, Evaluator, MergedKeys};
 use crate::limits::{RECEIPT_BYTES_MAX, RESEND_BYTES_MAX};
 use crate::membership::Phase;
 use crate::membership::paxos::Ballot;
+use crate::message::journal_key::is_journal_head;
 use crate::message::writes::MergeResult;
 use crate::message::{Acks, Applied, Attempt, Lsn, OperationId};
 use crate::peer::CHECK_MS;
@@ -454,8 +455,16 @@ impl Rounds {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.calls.end_abandoned(cx, in_flight);
             self.has_room |= read.asks_for_room();
+            mutant!(AnyReadFindsRoom, self.has_room = true);
             let keys = read.into_keys(cx.cluster, replica.store());
-            self.evaluate(cx, replica, in_flight, keys, time, RoundKind::Ordinary);
+            let mut kind = RoundKind::Ordinary;
+            mutant!(
+                FirstAppendUncommitted,
+                if keys.iter().any(|(key, merged)| is_journal_head(key) && merged.entry.live().is_empty()) {
+                    kind = RoundKind::Append;
+                }
+            );
+            self.evaluate(cx, replica, in_flight, keys, time, kind);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
             self.calls.fail_read(cx, in_flight, reason);
             self.read = None;
@@ -508,7 +517,13 @@ impl Rounds {
         };
         let mut evaluator = Evaluator::new(env, keys, self.proposer.batch().fencing_token());
         let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
-        let heads = self.next_heads(cx.cluster, evaluator.keys());
+        let mut heads = self.next_heads(cx.cluster, evaluator.keys());
+        mutant!(
+            OrdinaryRoundKeepsHeads,
+            if kind == RoundKind::Ordinary && !self.proposer.batch().heads.is_empty() {
+                heads = self.proposer.batch().heads.clone();
+            }
+        );
         let (Changes { deltas, results, dots, .. }, fencing_token) = evaluator.finish();
 
         for call in refused {
@@ -549,6 +564,7 @@ impl Rounds {
             Some(sent) if cx.now.monotonic_ms < sent.due_ms => return Break(Some(sent.due_ms)),
             Some(sent) => {
                 self.has_room = false;
+                mutant!(ResendKeepsRoom, self.has_room = true);
                 (2 * sent.interval_ms).min(RESEND_MS_MAX)
             }
             // A large batch is more likely queued than lost, and each copy lengthens that queue.

@@ -188,6 +188,7 @@ impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
 
         let start = builder.workspace.borrow().savepoint();
         let (response, _) = builder.attempt(read);
+        mutant!(ReadExpiresLocally, builder.undo(start));
         if !builder.workspace.borrow().effects().is_empty() {
             builder.undo(start);
             return None;

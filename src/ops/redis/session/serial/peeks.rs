@@ -3,6 +3,7 @@
 //! A peek returns a head at or after every acknowledged entry. So the copy is current for those reads once it has had that head.
 
 use super::request::Request;
+use crate::broken::mutant;
 use crate::message::RequestError;
 use crate::ops::journal::Journal;
 use crate::ops::redis::backend::RedisBackend;
@@ -53,7 +54,10 @@ pub(super) enum PeekState<'a> {
 impl<'a> Peeks<'a> {
     /// A peek that has not left yet. An earlier one could miss a write that has been acknowledged since.
     pub fn unsent(&mut self) -> &mut Peek<'a> {
-        if !self.all.back().is_some_and(|peek| matches!(peek.state, PeekState::Unsent)) {
+        let last = self.all.back().map(|peek| &peek.state);
+        let mut may_join = matches!(last, Some(PeekState::Unsent));
+        mutant!(ReadJoinsSentPeek, may_join |= matches!(last, Some(PeekState::InFlight { .. })));
+        if !may_join {
             self.all.push_back(Peek { reads: Vec::new(), is_awaited: false, state: PeekState::Unsent });
         }
         self.all.back_mut().expect("there is a last peek")
@@ -91,6 +95,14 @@ impl<'a> Peeks<'a> {
             let PeekState::InFlight { answer, held } = state else { continue };
             let Poll::Ready(result) = answer.poll_unpin(context) else { continue };
 
+            mutant!(
+                PeekComparesPositions,
+                if let Ok(head) = &result
+                    && held.iter().any(|own| own.position >= head.position)
+                {
+                    held.push(*head);
+                }
+            );
             // Positions would not do: after the loss of a majority, the journal can go back and take another course.
             *state = match result {
                 Ok(head) if held.contains(&head) => PeekState::Reached,

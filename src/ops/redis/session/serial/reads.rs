@@ -7,6 +7,7 @@ use super::batch::Reader;
 use super::peeks::PeekState;
 use super::request::{Request, Senders};
 use super::sequencer::Sequencer;
+use crate::broken::mutant;
 use crate::message::RequestError;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
@@ -36,8 +37,11 @@ impl<'a> OwnAppend<'a> {
 
     /// True if the read must wait for the outcome. Another peer may already have shown the new value.
     fn affects(&self, read: &Request) -> bool {
+        mutant!(ReadPassesOwnAppend, return false);
+        mutant!(ReadAwaitsAnyAppend, return true);
         let changed = self.changed.get_or_init(|| {
-            let flushes = self.effects.iter().any(|effect| matches!(effect, Effect::Flush));
+            let mut flushes = self.effects.iter().any(|effect| matches!(effect, Effect::Flush));
+            mutant!(ReadPassesOwnFlush, flushes = false);
             if flushes { None } else { Some(self.effects.iter().flat_map(Effect::keys).map(|name| &name[..]).collect()) }
         });
         changed.as_ref().is_none_or(|changed| read.program.key_names().any(|name| changed.contains(name)))
@@ -53,10 +57,15 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let others = requests.iter().filter(|request| !request.is_keyed_read);
         let in_rounds = Senders::from_iter(self.queue.iter().chain(&self.deferred).chain(others));
-        self.defer_reads_of(&in_rounds);
+        let none = Senders::default();
+        let mut overtaking = &in_rounds;
+        mutant!(WritePassesRead, overtaking = &none);
+        self.defer_reads_of(overtaking);
 
         for request in requests {
-            if in_rounds.contains(&request) {
+            let mut needs_round = in_rounds.contains(&request);
+            mutant!(ReadPassesWrite, needs_round = !request.is_keyed_read);
+            if needs_round {
                 self.deferred.push(request);
             } else {
                 self.peeks.unsent().reads.push(request);
@@ -107,6 +116,12 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let mut needing_round = Senders::default();
 
         for peek in &mut peeks {
+            mutant!(
+                RivalTakenForOwnAppend,
+                if let PeekState::Unreached { head, .. } = &mut peek.state {
+                    *head = append.and_then(|append| append.head).filter(|own| own.position == head.position).unwrap_or(*head);
+                }
+            );
             let uncertain = match &peek.state {
                 PeekState::Reached => None,
                 PeekState::Unreached { head, .. } if append.is_some_and(|append| append.head == Some(*head)) => append,
@@ -118,6 +133,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             };
 
             for read in std::mem::take(&mut peek.reads) {
+                mutant!(ReadPassesRead, waiting = Senders::default());
                 if !waiting.contains(&read) && !uncertain.is_some_and(|append| append.affects(&read)) {
                     if let Some(result) = reader.get_or_insert_with(|| Reader::new(self, time)).run(&read) {
                         self.shared.listener.reads.record(result.lookups);

@@ -53,6 +53,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             is_current = true;
         }
 
+        mutant!(ContentionForgotten, self.contended_until = Duration::ZERO);
+        mutant!(UncontendedRoundLocks, self.contended_until = Duration::MAX);
         let mut discarded_bytes = 0;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
@@ -60,6 +62,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             if attempt > 0 || (self.runtime().monotonic() < self.contended_until && self.may_write()) {
                 let position = self.copy.position();
                 lock = Some(self.await_beside_reads(self.lock_head(), None).await);
+                mutant!(LoserRunsUnlocked, drop(lock.take()));
                 self.is_behind |= attempt > 0;
                 self.read_mail();
                 is_current = false;
@@ -242,6 +245,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         // The proposer takes the shared lock without a round trip. It lets a peer that has lost a race have its turn.
         let append = backend.on_behalf_of(writers, async {
+            mutant!(AppendSkipsSharedLock, return backend.transact(transaction).await);
             if has_lock {
                 backend.transact(transaction).await
             } else {
@@ -269,6 +273,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             *lock = Some(self.await_beside_reads(self.lock_head(), Some(&own)).await);
         }
 
+        mutant!(LongRecordUnlocked, *lock = None);
         let append = journal.backend.on_behalf_of(writers, journal.append(self.copy.head, fragments));
         self.await_beside_reads(append, Some(&own)).await
     }

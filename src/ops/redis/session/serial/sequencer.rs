@@ -263,6 +263,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     fn upkeep_delay(&self) -> Duration {
+        mutant!(IdlePeerRunsUpkeep, return Duration::ZERO);
         if self.own_position == self.copy.position() { Duration::ZERO } else { UPKEEP_DELAY }
     }
 
