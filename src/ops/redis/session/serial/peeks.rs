@@ -67,6 +67,10 @@ impl<'a> Peeks<'a> {
         self.all.iter().any(|peek| !peek.reads.is_empty())
     }
 
+    pub fn has_failed(&self) -> bool {
+        self.all.iter().any(|peek| matches!(peek.state, PeekState::Failed(_)))
+    }
+
     /// Takes the reads that match, oldest first.
     pub fn take_reads(&mut self, matches: impl Fn(&Request) -> bool) -> Vec<Request> {
         let mut taken = Vec::new();

@@ -105,6 +105,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         if self.is_behind {
             self.cancel_peeks();
         }
+        // An outage may end with the loss of a majority. Only a round then shows whether the keys are ahead of the registers.
+        self.is_behind |= self.peeks.has_failed();
         self.peeks.prune();
         self.peeks.send(self.journal, self.copy.head);
     }
