@@ -3,7 +3,8 @@
 use super::file_disk::FileDisk;
 use super::metrics::histogram;
 use crate::limits::{DISK_QUEUE_DEPTH, DISK_THREADS, MAINTENANCE_THREADS};
-use crate::storage::{DiskDone, DiskJob, OpenFiles, begin_read, execute, try_read_inline};
+use crate::storage::{DiskDone, DiskJob, OpenFiles, begin_read, execute, execute_read, try_read_inline};
+use bytes::BytesMut;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::VecDeque;
 use std::io;
@@ -41,12 +42,22 @@ struct Queue {
 
 #[derive(Default)]
 struct QueueState {
-    jobs: VecDeque<DiskJob>,
+    jobs: VecDeque<QueuedJob>,
     /// Number of threads waiting for a job.
     idle: usize,
     /// Whether the producer has been dropped.
     is_closed: bool,
 }
+
+struct QueuedJob {
+    job: DiskJob,
+    /// The buffer of a read, which the submitting thread allocates. The allocator keeps pages of each size class for each thread,
+    /// so buffers from all workers would leave tens of megabytes resident after they are freed.
+    buffer: BytesMut,
+}
+
+/// The allocator gives a larger buffer its own pages, which any thread can free (bytes).
+const POOLED_BUFFER_BYTES_MAX: usize = 512 << 10;
 
 /// Exponential backoff for inline page cache reads. A miss costs as much as a read, because the kernel starts the I/O.
 #[derive(Default)]
@@ -150,8 +161,11 @@ impl DiskThreads {
 impl Pool {
     /// Returns false if no worker thread is left.
     fn submit(&self, job: DiskJob) -> bool {
+        let read_bytes = if let DiskJob::Read(read) = &job { read.location.bytes_max() } else { 0 };
+        let buffer = if read_bytes <= POOLED_BUFFER_BYTES_MAX { BytesMut::with_capacity(read_bytes) } else { BytesMut::new() };
+
         let mut state = self.0.lock();
-        state.jobs.push_back(job);
+        state.jobs.push_back(QueuedJob { job, buffer });
         if state.idle > 0 {
             self.0.available.notify_one();
         }
@@ -172,7 +186,7 @@ impl Queue {
     }
 
     /// Waits for jobs and takes up to `batch_max`; `None` once the queue is closed and empty.
-    fn next_batch(&self, batch_max: usize) -> Option<Vec<DiskJob>> {
+    fn next_batch(&self, batch_max: usize) -> Option<Vec<QueuedJob>> {
         let mut state = self.lock();
         while state.jobs.is_empty() && !state.is_closed {
             state.idle += 1;
@@ -237,16 +251,19 @@ fn spawn_worker(
         let mut files = OpenFiles::default();
         while let Some(batch) = jobs.next_batch(batch_max) {
             if batch.len() > 1 {
-                for job in &batch {
+                for QueuedJob { job, .. } in &batch {
                     if let DiskJob::Read(read) = job {
                         begin_read(&*disk, &mut files, read);
                     }
                 }
             }
 
-            for job in batch {
+            for QueuedJob { job, buffer } in batch {
                 let started = Instant::now();
-                let result = execute(&*disk, &mut files, job);
+                let result = match job {
+                    DiskJob::Read(read) => execute_read(&*disk, &mut files, &read, buffer),
+                    other => execute(&*disk, &mut files, other),
+                };
                 latency.observe(started.elapsed());
                 if done.send(result).is_err() {
                     return;

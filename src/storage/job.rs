@@ -12,6 +12,7 @@ use crate::storage::maintenance::compaction::{
 use crate::storage::maintenance::scrub::{FileScrubbed, ScrubFile, scrub_file};
 use crate::storage::maintenance::unload::{LoadPartition, PartitionLoaded, load};
 use crate::storage::meta::identity::{Identity, store_identity};
+use bytes::BytesMut;
 
 /// An I/O request from the core. A job may run concurrently with any other unless its variant states otherwise.
 #[derive(Clone, PartialEq, Debug)]
@@ -85,10 +86,7 @@ pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> Dis
         DiskJob::Prepare(prepare) => {
             DiskDone::Prepared(SegmentPrepared { id: prepare.segment.id, result: prepare_segment(disk, &prepare) })
         }
-        DiskJob::Read(read) => {
-            let result = read_record(disk, files, &read, D::read_at);
-            DiskDone::Read(RecordRead { ticket: read.ticket, location: read.location, result })
-        }
+        DiskJob::Read(read) => execute_read(disk, files, &read, BytesMut::new()),
         DiskJob::Survey(job) => DiskDone::Surveyed(SegmentScanned { segment: job.segment.id, result: scan_segment(disk, &job) }),
         DiskJob::Scrub(job) => DiskDone::Scrubbed(scrub_file(disk, files, &job)),
         DiskJob::StoreIdentity(identity) => DiskDone::IdentityStored(store_identity(disk, identity)),
@@ -102,13 +100,19 @@ pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> Dis
     }
 }
 
+/// Like [`execute`] for a read, with a buffer from the caller. The buffer grows if it is too small.
+pub(crate) fn execute_read<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord, buffer: BytesMut) -> DiskDone {
+    let result = read_record(disk, files, read, buffer, D::read_at);
+    DiskDone::Read(RecordRead { ticket: read.ticket, location: read.location, result })
+}
+
 /// Reads a small record from the page cache without blocking, which is faster than a thread handoff. Returns `None` if the record
 /// is large or not cached, or on any error; [`execute`] reports the error.
 pub fn try_read_inline<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) -> Option<DiskDone> {
     if read.location.bytes_max() > INLINE_READ_BYTES_MAX {
         return None;
     }
-    let bytes = read_record(disk, files, read, D::read_in_memory).ok()?;
+    let bytes = read_record(disk, files, read, BytesMut::new(), D::read_in_memory).ok()?;
     Some(DiskDone::Read(RecordRead { ticket: read.ticket, location: read.location, result: Ok(bytes) }))
 }
 

@@ -50,6 +50,7 @@ pub use index::expiry::{Expiry, has_expired};
 pub(crate) use index::walk::KeyWalk;
 pub use index::watches::LateArrivals;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
+pub(crate) use job::execute_read;
 pub use job::{DiskDone, DiskJob, execute, try_read_inline};
 pub use log::corrupt_range::{CorruptRange, ScanSegment, SegmentFindings, SegmentScanCursor, SegmentScanned};
 pub use log::error::{LogCorruption, RecoveryError};

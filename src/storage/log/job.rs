@@ -221,6 +221,7 @@ pub(in crate::storage) fn read_record<D: Disk>(
     disk: &D,
     files: &mut OpenFiles<D>,
     read: &ReadRecord,
+    mut bytes: BytesMut,
     read_at: impl Fn(&D, &D::File, u64, &mut [u8]) -> Result<usize, DiskError>,
 ) -> Result<Bytes, ReadError> {
     let offset = read.location.byte();
@@ -233,7 +234,7 @@ pub(in crate::storage) fn read_record<D: Disk>(
     let available = read.segment.size.saturating_sub(offset);
     let count = usize::try_from(available).unwrap_or(usize::MAX).min(read.location.bytes_max());
     let file = files.get(disk, read.segment.id).map_err(missing)?;
-    let mut bytes = BytesMut::zeroed(count);
+    bytes.resize(count, 0);
     let found = read_at(disk, file, offset, &mut bytes)?;
     bytes.truncate(found);
 

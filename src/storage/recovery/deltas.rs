@@ -16,7 +16,7 @@ use crate::storage::log::segment::{SegmentInfo, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, Interval, pack, unpack};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
 /// The sum of consecutive deltas of one key.
@@ -116,7 +116,7 @@ fn read_base<D: Disk>(
 ) -> Result<Entry, RecoveryError> {
     let lost = |reason: &str| lost_base(key, format!("{} at byte {}", segment_path(location.segment), location.byte()), reason);
     let segment = *segments.iter().find(|segment| segment.id == location.segment).ok_or_else(|| lost("the file is missing"))?;
-    let bytes = match read_record(disk, files, &ReadRecord { ticket: 0, location, segment }, D::read_at) {
+    let bytes = match read_record(disk, files, &ReadRecord { ticket: 0, location, segment }, BytesMut::new(), D::read_at) {
         Ok(bytes) => bytes,
         Err(ReadError::Disk(error)) => return Err(error.into()),
         Err(ReadError::Damaged { found, .. }) => return Err(lost(&found)),
