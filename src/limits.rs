@@ -286,6 +286,10 @@ pub const INPUTS_PER_BATCH_MAX: usize = 64;
 pub const SMALL_BATCH_INPUTS: usize = 16;
 /// Maximum bytes per socket read, for fairness between connections.
 pub const SOCKET_READ_BYTES_MAX: usize = 128 << 10;
+
+/// An argument of a Redis command with at least this many bytes nearly fills its buffer, so a database can keep it without a copy.
+#[cfg(feature = "server")]
+pub(crate) const OWN_BUFFER_BYTES_MIN: usize = 4 << 20;
 /// Maximum body of a membership frame (bytes). The largest is a report that lists `MEMBERS_MAX` members five times.
 pub const MEMBERSHIP_BODY_BYTES_MAX: usize = 4 << 20;
 /// Maximum client frame size (bytes): the largest value, context and key, plus overhead.

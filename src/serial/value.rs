@@ -5,7 +5,7 @@ use super::hold::{End, Popped};
 use super::members::Members;
 use super::sorted_set::SortedSet;
 use super::stream::Stream;
-use crate::limits::RESP_COMMAND_BYTES_MAX;
+use crate::limits::{OWN_BUFFER_BYTES_MIN, RESP_COMMAND_BYTES_MAX};
 use crate::sequence::Sequence;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
@@ -130,6 +130,7 @@ impl Value {
     /// `stored` gives the bytes to keep for each string of the change.
     pub(super) fn apply(&mut self, change: &KeyChange, stored: fn(&Bytes) -> Bytes) -> Result<(), Mismatch> {
         match (self, change) {
+            (value, KeyChange::Put(bytes)) if bytes.len() >= OWN_BUFFER_BYTES_MIN => *value = Value::String(bytes.clone()),
             (value, KeyChange::Put(bytes)) => *value = Value::String(stored(bytes)),
             (Value::String(string), KeyChange::Patch { offset, bytes }) => patch(string, *offset, bytes)?,
             (Value::Hash(hash), KeyChange::SetFields(fields)) => {

@@ -1,7 +1,7 @@
 //! Incremental parser for RESP commands: arrays of bulk strings, and inline commands.
 //!
-//! Declared lengths are untrusted: they are checked against the limits immediately and never drive an allocation. Parsing resumes
-//! where it stopped, however the input is fragmented.
+//! Declared lengths are untrusted: they are checked against the limits immediately and never drive an allocation on their own.
+//! Parsing resumes where it stopped, however the input is fragmented.
 
 use super::inline;
 use crate::limits;
@@ -127,6 +127,11 @@ impl Framing {
     /// True in the middle of an oversized command.
     pub(super) fn is_discarding(&self) -> bool {
         self.exceeded.is_some()
+    }
+
+    /// The place in the input of the argument that is arriving, unless its command is being skipped.
+    pub(super) fn pending_arg(&self) -> Option<Range<usize>> {
+        if self.is_discarding() { None } else { Some(self.offset..self.offset + self.arg?) }
     }
 
     /// Drops the parsed part of the current command, or returns `error` if it does not concern a limit.

@@ -2,9 +2,10 @@
 
 use super::buffer::{CHUNK_BYTES, ChunkedBuffer};
 use super::framing::{Bounds, Frame, Framing, FramingError};
+use crate::limits::{OWN_BUFFER_BYTES_MIN, SOCKET_READ_BYTES_MAX};
 use crate::server::{READ_BYTES_MIN, next_read_bytes};
 use crate::transport::Reader;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -50,7 +51,7 @@ impl Input {
     /// Reads from the socket after [`Self::next_frame`] has returned `None`, without waiting. True if bytes arrived.
     pub(super) async fn read(&mut self, stream: &mut Reader) -> io::Result<bool> {
         let wanted = self.read_bytes.max(READ_BYTES_MIN);
-        self.inbox.reserve(wanted);
+        self.reserve(wanted);
         let capacity = self.inbox.capacity() - self.inbox.len();
         // Unlike `try_read_buf`, this takes a short read to have emptied the socket, which saves a system call for each pipeline.
         let polled = poll_fn(|context| Poll::Ready(poll_read_buf(Pin::new(&mut *stream), context, &mut self.inbox))).await;
@@ -59,6 +60,20 @@ impl Input {
             self.read_bytes = next_read_bytes(wanted, read, capacity);
         }
         self.after_read(result)
+    }
+
+    /// Makes room in the inbox. It doubles until a quarter of a large argument has arrived, and then takes that argument's size.
+    fn reserve(&mut self, bytes: usize) {
+        if self.inbox.capacity() - self.inbox.len() < bytes
+            && let Some(arg) = self.framing.pending_arg()
+            && arg.len() >= OWN_BUFFER_BYTES_MIN
+            && self.inbox.len() >= arg.end / 4
+        {
+            // The rest of the command and the last read must not make it double again.
+            let received = std::mem::replace(&mut self.inbox, BytesMut::with_capacity(arg.end + 2 * SOCKET_READ_BYTES_MAX));
+            self.inbox.extend_from_slice(&received);
+        }
+        self.inbox.reserve(bytes);
     }
 
     /// Reads from the socket into the backlog. True if bytes arrived.
@@ -84,20 +99,35 @@ impl Input {
     /// The next frame; `None` if it needs more bytes from the socket.
     pub(super) fn next_frame(&mut self, bounds: Bounds) -> Result<Option<Frame>, FramingError> {
         loop {
-            if let Some(frame) = self.framing.next_frame(&mut self.inbox, bounds)? {
+            if let Some(mut frame) = self.framing.next_frame(&mut self.inbox, bounds)? {
                 if !matches!(frame, Frame::Command(_, ..=RETAINED_BYTES_MAX)) {
+                    if let Frame::Command(args, bytes) = &mut frame {
+                        separate_large_args(args, *bytes + self.inbox.capacity());
+                    }
                     self.inbox = BytesMut::from(&self.inbox[..]);
                     self.framing = Framing::default();
                 }
                 return Ok(Some(frame));
             }
 
-            let chunk = self.backlog.front();
-            if chunk.is_empty() {
+            let chunk_bytes = self.backlog.front().len();
+            if chunk_bytes == 0 {
                 return Ok(None);
             }
-            self.inbox.extend_from_slice(chunk);
-            self.backlog.consume(chunk.len());
+            self.reserve(chunk_bytes);
+            self.inbox.extend_from_slice(self.backlog.front());
+            self.backlog.consume(chunk_bytes);
+        }
+    }
+}
+
+/// Upholds [`OWN_BUFFER_BYTES_MIN`] for arguments that share a buffer of this size.
+#[cold]
+fn separate_large_args(args: &mut [Bytes], buffer_bytes: usize) {
+    if args.iter().any(|arg| arg.len() >= OWN_BUFFER_BYTES_MIN && arg.len() < buffer_bytes / 8 * 7) {
+        // Even a short argument would keep the buffer in memory beside the copies.
+        for arg in args {
+            *arg = Bytes::copy_from_slice(arg);
         }
     }
 }
@@ -105,6 +135,18 @@ impl Input {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_argument_is_copied_only_if_it_does_not_fill_its_buffer() {
+        let arg = format!("${OWN_BUFFER_BYTES_MIN}\r\n{}\r\n", "x".repeat(OWN_BUFFER_BYTES_MIN));
+        for (count, is_copied) in [(1, false), (2, true)] {
+            let mut input = Input::default();
+            input.backlog.put_slice(format!("*{}\r\n$4\r\nECHO\r\n{}", count + 1, arg.repeat(count)).as_bytes());
+            let Ok(Some(Frame::Command(args, _))) = input.next_frame(Bounds::CLIENT) else { panic!("the command is complete") };
+            assert_eq!(args[count].len(), OWN_BUFFER_BYTES_MIN);
+            assert!(args.iter().all(|arg| arg.is_unique() == is_copied));
+        }
+    }
 
     #[test]
     fn a_large_command_leaves_no_large_buffer_behind() {
