@@ -270,7 +270,11 @@ impl Pull {
             }
         }
         if self.pending_keys.len() >= keys_max || self.pending_prefixes.is_empty() && !self.pending_keys.is_empty() {
-            let keys: Vec<Bytes> = (0..keys_max).map_while(|_| self.pending_keys.pop_first()).collect();
+            let mut keys: Vec<Bytes> = (0..keys_max).map_while(|_| self.pending_keys.pop_first()).collect();
+            // Applying the response reads the local records all at once, even if the partner has none of these keys.
+            let fitting = store.count_fitting(self.partition, &keys, FETCH_RESPONSE_BYTES).max(1);
+            self.pending_keys.extend(keys.drain(fitting..));
+
             let pull = self.id;
             let request_id = self.request_count + 1;
             let partition = self.partition.0;
