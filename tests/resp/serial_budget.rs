@@ -261,6 +261,28 @@ async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_re
     cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }
 
+/// The writers read each other's large records from disk, and then serve and compare all that the third peer has missed.
+#[tokio::test]
+async fn a_full_cache_stays_within_the_memory_while_a_peer_is_down_and_returns() {
+    let mut cluster = start("serial-budget-down", 3, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
+    cluster.peers[2].kill().await;
+    let mut writers = join_all((0..2).map(|peer| connect(&cluster, peer))).await;
+
+    for round in 0..12 {
+        let writer = &mut writers[round % 2];
+        let sizes = std::iter::repeat_n(15_000, 200).chain([4 << 20]).enumerate();
+        let commands = Vec::from_iter(sizes.map(|(number, bytes)| format!("SET {round}:{number} {} EX 3600", "x".repeat(bytes))));
+        assert_eq!(writer.pipeline(&commands).await, vec!["+OK"; commands.len()]);
+    }
+
+    cluster.peers[2].start().await;
+    cluster.linked().await;
+    assert!(integer_reply(&mut connect(&cluster, 2).await, "DBSIZE").await > 0);
+    for peer in &cluster.peers {
+        peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
+    }
+}
+
 #[tokio::test]
 async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory() {
     let mut cluster = start("serial-budget-large", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
