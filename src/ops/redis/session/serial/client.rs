@@ -147,16 +147,17 @@ impl SerialClient {
         }
 
         let inbox = &self.databases.inboxes[database.index()];
+        let is_keyed_read = !may_write && program.is_keyed_read();
         let may_record = may_write && !matches!(&program, Program::Command(args) if Command::<B>::of(args).is_blocking());
 
         let sender = self.sender.clone();
         sender.database.store(database.index(), Ordering::Relaxed);
         let room = Arc::new(ReplyRoom::new(backend.reply_budget()));
         let request = Request {
-            is_keyed_read: !may_write && program.is_keyed_read(),
+            is_keyed_read,
             program,
             may_write,
-            possible_record: may_record.then(|| inbox.confirmations().next_arrival()),
+            arrival: (may_record || is_keyed_read).then(|| inbox.confirmations().next_arrival()),
             refused_at: None,
             awaits_eviction: false,
             authorizer: backend.authorizer(),

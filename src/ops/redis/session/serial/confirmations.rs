@@ -1,7 +1,7 @@
 //! Decides when the confirmation of a pop counts.
 //!
-//! A worker may record its job through one connection while it confirms the pop through another, and it drops the job if that
-//! record fails. So a confirmation waits for the writes that have arrived since its pop, and a failed request voids it.
+//! A worker may read or record its job through one connection while it confirms the pop through another, and it drops the job if that
+//! request fails. So a confirmation waits for the requests that have arrived since its pop, and a failed request voids it.
 
 use crate::broken::mutant;
 use crate::serial::HoldId;
@@ -40,15 +40,15 @@ impl Confirmations {
         self.waiting.clear();
     }
 
-    /// Takes the confirmations that wait for none of the writes which have yet to end.
-    pub fn take_ready(&mut self, open_writes: impl Iterator<Item = Arrival>) -> Vec<HoldId> {
+    /// Takes the confirmations that wait for none of the requests which have yet to end.
+    pub fn take_ready(&mut self, open_requests: impl Iterator<Item = Arrival>) -> Vec<HoldId> {
         if self.waiting.is_empty() {
             return Vec::new();
         }
 
-        let mut open_writes = BTreeSet::from_iter(open_writes);
-        mutant!(ConfirmationPassesRecord, open_writes.clear());
-        let ready = self.waiting.extract_if(.., |(span, _)| open_writes.range(span.clone()).next().is_none());
+        let mut open_requests = BTreeSet::from_iter(open_requests);
+        mutant!(ConfirmationPassesRecord, open_requests.clear());
+        let ready = self.waiting.extract_if(.., |(span, _)| open_requests.range(span.clone()).next().is_none());
         ready.map(|(_, id)| id).collect()
     }
 

@@ -151,11 +151,11 @@ impl Inbox {
         self.confirmations().void();
     }
 
-    /// Takes the confirmations that wait for no write, neither among the sequencer's open `requests` nor in the mail.
+    /// Takes the confirmations that wait for no request, neither among the sequencer's open `requests` nor in the mail.
     pub fn take_confirmations<'a>(&self, requests: impl Iterator<Item = &'a Request>) -> Vec<HoldId> {
         let mail = self.lock();
-        let unread = mail.iter().flat_map(|mail| &mail.requests).filter_map(|request| request.possible_record);
-        self.confirmations().take_ready(requests.filter_map(|request| request.possible_record).chain(unread))
+        let unread = mail.iter().flat_map(|mail| &mail.requests).filter_map(|request| request.arrival);
+        self.confirmations().take_ready(requests.filter_map(|request| request.arrival).chain(unread))
     }
 
     pub fn confirmations(&self) -> MutexGuard<'_, Confirmations> {

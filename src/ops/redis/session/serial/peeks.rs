@@ -63,12 +63,8 @@ impl<'a> Peeks<'a> {
         self.all.back_mut().expect("there is a last peek")
     }
 
-    pub fn has_reads(&self) -> bool {
-        self.all.iter().any(|peek| !peek.reads.is_empty())
-    }
-
-    pub fn has_failed(&self) -> bool {
-        self.all.iter().any(|peek| matches!(peek.state, PeekState::Failed(_)))
+    pub fn reads(&self) -> impl Iterator<Item = &Request> {
+        self.all.iter().flat_map(|peek| &peek.reads)
     }
 
     /// Takes the reads that match, oldest first.
@@ -129,13 +125,12 @@ impl<'a> Peeks<'a> {
         }
     }
 
-    /// Lets the latest peek that the copy has reached stand for the earlier ones. Returns true if there is one.
-    pub fn share_progress(&mut self) -> bool {
-        let Some(last) = self.all.iter().rposition(|peek| matches!(peek.state, PeekState::Reached)) else { return false };
+    /// Lets the latest peek that the copy has reached stand for the earlier ones.
+    pub fn share_progress(&mut self) {
+        let Some(last) = self.all.iter().rposition(|peek| matches!(peek.state, PeekState::Reached)) else { return };
         for peek in self.all.range_mut(..last) {
             peek.state = PeekState::Reached;
         }
-        true
     }
 
     /// The monotonic time at which a copy at this position must catch up, because no notice has brought it to a peek's head.

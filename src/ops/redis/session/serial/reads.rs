@@ -21,6 +21,9 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::time::Duration;
 
+/// The processor time after which a sequencer yields.
+const TIME_SLICE: Duration = Duration::from_millis(5);
+
 /// A record that this peer is appending. The copy must stay at its base meanwhile.
 pub(super) struct OwnAppend<'a> {
     /// The head after the record, if that is a single entry.
@@ -51,7 +54,7 @@ impl<'a> OwnAppend<'a> {
 impl<B: RedisBackend> Sequencer<'_, B> {
     /// Gives each new request to the next peek, or leaves it for the next round.
     pub(super) fn admit(&mut self, requests: Vec<Request>) {
-        if requests.is_empty() || (!self.peeks.has_reads() && !requests.iter().any(|request| request.is_keyed_read)) {
+        if requests.is_empty() || (self.peeks.reads().next().is_none() && !requests.iter().any(|request| request.is_keyed_read)) {
             return self.deferred.extend(requests);
         }
 
@@ -91,9 +94,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         let now = self.runtime().monotonic();
-        if self.peeks.share_progress() {
-            self.confirmed_at = now;
-        }
+        self.peeks.share_progress();
         if !self.is_behind {
             match self.batch_time() {
                 Ok(time) => self.answer_reads(time, append),
@@ -105,8 +106,6 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         if self.is_behind {
             self.cancel_peeks();
         }
-        // An outage may end with the loss of a majority. Only a round then shows whether the keys are ahead of the registers.
-        self.is_behind |= self.peeks.has_failed();
         self.peeks.prune();
         self.peeks.send(self.journal, self.copy.head);
     }
@@ -199,6 +198,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let inbox = self.inbox();
         let takes_notices = append.is_none();
         let catch_up_at = if takes_notices { self.peeks.catch_up_at(self.copy.position()) } else { None };
+        self.yield_if_due().await;
         self.await_event(inbox.wait_for_reads(takes_notices), catch_up_at).await;
 
         self.waiters.time_out(self.runtime().monotonic());
@@ -209,6 +209,15 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
         }
         self.drive_peeks(append);
+    }
+
+    /// Lets the other tasks of the thread run. Under load, a sequencer always finds its next event ready.
+    pub(super) async fn yield_if_due(&mut self) {
+        let now = self.clock.now().unwrap_or_default();
+        if now >= self.yielded_at + TIME_SLICE {
+            self.yielded_at = now;
+            self.runtime().yield_now().await;
+        }
     }
 
     /// Waits for `mail`, for the answer to a peek, for the timeout of a blocked command, or until a monotonic time.

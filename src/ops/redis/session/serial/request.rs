@@ -24,8 +24,8 @@ pub(super) struct Request {
     pub may_write: bool,
     /// The result of [`Program::is_keyed_read`].
     pub is_keyed_read: bool,
-    /// The request's arrival, if it could be a worker's record of its job: a write other than a blocking pop.
-    pub possible_record: Option<Arrival>,
+    /// The request's arrival, if a worker could need it for its job: a keyed read, or a write other than a blocking pop.
+    pub arrival: Option<Arrival>,
     /// The journal's position when the request first returned jobs that it could not record. It knows of no later pop.
     pub refused_at: Option<u64>,
     /// True once the request has had to wait for memory.

@@ -50,7 +50,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let mut is_current = false;
         if self.is_behind {
             self.catch_up().await?;
-            is_current = true;
+            is_current = !self.may_write();
+            if !is_current {
+                // A hold that has timed out may have been confirmed or renewed meanwhile.
+                self.read_mail();
+            }
         }
 
         mutant!(ContentionForgotten, self.contended_until = Duration::ZERO);
@@ -88,8 +92,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
 
             // On a very slow network a large record may be interrupted each time, and its entries still fill the journal.
+            // It gets two attempts that have begun with the lock.
             discarded_bytes += bytes;
-            if attempt > 0 && discarded_bytes > SERIAL_EFFECT_BYTES_MAX {
+            if attempt > 1 && discarded_bytes > SERIAL_EFFECT_BYTES_MAX {
                 break;
             }
         }

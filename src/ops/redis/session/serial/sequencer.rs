@@ -26,6 +26,7 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::select;
 use std::cell::RefCell;
+use std::future::ready;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ use std::time::Duration;
 
 /// The interval of upkeep. While clients are blocked, it is also that of peeks, in case a notice was lost.
 const TICK: Duration = Duration::from_millis(250);
-/// The interval of peeks otherwise.
+/// A copy that has not advanced for this long catches up. Unlike a peek, that notices if the owners have lost some of their keys.
 const IDLE_POLL: Duration = Duration::from_secs(5);
 /// How long expired keys and ended holds are left to the peer that has appended last. Idle peers would otherwise race with it.
 const UPKEEP_DELAY: Duration = Duration::from_secs(1);
@@ -48,7 +49,7 @@ pub(super) struct Sequencer<'a, B> {
     pub copy: Replay,
     /// True if the copy is known or likely to lack entries.
     pub is_behind: bool,
-    /// The monotonic time at which the copy was last found to be current.
+    /// The monotonic time at which the copy last advanced or caught up.
     pub confirmed_at: Duration,
     /// Where the writer of an unfinished record was last found to have stalled. On full disks, the journal stays there.
     pub stalled_head: Option<Head>,
@@ -57,6 +58,8 @@ pub(super) struct Sequencer<'a, B> {
     /// The requests that have arrived during a round, or whose connections are behind with earlier replies.
     pub deferred: Vec<Request>,
     pub peeks: Peeks<'a>,
+    /// On `clock`.
+    pub yielded_at: Duration,
     /// The position of this peer's last entry.
     pub own_position: u64,
     /// Until this monotonic time, other peers are expected to write too, so a round begins by taking the lock.
@@ -109,6 +112,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             queue: Vec::new(),
             deferred: Vec::new(),
             peeks: Peeks::default(),
+            yielded_at: Duration::ZERO,
             own_position: 0,
             contended_until: Duration::ZERO,
             waiters: Waiters::default(),
@@ -153,6 +157,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     async fn serve(&mut self, compactor: &Offers) {
         let mut next_tick = Duration::ZERO;
         while !self.is_stopping {
+            self.yield_if_due().await;
             self.read_mail();
             let now = self.runtime().monotonic();
             self.waiters.time_out(now);
@@ -164,7 +169,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.report_usage();
 
             match self.work().await {
-                Some(Ok(())) => {}
+                // A round of eviction may not have waited for anything, and so not have polled the peeks.
+                Some(Ok(())) => self.await_event(ready(()), None).await,
                 Some(Err(failure)) => self.fail(failure).await,
                 None if self.is_stopping => {}
                 None => self.sleep(next_tick).await,
@@ -181,6 +187,12 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
     /// `None` if there is nothing to do.
     async fn work(&mut self) -> Option<Result<(), RequestError>> {
+        // If the catch-up fails, the reads fail with it instead of waiting for another.
+        if self.is_behind {
+            self.cancel_peeks();
+            self.enqueue_deferred();
+        }
+
         let is_upgraded = self.journal.backend.cluster_protocol().is_some_and(|protocol| protocol >= PROTOCOL_SERIAL);
         if self.queue.is_empty() && (self.is_backing_off || self.is_stopping || !is_upgraded) {
             return None;
@@ -255,8 +267,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.announce(None, Vec::new());
         }
         mutant!(WaitersNeedNotice, return);
-        let interval = if self.waiters.len() > 0 { TICK / 2 } else { IDLE_POLL };
-        if unconfirmed >= interval && !self.is_behind && self.peeks.all.is_empty() {
+        self.is_behind |= unconfirmed >= IDLE_POLL;
+        if self.waiters.len() > 0 && unconfirmed >= TICK / 2 && !self.is_behind && self.peeks.all.is_empty() {
             self.peeks.unsent();
             self.peeks.send(self.journal, self.copy.head);
         }
@@ -306,7 +318,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             return;
         }
 
-        let delivered = self.inbox().take_confirmations(self.queue.iter().chain(&self.deferred));
+        let delivered = self.inbox().take_confirmations(self.queue.iter().chain(&self.deferred).chain(self.peeks.reads()));
         if !delivered.is_empty() {
             self.holds.record(&delivered, Fate::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
@@ -350,6 +362,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             vec![Effect::Flush]
         });
         self.peeks.on_advance(head);
+        self.confirmed_at = self.runtime().monotonic();
         observe(&mut self.waiters, &mut self.watches, &self.copy, &effects);
         self.notifier.observe(&self.copy, &effects);
         self.evictor.on_writes(&effects, self.runtime());
