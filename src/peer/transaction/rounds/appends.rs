@@ -18,6 +18,7 @@ use crate::peer::transaction::commit::Commit;
 use crate::peer::transaction::in_flight::InFlight;
 use crate::storage::Store;
 use crate::vclock::{Entry, Size};
+use bytes::Bytes;
 use std::ops::ControlFlow::{Break, Continue};
 
 /// How long the commit of an append waits for the next one.
@@ -90,7 +91,7 @@ impl Rounds {
         let mut keys = Vec::new();
         for transaction in self.calls.unproposed() {
             let append = transaction.as_append()?;
-            let mut head = heads.get(append.head_key)?;
+            let mut head = heads.get(append.head_key).filter(|_| self.checked_heads.contains(append.head_key))?;
             let mut is_at_head = head.live().first().is_some_and(|version| version.value == append.base);
             mutant!(RefusalSkipsRead, is_at_head = true);
             let has_rival = keys.iter().any(|(key, _)| key == append.head_key);
@@ -108,7 +109,7 @@ impl Rounds {
     }
 
     /// The heads of the next batch, given the keys after its evaluation. A round that only reads a head records it too.
-    pub(super) fn next_heads(&self, cluster: &Cluster, keys: &MergedKeys) -> Heads {
+    pub(super) fn next_heads(&mut self, cluster: &Cluster, keys: &MergedKeys) -> Heads {
         let mut heads = self.proposer.batch().heads.clone();
         let mut is_upgraded = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_APPENDS);
         mutant!(HeadsUngated, is_upgraded = true);
@@ -119,6 +120,9 @@ impl Rounds {
 
         // A key is still divergent if its transaction has been left for the next round.
         for (key, merged) in keys.iter().filter(|(key, merged)| is_journal_head(key) && !merged.is_divergent) {
+            if !self.checked_heads.contains(key) {
+                self.checked_heads.insert(Bytes::copy_from_slice(key));
+            }
             if merged.omitted.leaves == 0 {
                 heads.set(key, &merged.entry);
             } else {

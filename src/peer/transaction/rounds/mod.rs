@@ -27,6 +27,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{CheckedTime, Dot, DotSet};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 /// The bound on the pause after a failed attempt starts at this, and grows up to the maximum.
@@ -102,6 +103,8 @@ pub(super) struct Rounds {
     /// True if a read has found room on a majority, and no round has been disturbed since. Appends may then skip their reads. A full
     /// replica shows itself by ignoring a new batch, and must not lose its reserve to a series of resent ones.
     has_room: bool,
+    /// The keys of the heads that have been read since the last prepare. After a loss of data, others may differ from their keys.
+    checked_heads: BTreeSet<Bytes>,
     /// This peer's last batch, until its fate is known.
     undecided: Option<OwnBatch>,
     /// The last committed ballot, and when to send its `Settle` to the replicas.
@@ -123,6 +126,7 @@ impl Rounds {
             commit: None,
             commit_due_ms: 0,
             has_room: false,
+            checked_heads: BTreeSet::new(),
             undecided: None,
             unsettled: None,
             sent: None,
@@ -176,6 +180,7 @@ impl Rounds {
         self.commit = None;
         self.commit_due_ms = 0;
         self.has_room = false;
+        self.checked_heads.clear();
     }
 
     /// Repeats the current request at the next poll.
