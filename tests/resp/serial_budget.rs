@@ -284,6 +284,21 @@ async fn a_full_cache_stays_within_the_memory_while_a_peer_is_down_and_returns()
 }
 
 #[tokio::test]
+async fn a_full_cache_stays_within_the_memory_while_its_values_change_their_size() {
+    const FILL: &str = "local value = string.rep('v', ARGV[1]) \
+        for i = 1, 500000 / (ARGV[1] + 40) do redis.call('SET', ARGV[2] .. ':' .. i, value, 'EX', 3600) end";
+    let cluster = start("serial-budget-sizes", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
+    let mut redis = connect(&cluster, 0).await;
+
+    for bytes in ["100", "5000", "101", "120000"] {
+        for step in 0..90 {
+            assert_eq!(redis.call_args(&["EVAL", FILL, "0", bytes, &format!("{bytes}:{step}")]).await, "nil");
+        }
+    }
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
+}
+
+#[tokio::test]
 async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory() {
     let mut cluster = start("serial-budget-large", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
     let mut redis = connect(&cluster, 0).await;

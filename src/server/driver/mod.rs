@@ -104,6 +104,8 @@ pub(super) struct Driver {
     link_queue_bytes_max: usize,
     /// When resident memory was last measured, in monotonic milliseconds.
     measured_ms: u64,
+    /// When the headroom of a serial cache was last considered (monotonic milliseconds).
+    headroom_checked_ms: u64,
     /// When the calls that have partly ended were last reported, in monotonic milliseconds.
     reported_ms: u64,
     /// Bytes of unsent responses and of partially received frames, across all clients.
@@ -210,6 +212,7 @@ impl Driver {
             logged_refusals: BTreeSet::new(),
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
             measured_ms: 0,
+            headroom_checked_ms: 0,
             reported_ms: 0,
             unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
             partial_frames: BufferBudget::with_limit(limits::PARTIAL_FRAMES_BYTES_MAX.min(limit)),
@@ -258,6 +261,11 @@ impl Driver {
         self.peer.set_memory_overhead_with_buffers(overhead + serial.lasting, buffers + serial.overflow, eviction + serial.unused);
         self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys() + serial.unused);
 
+        if now_ms >= self.headroom_checked_ms + HEADROOM_SAMPLE_INTERVAL_MS {
+            self.headroom_checked_ms = now_ms;
+            self.report_used_headroom();
+        }
+
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
             self.frontends.monitor().scripts.review(now_ms);
@@ -275,6 +283,15 @@ impl Driver {
         }
 
         self.peer.next_wake()
+    }
+
+    fn report_used_headroom(&self) {
+        if let Some(usage) = self.frontends.serial_usage()
+            && usage.has_cache
+            && let Some(resident) = metrics::resident_bytes()
+        {
+            usage.set_used_headroom(self.peer.store().memory().used_headroom_percent(resident as usize));
+        }
     }
 
     /// Submits the next WAL write, and writes to the sockets that have queued frames.
@@ -543,6 +560,9 @@ fn burst_margin(memory_bytes: usize) -> usize {
 
 /// Interval between measurements of resident memory. The allocator takes about this long to return freed memory.
 const MEMORY_SAMPLE_INTERVAL_MS: u64 = 1_000;
+
+/// The same for a peer with a serial cache, whose contents can change completely within a second.
+const HEADROOM_SAMPLE_INTERVAL_MS: u64 = 20;
 
 /// Interval between reports of calls that have partly ended. Heartbeats cause a flush at least this often.
 const PARTIAL_REPORT_INTERVAL_MS: u64 = 100;

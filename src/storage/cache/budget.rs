@@ -55,6 +55,13 @@ impl Memory {
         let pinned = whole - whole / UNTRACKED_SHARE - whole / REPAIR_SHARE;
         held.saturating_mul(whole as u64).div_ceil(pinned as u64)
     }
+
+    /// How much of the memory above `Budget::pinned_max` a process of this resident size takes, not counting cached records.
+    pub(crate) fn used_headroom_percent(&self, resident: usize) -> usize {
+        let headroom = self.bytes_max / UNTRACKED_SHARE + self.bytes_max / REPAIR_SHARE;
+        let used = resident.saturating_sub(self.cached).saturating_sub(self.bytes_max - headroom);
+        used / (headroom / 100).max(1)
+    }
 }
 
 impl Budget {

@@ -15,6 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 pub(crate) const ALARM_PERCENT: u64 = 80;
 /// The share of the limit that eviction keeps to. New jobs are refused only above it.
 const EVICTION_PERCENT: usize = 85;
+/// The share that eviction keeps to once the process has used up all of its headroom.
+const EVICTION_PERCENT_MIN: usize = 20;
 
 /// One database, as of its sequencer's last step.
 #[derive(Clone, Copy, Default, Debug)]
@@ -47,6 +49,8 @@ pub(crate) struct SerialUsage {
     /// Where the databases put their copies, while somebody waits for them.
     wanted_copies: Mutex<Vec<Weak<Copies>>>,
     pub condition: Condition,
+    /// True if any database may evict.
+    pub has_cache: bool,
 }
 
 #[derive(Debug)]
@@ -57,6 +61,7 @@ struct State {
     /// The sums over the databases, which the core's thread reads in every step.
     demand: Demand,
     budget: Budget,
+    eviction_percent: usize,
 }
 
 /// Copies of the databases. They share their memory with the originals, until those change.
@@ -104,12 +109,14 @@ impl SerialUsage {
             pinned_bytes: Default::default(),
             demand: Demand::default(),
             budget: Budget::new(settings),
+            eviction_percent: EVICTION_PERCENT,
         };
         SerialUsage {
             state: Mutex::new(state),
             loaded_bytes: Default::default(),
             wanted_copies: Mutex::default(),
             condition: Condition::default(),
+            has_cache: !settings.eviction.scopes.is_empty(),
         }
     }
 
@@ -151,14 +158,20 @@ impl SerialUsage {
         state.budget.is_overdrawn(state.demand)
     }
 
+    /// Shrinks the caches while the process uses its headroom. When the sizes of values change, the last old ones keep most of the
+    /// allocator's pages for their size resident. No account shows that, and evicting them frees those pages.
+    pub fn set_used_headroom(&self, percent: usize) {
+        self.state().eviction_percent = EVICTION_PERCENT - (EVICTION_PERCENT - EVICTION_PERCENT_MIN) * percent.min(100) / 100;
+    }
+
     pub(super) fn can_evict(&self) -> bool {
         self.state().databases.iter().any(|usage| usage.evictable_bytes > 0)
     }
 
     /// The size of all databases above which `evictor` deletes keys, unless a request of its own needs more room.
     pub(super) fn eviction_target(&self, evictor: DatabaseId) -> usize {
-        let usual = self.memory_bytes_max() / 100 * EVICTION_PERCENT;
         let state = self.state();
+        let usual = state.budget.limit().bytes / 100 * state.eviction_percent;
         let others = DatabaseId::all().filter(|database| *database != evictor);
         others.filter_map(|database| state.databases[database.index()].awaited_total).fold(usual, usize::min)
     }
