@@ -133,12 +133,18 @@ impl<D: Disk> Copies<D> {
         Ok(None)
     }
 
-    /// The register with the batch that a proposer would adopt, if any copy has accepted one.
+    /// The register with the batch that a proposer would adopt, if any holder has accepted one.
     ///
     /// Ballots keep rising through ring changes, but members that a forced recovery has given up may have had higher ones than the
     /// survivors. Among copies of one batch, an unsettled one still has the deltas.
     pub(super) fn newest_register(&self, partition: PartitionId) -> Option<&Register> {
-        let ranked = self.0.iter().filter_map(|(_, store)| {
+        let stores = || self.0.iter().map(|(_, store)| store).filter(move |store| store.is_holder(partition, store.member()));
+
+        // Ballots may have started over since a former holder voted, and its copy may not know that the partition has moved.
+        let latest = stores().max_by_key(|store| store.epoch())?;
+        let holders = stores().filter(|store| latest.is_holder(partition, store.member()));
+
+        let ranked = holders.filter_map(|store| {
             let register = store.register(partition);
             let rank = (store.forced_recoveries(), register.votes().accepted_ballot()?, register.unsettled().len());
             Some((rank, register))

@@ -79,3 +79,6 @@ impl<D: Disk> Copies<D> {
         Ok(snapshot.live().iter().max_by_key(|version| version.time).map(|version| version.value.clone()))
     }
 }
+
+#[cfg(test)]
+mod tests;

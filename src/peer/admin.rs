@@ -7,6 +7,7 @@ use crate::membership::{AdminReply, PROTOCOL, RingConfig, RingState};
 use crate::message::journal_key::JournalKey;
 use crate::message::{DatabaseId, FailureKind, Lsn, PlainReply, PlainRequest, RequestError};
 use crate::ring::{Change, ClusterId, MemberId, Placement, PlacementError};
+use std::collections::BTreeMap;
 
 /// Why this peer cannot form a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +49,10 @@ impl Peer {
         };
 
         let partition = self.env.cluster.partition_of(&JournalKey::Head.of(database));
+        if !self.env.cluster.is_holder(partition) {
+            return AdminReply::JournalTail(None, BTreeMap::new());
+        }
+
         let store = self.replica.store();
         let register = store.register(partition);
         let entries = register.journal_tail(database, |dot| store.clock(partition).contains(dot));

@@ -82,4 +82,4 @@ pub use store::read::LookupHint;
 pub(crate) use store::replace::Replacement;
 pub use store::{ApplyOutcome, KeyState, ListedKey, Store, StoreError};
 #[cfg(test)]
-pub(crate) use testing::memory_disk;
+pub(crate) use testing::{harness::Harness, memory_disk};

@@ -107,7 +107,11 @@ impl<D: Disk> StoppedStore<D> {
 
     /// The number of forced recoveries that the directory's peer has learned of.
     pub(crate) fn forced_recoveries(&self) -> u64 {
-        self.topology.config().epoch / RECOVERY_EPOCHS
+        self.epoch() / RECOVERY_EPOCHS
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.topology.config().epoch
     }
 
     /// The cluster's partition count.
@@ -122,6 +126,11 @@ impl<D: Disk> StoppedStore<D> {
     pub fn complete_replica_of(&self, partition: PartitionId) -> Option<usize> {
         let owners = self.topology.routes()[usize::from(partition.0)].owners();
         (owners.contains(&self.member) && self.index.partition(partition).is_complete()).then_some(owners.len())
+    }
+
+    /// True if `member` holds the partition in the configuration that this store knows.
+    pub(crate) fn is_holder(&self, partition: PartitionId, member: MemberId) -> bool {
+        self.topology.routes()[usize::from(partition.0)].is_holder(member)
     }
 
     pub(crate) fn register(&self, partition: PartitionId) -> &Register {
