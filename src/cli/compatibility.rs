@@ -6,7 +6,7 @@ use super::GlobalArgs;
 use super::load_input::{Content, Record};
 use crate::auth::is_bucket_key;
 use crate::client::Admin;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL, PROTOCOL_JOURNAL_TAIL};
 use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{Body, DatabaseId, Failure, FailureKind, KeySnapshot, PROTOCOL_ATTRIBUTES, Value};
@@ -42,6 +42,10 @@ impl Compatibility {
 
     pub fn may_have_serial_databases(self) -> bool {
         self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_SERIAL)
+    }
+
+    pub fn may_have_journal_tails(self) -> bool {
+        self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_JOURNAL_TAIL)
     }
 
     pub fn expiry_limit(self) -> ExpiryLimit {

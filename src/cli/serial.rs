@@ -5,6 +5,7 @@ use super::compatibility::Compatibility;
 use super::key_filter::KeyFilter;
 use super::patience::Patience;
 use crate::client::{Admin, Client};
+use crate::membership::paxos::Ballot;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_JOURNAL_TAIL};
 use crate::message::{DatabaseId, Failure, Quorum, RequestError, RestoreMode, Restored};
 use crate::ops::journal::{CatchUpError, Journal};
@@ -12,6 +13,9 @@ use crate::serial::{Dataset, FormatError, Replay};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
+
+/// A peer's accepted ballot, and the unapplied entries of that batch by position.
+type TailReport = (Option<Ballot>, BTreeMap<u64, Bytes>);
 
 pub(super) struct SerialSource<'a> {
     pub client: &'a Client,
@@ -25,6 +29,15 @@ pub(super) struct UsedDatabases {
     pub readable: Vec<DatabaseId>,
     /// Set if there may be others. A token that is limited to a prefix cannot read a journal, which has the changes of all keys.
     pub denial: Option<Failure>,
+}
+
+/// Why the copy of a database is not known to be whole.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Damage {
+    #[error(transparent)]
+    Journal(FormatError),
+    #[error("no owner has reported its latest writes, so they may be missing")]
+    TailUnknown,
 }
 
 impl SerialSource<'_> {
@@ -48,15 +61,22 @@ impl SerialSource<'_> {
     }
 
     /// Like [`SerialSource::read`], but makes do with `r` owners, and with a part of a damaged journal. Also returns the damage.
-    pub async fn salvage(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<FormatError>), Failure> {
+    pub async fn salvage(
+        &self,
+        database: DatabaseId,
+        compatibility: Compatibility,
+        r: Quorum,
+    ) -> Result<(Dataset, Option<Damage>), Failure> {
         let journal = Journal::new(self.client, database);
         let read = || async {
             let mut copy = Replay::default();
             match journal.catch_up(&mut copy, &mut |_, _| {}).await {
                 Ok(()) => Ok((copy.dataset, None)),
                 Err(CatchUpError::Failed(failure)) if !matches!(r, Quorum::Exactly(_)) => Err(failure),
-                Err(CatchUpError::Failed(_)) => self.read_without_majority(database, r).await,
-                Err(CatchUpError::Damaged(..)) => journal.salvage(r).await.map(|salvage| (salvage.copy.dataset, salvage.damage)),
+                Err(CatchUpError::Failed(_)) if compatibility.may_have_journal_tails() => {
+                    self.read_without_majority(database, r).await
+                }
+                Err(_) => journal.salvage(r, None).await.map(|salvage| (salvage.copy.dataset, salvage.damage.map(Damage::Journal))),
             }
         };
 
@@ -65,26 +85,15 @@ impl SerialSource<'_> {
     }
 
     /// Reads a journal's keys, and adds the last entries from the registers, since no round can commit those.
-    async fn read_without_majority(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<FormatError>), RequestError> {
+    async fn read_without_majority(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<Damage>), RequestError> {
         // Entries move from the registers to the keys, so the opposite order could miss one.
-        let tail = self.newest_tail(database).await;
-        let salvage = Journal::new(self.client, database).salvage(r).await?;
-        let mut copy = salvage.copy;
-        if salvage.damage.is_some() {
-            return Ok((copy.dataset, salvage.damage));
-        }
-
-        while let Some(entry) = tail.get(&copy.position().wrapping_add(1)) {
-            let before = copy.dataset.clone();
-            if let Err(damage) = copy.push(entry) {
-                return Ok((before, Some(damage)));
-            }
-        }
-        Ok((copy.dataset, None))
+        let tail = newest_tail(self.request_tails(database).await);
+        let salvage = Journal::new(self.client, database).salvage(r, tail.as_ref().ok()).await?;
+        Ok((salvage.copy.dataset, salvage.damage.map(Damage::Journal).or(tail.err())))
     }
 
-    /// The unapplied entries of the batch with the highest ballot among the peers that respond, by position.
-    async fn newest_tail(&self, database: DatabaseId) -> BTreeMap<u64, Bytes> {
+    /// The reports of the peers that respond.
+    async fn request_tails(&self, database: DatabaseId) -> Vec<TailReport> {
         let requests = self.client.known_addresses().into_iter().map(|address| async move {
             let admin = Admin::connect_with(&address, self.client.connector()).await.ok()?;
             if admin.protocol() < PROTOCOL_JOURNAL_TAIL {
@@ -96,8 +105,15 @@ impl SerialSource<'_> {
             }
         });
 
-        let tails = join_all(requests).await.into_iter().flatten();
-        tails.max_by_key(|(ballot, entries)| (*ballot, entries.len())).map(|(_, entries)| entries).unwrap_or_default()
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+}
+
+/// The entries of the highest ballot. A peer without a ballot knows nothing: it is no holder, or has lost or missed all votes.
+fn newest_tail(reports: Vec<TailReport>) -> Result<BTreeMap<u64, Bytes>, Damage> {
+    match reports.into_iter().max_by_key(|(ballot, entries)| (*ballot, entries.len())) {
+        Some((Some(_), entries)) => Ok(entries),
+        _ => Err(Damage::TailUnknown),
     }
 }
 
@@ -145,5 +161,20 @@ impl<'a> SerialTarget<'a> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vclock::Actor;
+
+    #[test]
+    fn the_tail_is_unknown_unless_a_peer_reports_a_ballot() {
+        assert!(newest_tail(Vec::new()).is_err());
+        assert!(newest_tail(vec![(None, BTreeMap::new())]).is_err());
+
+        let ballot = Ballot { round: 1, actor: Actor(9) };
+        assert!(newest_tail(vec![(Some(ballot), BTreeMap::new()), (None, BTreeMap::new())]).is_ok());
     }
 }

@@ -107,7 +107,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
 
     let mut losses = Losses::default();
     for database in journals {
-        let read = serial.salvage(database, args.r).await;
+        let read = serial.salvage(database, compatibility, args.r).await;
         let (dataset, damage) = read.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
         if let Some(damage) = damage {
             let problem = format!("only a part of serial database {database} is readable: {damage}");

@@ -8,10 +8,14 @@ use crate::ops::Backend;
 use crate::serial::{Catalog, Dataset, Effect, Floor, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 /// The fragments that are read together. Their sizes are unknown, so there are few.
 const READ_KEYS: usize = 16;
+
+/// The entries that a register has, by position.
+type Tail = BTreeMap<u64, Bytes>;
 
 /// The readable part of a database.
 pub(crate) struct Salvage {
@@ -25,13 +29,15 @@ pub(crate) struct Salvage {
 
 impl<B: Backend> Journal<'_, B> {
     /// Reads the database up to the first fragment that `r` owners lack. It uses only plain reads, and so needs only those owners.
-    pub(crate) async fn salvage(&self, r: Quorum) -> Result<Salvage, RequestError> {
+    ///
+    /// A caller that could not run a round passes the `tail`. The read then continues past the head, which may be behind.
+    pub(crate) async fn salvage(&self, r: Quorum, tail: Option<&Tail>) -> Result<Salvage, RequestError> {
         let catalog: Catalog = self.read_pointer(JournalKey::Catalog, r).await?;
         let head: Head = self.read_pointer(JournalKey::Head, r).await?;
 
         let (copy, damage) = match self.salvage_parts(catalog.snapshot.parts.clone(), r).await? {
-            (dataset, None) => self.salvage_entries(Replay::at(catalog.snapshot.head, dataset), head, r).await?,
-            (first_keys, damage) => match self.salvage_from_floor(&catalog.snapshot, head, r).await? {
+            (dataset, None) => self.salvage_entries(Replay::at(catalog.snapshot.head, dataset), head, r, tail).await?,
+            (first_keys, damage) => match self.salvage_from_floor(&catalog.snapshot, head, r, tail).await? {
                 (whole, None) => (whole, None),
                 (earlier, _) if earlier.dataset.memory_bytes() >= first_keys.memory_bytes() => (earlier, damage),
                 _ => (Replay::at(Head::default(), first_keys), damage),
@@ -56,7 +62,7 @@ impl<B: Backend> Journal<'_, B> {
         mutant!(DamagedJournalStays, return Ok(()));
         let mut r = Quorum::All;
         mutant!(TruncationAsksMajority, r = Quorum::Default);
-        let Salvage { copy, damage, catalog: mut current, head } = self.salvage(r).await?;
+        let Salvage { copy, damage, catalog: mut current, head } = self.salvage(r, None).await?;
 
         // Only an operator may discard a record that is present.
         if damage.as_ref().is_some_and(|damage| !damage.is_loss()) || current != *catalog {
@@ -76,7 +82,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     pub(super) async fn has_all_parts(&self, snapshot: &Snapshot) -> Result<bool, RequestError> {
-        Ok(self.visit(JournalKey::Part, snapshot.parts.clone(), Quorum::Default, |_| Ok(())).await?.is_continue())
+        Ok(self.visit(JournalKey::Part, snapshot.parts.clone(), Quorum::Default, None, |_| Ok(())).await?.is_continue())
     }
 
     /// Reads what precedes the current snapshot, and has not been trimmed. An owner that was behind has that part in full.
@@ -85,10 +91,11 @@ impl<B: Backend> Journal<'_, B> {
         current: &Snapshot,
         head: Head,
         r: Quorum,
+        tail: Option<&Tail>,
     ) -> Result<(Replay, Option<FormatError>), RequestError> {
         let floor: Floor = self.read_pointer(JournalKey::Floor, r).await?;
         if floor == Floor::default() {
-            return self.salvage_entries(Replay::default(), head, r).await;
+            return self.salvage_entries(Replay::default(), head, r, tail).await;
         }
 
         // The position of an earlier snapshot is not stored, so no entry can be applied to it.
@@ -117,16 +124,17 @@ impl<B: Backend> Journal<'_, B> {
             Ok(())
         };
 
-        let damage = self.visit(JournalKey::Part, parts, r, apply).await?.break_value();
+        let damage = self.visit(JournalKey::Part, parts, r, None, apply).await?.break_value();
         Ok((readable.unwrap_or_default(), damage.or(loading.finish().err())))
     }
 
-    /// Applies entries to `copy`, up to the head or the first that is unreadable.
+    /// Applies entries to `copy`, up to the end of the journal or the first that is unreadable.
     async fn salvage_entries(
         &self,
         mut copy: Replay,
         head: Head,
         r: Quorum,
+        tail: Option<&Tail>,
     ) -> Result<(Replay, Option<FormatError>), RequestError> {
         let positions = copy.position().saturating_add(1)..head.position.saturating_add(1);
         let mut readable = copy.clone();
@@ -136,12 +144,39 @@ impl<B: Backend> Journal<'_, B> {
             Ok(())
         };
 
-        let damage = match self.visit(JournalKey::Entry, positions, r, apply).await? {
+        let damage = match self.visit(JournalKey::Entry, positions, r, tail, apply).await? {
             ControlFlow::Break(damage) => Some(damage),
             ControlFlow::Continue(()) if copy.head != head => Some(FormatError::Diverged),
             ControlFlow::Continue(()) => None,
         };
-        Ok((readable, damage))
+        match tail {
+            Some(tail) if damage.is_none() => self.salvage_past_head(readable, r, tail).await,
+            _ => Ok((readable, damage)),
+        }
+    }
+
+    /// Applies entries to `copy` for as long as a key or the tail has the next one.
+    async fn salvage_past_head(
+        &self,
+        mut copy: Replay,
+        r: Quorum,
+        tail: &Tail,
+    ) -> Result<(Replay, Option<FormatError>), RequestError> {
+        loop {
+            let position = copy.position().wrapping_add(1);
+            let stored = self.read_plain(JournalKey::Entry(position), r).await?;
+            let Some(entry) = stored.as_ref().or(tail.get(&position)) else {
+                let is_hole = tail.keys().any(|later| *later > position);
+                return Ok((copy, is_hole.then_some(FormatError::Incomplete)));
+            };
+
+            let readable = copy.clone();
+            match copy.push(entry) {
+                Ok(_) => {}
+                Err(newer @ FormatError::Version(_)) => return Err(self.unreadable(newer)),
+                Err(damage) => return Ok((readable, Some(damage))),
+            }
+        }
     }
 
     /// Passes consecutive fragments to `apply`, and breaks at one that is missing or refused.
@@ -150,11 +185,17 @@ impl<B: Backend> Journal<'_, B> {
         key_of: fn(u64) -> JournalKey,
         numbers: Range<u64>,
         r: Quorum,
+        tail: Option<&Tail>,
         mut apply: impl FnMut(&Bytes) -> Result<(), FormatError>,
     ) -> Result<ControlFlow<FormatError>, RequestError> {
         for first in numbers.clone().step_by(READ_KEYS) {
-            for fragment in self.read_fragments((first..numbers.end).take(READ_KEYS).map(key_of), r).await? {
-                match fragment.as_ref().ok_or(FormatError::Incomplete).and_then(&mut apply) {
+            let batch = (first..numbers.end).take(READ_KEYS);
+            let fragments = self.read_fragments(batch.clone().map(key_of), r).await?;
+
+            for (number, stored) in batch.zip(fragments) {
+                // An entry under its key has been chosen, so it overrules a rival in the register.
+                let fragment = stored.as_ref().or_else(|| tail?.get(&number));
+                match fragment.ok_or(FormatError::Incomplete).and_then(&mut apply) {
                     Ok(()) => {}
                     Err(newer @ FormatError::Version(_)) => return Err(self.unreadable(newer)),
                     Err(damage) => return Ok(ControlFlow::Break(damage)),
@@ -168,3 +209,6 @@ impl<B: Backend> Journal<'_, B> {
         self.decode(self.read_plain(key, r).await?)
     }
 }
+
+#[cfg(test)]
+mod tests;
