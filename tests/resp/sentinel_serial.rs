@@ -110,3 +110,31 @@ async fn each_site_has_its_own_master_except_for_a_client_that_polls() {
     master_of(&cluster, &[2]).await;
     cluster.check_events();
 }
+
+/// No SENTINEL command is sent, since any would make its peer close its connections later.
+#[tokio::test]
+async fn a_master_that_only_a_switch_has_named_closes_its_connections_when_it_is_cut_off() {
+    let mut cluster = start("sentinel-serial-referral", 3, &["--sync", "never"]).await;
+    let mut clients = Vec::new();
+    let mut switches = Vec::new();
+    for (peer, other) in [(0, 1), (1, 0)] {
+        let mut subscriber = connect(&cluster, peer).await;
+        subscriber.call("SUBSCRIBE +switch-master").await;
+        let address = host_and_port(&cluster, other);
+        switches.push(Box::pin(async move {
+            while !subscriber.next().await.unwrap().ends_with(&format!("{address}]")) {}
+            (peer, other)
+        }));
+
+        clients.push(connect(&cluster, peer).await);
+        assert_eq!(clients[peer].call("SET k v").await, "+OK");
+    }
+
+    cluster.peers[2].kill().await;
+    let ((referrer, master), ..) = futures_util::future::select_all(switches).await;
+
+    // This write needs the master's vote, so it follows the referral over their link.
+    until("a write succeeds", async || (clients[referrer].call("SET k w").await == "+OK").then_some(())).await;
+    cluster.peers[referrer].kill().await;
+    assert_eq!(clients[master].next().await, None);
+}

@@ -21,6 +21,7 @@ use discovery::{Address, Advertiser};
 pub(crate) use discovery::{Discovery, MasterName};
 pub(super) use events::CHANNELS;
 use monitor::Monitor;
+use others::Other;
 use query::{Query, Subcommand};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -42,7 +43,7 @@ pub(super) struct SentinelSession {
     arrival: Arrival,
     /// The master name that the client last asked for. Clients ignore messages about other names.
     name: Option<Bytes>,
-    switches: watch::Receiver<Option<Address>>,
+    switches: watch::Receiver<Option<Other>>,
     purpose: Cell<Purpose>,
     /// How often the client has asked for the other sentinels.
     listings: u8,
@@ -167,7 +168,10 @@ impl SentinelSession {
         let own = self.address();
         let master = self.switches.borrow_and_update().clone();
         let Address { host, port } = match master {
-            Some(master) if self.thread.shared.sentinel.advertiser.may_refer(&own, &master) => master,
+            Some(master) if self.thread.shared.sentinel.advertiser.may_refer(&own, &master.address) => {
+                self.thread.shared.sentinel.monitor.record_referral();
+                master.address
+            }
             _ => own,
         };
 

@@ -4,7 +4,6 @@
 //! keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member
 //! or chooses another master.
 
-use super::discovery::Address;
 use super::others::Other;
 use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
 use crate::ring::MemberId;
@@ -30,7 +29,9 @@ pub(in crate::gateway::resp) struct Monitor {
     /// found the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
     has_been_named: AtomicBool,
     evictions: watch::Sender<()>,
-    switches: watch::Sender<Option<Address>>,
+    switches: watch::Sender<Option<Other>>,
+    /// Notified when a subscriber has been sent to the member in `switches`.
+    referred: Notify,
 }
 
 impl Monitor {
@@ -42,6 +43,7 @@ impl Monitor {
             has_been_named: AtomicBool::new(false),
             evictions: watch::Sender::default(),
             switches: watch::Sender::default(),
+            referred: Notify::new(),
         }
     }
 
@@ -50,9 +52,14 @@ impl Monitor {
         self.evictions.subscribe()
     }
 
-    /// Changes when subscribers must be offered a master. The value is its address, or `None` for this peer.
-    pub(super) fn switches(&self) -> watch::Receiver<Option<Address>> {
+    /// Changes when subscribers must be offered a master. The value is `None` for this peer.
+    pub(super) fn switches(&self) -> watch::Receiver<Option<Other>> {
         self.switches.subscribe()
+    }
+
+    /// Records that a subscriber has been sent to the master of the latest switch.
+    pub(super) fn record_referral(&self) {
+        self.referred.notify_one();
     }
 
     pub(in crate::gateway::resp) fn start(&self) {
@@ -72,6 +79,7 @@ impl Monitor {
         let referrals = client.announce_redis_address(address).await.unwrap_or_default();
         tokio::select! {
             never = self.follow_referrals(&referrals) => never,
+            never = self.report_referrals(&client) => never,
             never = self.check_periodically(&client) => never,
             never = maintain_rank(&client), if self.ability == Ability::ServeSerial => never,
         }
@@ -86,16 +94,27 @@ impl Monitor {
         }
     }
 
+    /// Tells a master that subscribers have been sent to it. A switch that nobody receives must not make it evict its clients.
+    async fn report_referrals(&self, client: &LocalClient) -> Infallible {
+        loop {
+            self.referred.notified().await;
+            let master = self.switches.borrow().as_ref().map(|master| master.member);
+            if let Some(master) = master {
+                client.report_referral(master).await;
+            }
+        }
+    }
+
     async fn check_periodically(&self, client: &LocalClient) -> Infallible {
         self.started.notified().await;
 
         let mut reachable = BTreeSet::new();
-        let mut last_master = master_address(client).await;
+        let mut last_master = Other::master(client, MasterScope::Site).await;
         let mut failed_checks = 0_u32;
         loop {
             match self.check(client).await {
                 Ok(members) => {
-                    let master = master_address(client).await;
+                    let master = Other::master(client, MasterScope::Site).await;
 
                     // While this peer was not ready, it could not offer itself to the clients of the members that it lost.
                     if failed_checks > 0 || !reachable.is_subset(&members) || master != last_master {
@@ -131,10 +150,6 @@ impl Monitor {
         self.was_ready.store(verdict.is_ok(), Relaxed);
         verdict.map(|()| readiness.reachable().clone())
     }
-}
-
-async fn master_address(client: &LocalClient) -> Option<Address> {
-    Other::master(client, MasterScope::Site).await.map(|master| master.address)
 }
 
 /// Keeps this peer's rank current, since other members rely on it even if no client asks here.

@@ -6,7 +6,7 @@ use crate::server::{LocalClient, MasterScope, Readiness};
 use rand::seq::IndexedRandom;
 
 /// Another member that serves Redis clients.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(super) struct Other {
     pub(super) member: MemberId,
     pub(super) address: Address,
