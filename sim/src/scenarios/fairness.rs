@@ -150,6 +150,8 @@ pub(super) fn working_holder_fails(seed: u64, print_trace: bool) -> Vec<Violatio
 /// The holder a is also the proposer, so its commit waits for its own stalled disk.
 pub(super) fn holder_waits_for_its_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace, Port::Serial);
+    // Each peer soon reads the catalog. During the stall, that would make another proposer finish the commit.
+    wait(&mut world, SECOND);
     lose_a_race(&mut world, a, b);
     world.nodes[a].disk_delay = 4 * SECOND;
     send(&mut world, Port::Serial, a, format!("INCR {KEY}"));

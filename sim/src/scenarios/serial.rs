@@ -377,7 +377,12 @@ pub(super) fn journal_fills_unequal_disks(seed: u64, print_trace: bool) -> Vec<V
     fill_disks(seed, print_trace, [3 << 19, 3 << 19, 1 << 20])
 }
 
-/// A queue fills all disks. Reads go on, and a flush leaves only the head, the catalog and the floor.
+/// The proposer has room for an append that both other owners ignore.
+pub(super) fn journal_fills_the_other_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
+    fill_disks(seed, print_trace, [3 << 19, 1 << 20, 1 << 20])
+}
+
+/// A queue fills the disks. Reads go on, and a flush leaves only the head, the catalog and the floor.
 fn fill_disks(seed: u64, print_trace: bool, free_bytes: [u64; 3]) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);
     for (node, bytes) in [a, b, c].into_iter().zip(free_bytes) {

@@ -51,6 +51,8 @@ pub(super) fn commit_arrives_late(seed: u64, print_trace: bool) -> Vec<Violation
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     check(&mut world, c, "INCR count", Integer(1));
     wait(&mut world, SECOND);
+    // An append without the exclusive lock would wait for the shared one, behind its own retry.
+    lose_a_race(&mut world, c, b);
     hold(&mut world, move |from, _, message| from == c && is_write(message));
     let waiting = send(&mut world, c, "INCR count");
     wait(&mut world, OUTAGE);

@@ -923,6 +923,11 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a journal fills equal disks",
         run: serial::journal_fills_equal_disks,
+        detects: &[],
+    },
+    Directed {
+        name: "a journal fills all disks but that of its proposer",
+        run: serial::journal_fills_the_other_disks,
         detects: &[Rule::FullReplicaBlocksBatch],
     },
     Directed {
