@@ -105,6 +105,11 @@ impl Plan {
             // The requests of all clients together end before the hold of a confirmed pop times out.
             self.serial.work_max = rng.chance(0.3).then_some(SECOND * 7 / 10);
             self.vary_serial_memory();
+
+            // An append is only in the registers for a moment, so few blackouts meet one.
+            if self.process.crash_interval.is_some() && !has_other_clients && is_plain_cluster {
+                self.process.blackout_interval = Some(rng.log_uniform(2 * SECOND, 6 * SECOND));
+            }
         }
     }
 

@@ -15,7 +15,8 @@ use crate::world::serial::{HOLD_TIMEOUT, journal_prefix};
 use crate::world::tasks::Promise;
 use henge::consensus::ConsensusMessage;
 use henge::unstable::redis::Response::{self, Integer};
-use henge::unstable::{SubscriberId, Topic};
+use henge::unstable::{JournalSettings, SubscriberId, Topic};
+use std::time::Duration;
 
 pub(super) fn serial_plan(seed: u64) -> Plan {
     Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }
@@ -369,22 +370,26 @@ pub(super) fn blocked_clients_time_out(seed: u64, print_trace: bool) -> Vec<Viol
 
 /// All disks fill up during one consensus round.
 pub(super) fn journal_fills_equal_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
-    fill_disks(seed, print_trace, [1 << 20; 3])
+    fill_disks(serial_plan(seed), print_trace, [1 << 20; 3])
 }
 
 /// The disk of c fills up first, so that c lacks entries.
 pub(super) fn journal_fills_unequal_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
-    fill_disks(seed, print_trace, [3 << 19, 3 << 19, 1 << 20])
+    fill_disks(serial_plan(seed), print_trace, [3 << 19, 3 << 19, 1 << 20])
 }
 
 /// The proposer has room for an append that both other owners ignore.
 pub(super) fn journal_fills_the_other_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
-    fill_disks(seed, print_trace, [3 << 19, 1 << 20, 1 << 20])
+    // Without snapshots, no ordinary round finds the full disks first.
+    let mut plan = serial_plan(seed);
+    plan.serial.journal = Some(JournalSettings { retention: Duration::from_millis(500), ..JournalSettings::default() });
+    fill_disks(plan, print_trace, [3 << 19, 1 << 20, 1 << 20])
 }
 
 /// A queue fills the disks. Reads go on, and a flush leaves only the head, the catalog and the floor.
-fn fill_disks(seed: u64, print_trace: bool, free_bytes: [u64; 3]) -> Vec<Violation> {
-    let (mut world, [a, b, c]) = start_owners(seed, print_trace);
+fn fill_disks(plan: Plan, print_trace: bool, free_bytes: [u64; 3]) -> Vec<Violation> {
+    let mut world = start(plan, print_trace);
+    let [a, b, c] = world.owners_of(world.journal_partition()).try_into().expect("there are three owners");
     for (node, bytes) in [a, b, c].into_iter().zip(free_bytes) {
         world.nodes[node].limit_free_space(bytes);
     }

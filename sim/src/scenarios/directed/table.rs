@@ -920,11 +920,7 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::UnfinishedRecordInterrupted],
     },
     Directed { name: "blocked clients time out", run: serial::blocked_clients_time_out, detects: &[Rule::ServedWaiterTimesOut] },
-    Directed {
-        name: "a journal fills equal disks",
-        run: serial::journal_fills_equal_disks,
-        detects: &[],
-    },
+    Directed { name: "a journal fills equal disks", run: serial::journal_fills_equal_disks, detects: &[] },
     Directed {
         name: "a journal fills all disks but that of its proposer",
         run: serial::journal_fills_the_other_disks,
