@@ -302,7 +302,7 @@ async fn a_full_cache_stays_within_the_memory_while_its_values_change_their_size
 async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory() {
     let mut cluster = start("serial-budget-large", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
     let mut redis = connect(&cluster, 0).await;
-    let sizes = std::iter::repeat_n(120_000, 300).chain([8 << 20; 6]);
+    let sizes = std::iter::repeat_n(120_000, 300).chain([8 << 20; 3]).chain([15 << 20; 3]);
     for (number, bytes) in sizes.enumerate() {
         assert_eq!(redis.call_args(&["SET", &number.to_string(), &"x".repeat(bytes), "EX", "3600"]).await, "+OK");
     }
