@@ -154,7 +154,7 @@ impl Cluster {
     }
 
     /// True if a member's clock is so far off that the member reports itself as stalled.
-    pub fn is_clock_wrong(&self, member: MemberId, now: Now) -> bool {
+    pub(super) fn is_clock_wrong(&self, member: MemberId, now: Now) -> bool {
         if member == self.me {
             return self.has_wrong_clock;
         }

@@ -100,9 +100,8 @@ impl Requests {
             if (cx.cluster.has_wrong_clock() || lacks_memory) && !was_forwarded && !was_tried {
                 // A read by a wrong clock may miss a live key, so it goes even to an owner whose disk or links are impaired.
                 let criterion = if is_write { Criterion::CanCoordinate(partition) } else { Criterion::Responsive };
-                let is_fit = |owner| cx.health().meets(owner, criterion) && !cx.cluster.is_clock_wrong(owner, cx.now);
                 // Without memory the write would certainly fail here, so even an owner that is slow just now is better.
-                let may_succeed = |owner| lacks_memory || is_fit(owner);
+                let may_succeed = |owner| lacks_memory || cx.health().meets(owner, criterion);
                 let is_better = |owner| owner != cx.cluster.me() && may_succeed(owner);
                 if let Some(other) = cx.health().best_owner(partition, purpose, is_better) {
                     return Ok(Some(other));
