@@ -42,7 +42,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("object", &["ring", "message"]),
-    ("backup", &["vclock", "ring", "message", "serial", "storage"]),
+    ("backup", &["vclock", "ring", "membership", "message", "serial", "consensus", "storage"]),
     ("auth", &["membership", "message"]),
     (
         "ops",
