@@ -4,6 +4,7 @@ mod counts;
 mod reader;
 
 pub(super) use counts::{SerialCounts, hint};
+pub(super) use reader::SerialReader;
 
 use super::layout::plural;
 use super::output_file::OutputFile;
@@ -15,7 +16,6 @@ use crate::message::browse::{Element, KeySearch, KeySummary};
 use crate::message::{DatabaseId, Value};
 use crate::wire::escaped;
 use bytes::Bytes;
-use reader::SerialReader;
 use serde_json::json;
 use std::path::Path;
 

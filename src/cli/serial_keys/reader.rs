@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// No further peer is tried after this time. Without a majority, each would take its whole deadline.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) struct SerialReader<'a> {
+pub(in crate::cli) struct SerialReader<'a> {
     client: &'a Client,
     database: DatabaseId,
     /// The peer that is in use comes first.

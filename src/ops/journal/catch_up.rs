@@ -67,6 +67,14 @@ impl<B: Backend> Journal<'_, B> {
         Ok(copy)
     }
 
+    /// About how many bytes [`Journal::load`] would read.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn replay_bytes(&self) -> Result<u64, RequestError> {
+        let Catalog { snapshot, .. } = self.read::<Catalog>(JournalKey::Catalog).await?;
+        let head: Head = self.read(JournalKey::Head).await?;
+        Ok(snapshot.bytes.saturating_add(head.weight.saturating_sub(snapshot.head.weight)))
+    }
+
     /// Makes a copy include every entry from before the call. `observe` gets their effects, or a flush if the copy is replaced.
     /// After an error, the copy is that of some earlier position.
     pub(crate) async fn catch_up(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), CatchUpError> {

@@ -1,13 +1,18 @@
 //! The cluster's side of a load or a verification, at either port.
+//!
+//! Other loads and applications may share the cluster, so a load deletes only keys that its ledger attributes to it.
 
+use super::ledger::{Digest, KeyState, Ledger};
+use super::listing::Lister;
+use super::selection::Selection;
 use super::serial::SerialPort;
-use super::server::Server;
 use super::sharded_port::ShardedPort;
 use super::summary::Summary;
 use super::{Args, Batch, Exit, GlobalArgs, KeyName, Sink};
 use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
 use crate::cli::layout::plural;
+use crate::cli::load::key_set::KEYS_MAX;
 use crate::cli::load::requests_in_flight;
 use crate::cli::patience::Patience;
 use crate::cli::serial_capacity::SerialCapacity;
@@ -16,19 +21,33 @@ use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::rdb::Entry;
 use bytes::Bytes;
 use indicatif::ProgressBar;
+use std::collections::HashMap;
 
 /// A load that stops has not seen all keys, so it cannot tell their size.
 const MEMORY_ADVICE: &str = "--dry-run shows the memory that all keys need";
+/// A load that can write does not wait longer for the names that henge already has, since a scan may need more peers.
+const INVENTORY_PATIENCE_SECONDS: u32 = 10;
+/// A load reads no larger journal into memory. A verification reads any, since it needs the values.
+const JOURNAL_BYTES_MAX: u64 = 32 << 20;
+/// Before Redis 7, each read of an expiry gives a slightly different time. A comparison ignores differences below this.
+const EXPIRY_PRECISION_MS: u64 = 1_000;
 
 pub(super) struct Destination {
     port: Port,
-    clock: RemoteClock,
+    lister: Lister,
+    /// The keys of the ledger and of the summary have their databases in henge, not those of the source.
+    ledger: Ledger,
+    /// For each database that the load has reached, whether it is known to have had no selected key before.
+    was_empty: [Option<bool>; DatabaseId::COUNT],
+    /// Only a load that follows a server remembers what it writes.
+    is_following: bool,
+    pub clock: RemoteClock,
     progress: ProgressBar,
     pub summary: Summary,
-    /// If set, a key that is missing or has expired is deleted, since henge may have an earlier version.
+    /// If set, a key that is missing or has expired is deleted, provided that the load has written an earlier version.
     pub deletes: bool,
     /// How far an expiry may be from that of the source, in milliseconds.
-    expiry_slack_ms: u64,
+    pub expiry_slack_ms: u64,
     /// Unlimited, unless the keys are written to serial databases.
     capacity: SerialCapacity,
 }
@@ -39,21 +58,29 @@ enum Port {
 }
 
 impl Port {
-    async fn write(&mut self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
+    /// Adds the keys that it has written or deleted to `done`, even if it then fails.
+    async fn write(
+        &mut self,
+        entries: Vec<Entry>,
+        missing: Vec<KeyName>,
+        summary: &mut Summary,
+        done: &mut Vec<KeyName>,
+    ) -> Result<(), Failure> {
         match self {
-            Port::Sharded(port) => port.write(entries, missing, summary).await,
-            Port::Serial(port) => port.write(entries, missing, summary).await,
+            Port::Sharded(port) => port.write(entries, missing, summary, done).await,
+            Port::Serial(port) => port.write(entries, missing, summary, done).await,
         }
     }
 }
 
 impl Destination {
-    /// Connects to the cluster. If the keys come from a `server`, that will give their expiries in the time of the cluster.
+    /// Connects to the cluster. The clock of a server stands in if the peers do not tell their time.
     pub async fn connect(
         args: &Args,
         global: &GlobalArgs,
         progress: &ProgressBar,
-        server: Option<&mut Server>,
+        selection: &Selection,
+        source_clock: Option<RemoteClock>,
     ) -> Result<Destination, Exit> {
         let client = global.connect().await?;
         let compatibility = Compatibility::of_cluster(global).await;
@@ -62,15 +89,19 @@ impl Destination {
         let mut capacity = SerialCapacity::default();
 
         let mut clock = RemoteClock::of_cluster(&client).await?;
-        let mut expiry_slack_ms = 0;
-        if let Some(server) = server {
-            if clock.is_local {
-                clock = server.clock;
-            }
-            summary.notes.extend(server.adapt_expiries(&clock));
-            expiry_slack_ms = server.expiry_slack_ms();
+        if clock.is_local {
+            clock = source_clock.unwrap_or(clock);
         }
 
+        let lister = Lister {
+            client: client.clone(),
+            clock,
+            patience: patience.clone(),
+            selection: selection.clone(),
+            is_serial: args.redis.serial,
+            r: args.r,
+            journal_bytes_max: if args.verify { u64::MAX } else { JOURNAL_BYTES_MAX },
+        };
         let port = if !args.redis.serial {
             let in_flight = requests_in_flight(&client, args, global).await;
             Port::Sharded(ShardedPort { client, clock, compatibility, patience, in_flight, r: args.r, w: args.w })
@@ -83,71 +114,226 @@ impl Destination {
         } else {
             return Err(Failure::from(needs_upgrade()).into());
         };
-        Ok(Destination { port, clock, progress: progress.clone(), summary, deletes: false, expiry_slack_ms, capacity })
+
+        Ok(Destination {
+            port,
+            lister,
+            ledger: Ledger::default(),
+            was_empty: Default::default(),
+            is_following: args.redis.follow,
+            clock,
+            progress: progress.clone(),
+            summary,
+            deletes: false,
+            expiry_slack_ms: 0,
+            capacity,
+        })
     }
 
-    /// Reports the keys that henge has and the server lacks.
-    pub async fn find_extra_keys(&mut self, server: &mut Server) -> Result<(), Exit> {
+    /// Reports the keys that only henge has. `select_missing` returns those of some names that a database of the source lacks.
+    pub async fn find_extra_keys(
+        &mut self,
+        mut select_missing: impl AsyncFnMut(u64, Vec<Bytes>) -> Result<Vec<Bytes>, Exit>,
+    ) -> Result<(), Exit> {
+        if let Port::Serial(port) = &mut self.port {
+            port.drop_copy();
+        }
+
         let mut unlisted = Vec::new();
         for database in DatabaseId::all() {
-            let number = database.index() as u64;
-            if !server.url.covers(number) {
-                continue;
-            }
-
-            let mismatched = &mut self.summary.mismatched;
-            let check = async |names: Vec<Bytes>| {
-                for name in server.select_missing(number, names).await? {
-                    mismatched.add(&KeyName { database: number, name }, "only henge has it");
+            let Some(source) = self.lister.selection.source_of(database) else { continue };
+            let mut listing = self.lister.list(database);
+            while let Some(page) = listing.next_page().await {
+                if page.as_ref().is_err_and(Failure::is_permission_denied) {
+                    unlisted.push(database.to_string());
+                    break;
                 }
-                Ok(())
-            };
-            let is_listed = match &mut self.port {
-                Port::Sharded(port) => port.list(database, check).await?,
-                Port::Serial(port) => port.list(database, check).await?,
-            };
-            unlisted.extend((!is_listed).then(|| database.to_string()));
+
+                let names = self.lister.without_buckets(database, &page?).await?;
+                for name in select_missing(source, names).await? {
+                    self.summary.mismatched.add(&key_in(database, name), "only henge has it");
+                }
+            }
         }
 
         if !unlisted.is_empty() {
             let databases = unlisted.join(", ");
-            self.summary.notes.push(format!(
+            self.summary.note(format!(
                 "keys that only henge has were not sought in the databases {databases}, which the token may not list"
             ));
         }
         Ok(())
     }
+
+    /// Prepares for another copy of all keys, of which only those that have changed are written.
+    pub fn begin_comparison(&mut self) {
+        self.ledger.unconfirm_all();
+    }
+
+    /// Deletes or reports the keys that the load has written and the source no longer has. `select_missing` is as for
+    /// [`Destination::find_extra_keys`], and must fail if the source has been flushed or restarted.
+    pub async fn finish_comparison(
+        &mut self,
+        mut select_missing: impl AsyncFnMut(u64, Vec<Bytes>) -> Result<Vec<Bytes>, Exit>,
+    ) -> Result<(), Exit> {
+        self.summary.unconfirmed = 0;
+        if self.ledger.unconfirmed() == 0 && !self.ledger.has_overflowed {
+            return Ok(());
+        }
+
+        let lister = self.lister.clone();
+        for (database, was_empty) in DatabaseId::all().zip(self.was_empty) {
+            let (Some(source), Some(was_empty)) = (lister.selection.source_of(database), was_empty) else { continue };
+            let mut listing = lister.list(database);
+            while let Some(page) = listing.next_page().await {
+                let mut names = page.inspect_err(|failure| self.report_unconfirmed(database, failure)).unwrap_or_default();
+                names.retain(|name| match self.ledger.get(&key_in(database, name.clone())) {
+                    Some(state) => matches!(state, KeyState::Unconfirmed(_)),
+                    None => was_empty && self.ledger.has_overflowed,
+                });
+                if !names.is_empty() {
+                    let missing = select_missing(source, names).await?;
+                    self.remove_extra_keys(database, missing, was_empty).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn report_unconfirmed(&mut self, database: DatabaseId, failure: &Failure) {
+        self.summary.unconfirmed = self.ledger.unconfirmed();
+        self.summary.note(format!("a comparison could not seek deleted keys in database {database}: {failure}"));
+    }
+
+    async fn remove_extra_keys(&mut self, database: DatabaseId, names: Vec<Bytes>, was_empty: bool) -> Result<(), Failure> {
+        let mut deletable = Vec::new();
+        for key in names.into_iter().map(|name| key_in(database, name)) {
+            if !was_empty {
+                self.summary.mismatched.add(&key, "only henge has it; it was kept, since the selection was not empty at the start");
+            } else if self.ledger.get(&key).is_none() {
+                self.summary.mismatched.add(&key, "only henge has it; it was kept, since another client may have written it");
+            } else {
+                deletable.push(key);
+            }
+        }
+        self.write(Vec::new(), deletable).await
+    }
+
+    /// Lists each database before the load first writes to it.
+    async fn take_inventories(&mut self, entries: &[Entry]) {
+        for database in DatabaseId::all() {
+            let index = database.index();
+            if self.was_empty[index].is_some() || entries.iter().all(|entry| entry.database != index as u64) {
+                continue;
+            }
+
+            let result = self.take_inventory(database).await;
+            if let Err(failure) = &result {
+                self.summary.note(format!("replaced keys may not be counted in database {database}: {failure}"));
+            }
+            self.was_empty[index] = Some(result.unwrap_or(false));
+        }
+    }
+
+    /// Enters the selected keys of a database in the ledger. Returns true if it has none besides those of S3 buckets.
+    async fn take_inventory(&mut self, database: DatabaseId) -> Result<bool, Failure> {
+        let lister = Lister { patience: Patience::new(INVENTORY_PATIENCE_SECONDS, &self.progress), ..self.lister.clone() };
+        let mut listing = lister.list(database);
+        let mut is_empty = true;
+
+        while let Some(names) = listing.next_page().await.transpose()? {
+            if self.ledger.has_overflowed && !names.is_empty() {
+                return Ok(false);
+            }
+            for name in &names {
+                self.ledger.set(&key_in(database, name.clone()), Some(KeyState::Preexisting));
+            }
+            if is_empty {
+                // A token may have the right to a folder, but not to ask whether that is a bucket.
+                is_empty = lister.without_buckets(database, &names).await.is_ok_and(|others| others.is_empty());
+            }
+        }
+        Ok(is_empty)
+    }
+
+    async fn write(&mut self, mut entries: Vec<Entry>, missing: Vec<KeyName>) -> Result<(), Failure> {
+        self.take_inventories(&entries).await;
+        let mut digests = if self.is_following { self.retain_changed(&mut entries) } else { HashMap::new() };
+        self.send(entries, missing, &mut digests).await?;
+
+        // A key that no longer fits must not keep its earlier value.
+        self.send(Vec::new(), digests.into_keys().collect(), &mut HashMap::new()).await?;
+
+        self.summary.unconfirmed = self.summary.unconfirmed.min(self.ledger.unconfirmed());
+        if self.ledger.has_overflowed {
+            self.summary.note(format!(
+                "the load tracks only {KEYS_MAX} keys; further ones are neither counted as replaced nor deleted by a comparison"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Drops the entries that a comparison finds unchanged, and returns the digests of the others.
+    fn retain_changed(&mut self, entries: &mut Vec<Entry>) -> HashMap<KeyName, Digest> {
+        let precision_ms = self.expiry_slack_ms.clamp(1, EXPIRY_PRECISION_MS);
+        let mut digests = HashMap::with_capacity(entries.len());
+        entries.retain(|entry| {
+            let key = KeyName::of(entry);
+            let digest = Digest::of(entry, precision_ms);
+            if self.ledger.confirm(&key, digest) {
+                self.summary.unchanged += 1;
+                return false;
+            }
+            digests.insert(key, digest);
+            true
+        });
+        digests
+    }
+
+    /// Writes and deletes keys. The digest of each key that is written moves to the ledger.
+    async fn send(
+        &mut self,
+        entries: Vec<Entry>,
+        mut missing: Vec<KeyName>,
+        digests: &mut HashMap<KeyName, Digest>,
+    ) -> Result<(), Failure> {
+        missing.retain(|key| self.ledger.may_have_written(key));
+        let mut done = Vec::with_capacity(entries.len() + missing.len());
+        let result = self.port.write(entries, missing, &mut self.summary, &mut done).await;
+
+        for key in done {
+            let previous = self.ledger.set(&key, digests.remove(&key).map(KeyState::Written));
+            if previous == Some(KeyState::Preexisting) {
+                self.summary.replaced.add(|| key.label());
+            }
+        }
+        result
+    }
+
+    async fn verify(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
+        match &mut self.port {
+            Port::Sharded(port) => port.verify(entries, self.expiry_slack_ms, &mut self.summary).await,
+            Port::Serial(port) => port.verify(entries, self.expiry_slack_ms, &mut self.summary).await,
+        }
+    }
 }
 
 impl Sink for Destination {
-    async fn take(&mut self, Batch { mut entries, mut missing, .. }: Batch) -> Result<(), Exit> {
-        let summary = &mut self.summary;
+    async fn take(&mut self, batch: Batch) -> Result<(), Exit> {
+        let Batch { mut entries, mut missing, .. } = self.lister.selection.apply(batch);
         for key in entries.iter().map(KeyName::of).chain(missing.iter().cloned()) {
-            summary.begin(&key);
+            self.summary.begin(&key);
         }
 
         let now_ms = self.clock.earliest_ms();
         missing.extend(entries.extract_if(.., |entry| entry.has_expired(now_ms)).map(|entry| KeyName::of(&entry)));
         if !self.deletes {
-            summary.expired += missing.drain(..).len() as u64;
+            self.summary.expired += missing.drain(..).len() as u64;
         }
 
-        let followed = if self.deletes { entries.iter().map(KeyName::of).collect() } else { Vec::new() };
-        let mut result = match &mut self.port {
-            Port::Sharded(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
-            Port::Serial(port) if summary.is_verification => port.verify(entries, self.expiry_slack_ms, summary).await,
-            port => port.write(entries, missing, summary).await,
-        };
-
-        // A key that no longer fits must not keep its earlier value.
-        let stale =
-            Vec::from_iter(followed.into_iter().filter(|key| summary.unsupported.contains(key) || summary.rejected.contains(key)));
-        if result.is_ok() && !stale.is_empty() {
-            result = self.port.write(Vec::new(), stale, summary).await;
-        }
-
+        let result = if self.summary.is_verification { self.verify(entries).await } else { self.write(entries, missing).await };
         if !self.deletes {
-            self.progress.set_message(plural(summary.keys, "key"));
+            self.progress.set_message(plural(self.summary.keys, "key"));
         }
         if let Err(failure) = result {
             let mut message = format!("{failure}; not all keys were processed");
@@ -158,7 +344,7 @@ impl Sink for Destination {
         }
 
         // The peer that has taken these writes may lack the serial port, or have a higher limit than another.
-        if let Some(bytes) = summary.serial_memory_bytes
+        if let Some(bytes) = self.summary.serial_memory_bytes
             && let Some(refusal) = self.capacity.refusal(bytes)
         {
             return Err(Exit::new(
@@ -168,6 +354,10 @@ impl Sink for Destination {
         }
         Ok(())
     }
+}
+
+fn key_in(database: DatabaseId, name: Bytes) -> KeyName {
+    KeyName { database: database.index() as u64, name }
 }
 
 /// Fails unless two expiries agree. They are in Unix milliseconds.

@@ -13,6 +13,7 @@ use crate::vclock::sorted::escape_scores;
 use crate::vclock::{Path, element_text};
 use crate::wire::escaped;
 use bytes::Bytes;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 const EXCEEDS_LIMITS: &str = "the value or one of its members is too large for the sharded port";
 
@@ -24,6 +25,11 @@ impl KeyName {
             Ok(database) => key_label(&database.key(name)),
             Err(_) => format!("{} (database {})", escaped(name), self.database),
         }
+    }
+
+    /// A hash that stands for the key. XXH3 with the database as its seed would confuse short names of different databases.
+    pub fn fingerprint(&self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(self)
     }
 
     fn database_id(&self) -> Result<DatabaseId, String> {

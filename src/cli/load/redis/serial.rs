@@ -1,19 +1,17 @@
-//! Writes, compares and lists the keys of the serial databases, through their journals.
+//! Writes and compares the keys of the serial databases, through their journals.
 
+use super::KeyName;
 use super::destination::compare_expiries;
 use super::record::serial_item;
 use super::summary::Summary;
-use super::{Exit, KeyName};
 use crate::cli::clock::RemoteClock;
 use crate::cli::patience::Patience;
 use crate::client::Client;
-use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{DatabaseId, Failure};
 use crate::ops::journal::{Journal, RECORD_BYTES};
 use crate::rdb::Entry;
 use crate::serial::stream::{Group, Stream};
 use crate::serial::{Dataset, Effect, Head, Item, KeyChange, Value};
-use bytes::Bytes;
 
 pub(super) struct SerialPort {
     client: Client,
@@ -28,6 +26,7 @@ pub(super) struct SerialPort {
 /// The changes of some keys of one database, which are written together.
 #[derive(Default)]
 struct Pending {
+    keys: Vec<KeyName>,
     effects: Vec<Effect>,
     bytes: usize,
     puts: u64,
@@ -35,13 +34,14 @@ struct Pending {
 }
 
 impl Pending {
-    fn replace(&mut self, name: &Bytes, item: Option<&Item>) {
+    fn replace(&mut self, key: KeyName, item: Option<&Item>) {
         for change in [KeyChange::Delete].into_iter().chain(item.into_iter().flat_map(Item::changes)) {
-            let effect = Effect::Key(name.clone(), change);
+            let effect = Effect::Key(key.name.clone(), change);
             self.bytes += effect.bytes();
             self.effects.push(effect);
         }
         *if item.is_some() { &mut self.puts } else { &mut self.deletes } += 1;
+        self.keys.push(key);
     }
 }
 
@@ -70,36 +70,48 @@ impl SerialPort {
         SerialPort { client, clock, patience, heads: Default::default(), copy: None }
     }
 
-    pub async fn write(&mut self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
+    pub async fn write(
+        &mut self,
+        entries: Vec<Entry>,
+        missing: Vec<KeyName>,
+        summary: &mut Summary,
+        done: &mut Vec<KeyName>,
+    ) -> Result<(), Failure> {
         let mut entries = entries.into_iter();
-        let mut deletes = missing.into_iter().filter_map(|key| Some((key.serial_database().ok()?, key.name, None)));
+        let mut deletes = missing.into_iter().filter_map(|key| Some((key.serial_database().ok()?, key, None)));
         let mut by_database: [Pending; DatabaseId::COUNT] = Default::default();
 
         loop {
-            let put =
-                entries.find_map(|entry| convert(entry, summary)).map(|(key, database, item)| (database, key.name, Some(item)));
-            let Some((database, name, item)) = put.or_else(|| deletes.next()) else { break };
+            let put = entries.find_map(|entry| convert(entry, summary)).map(|(key, database, item)| (database, key, Some(item)));
+            let Some((database, key, item)) = put.or_else(|| deletes.next()) else { break };
 
             let pending = &mut by_database[database.index()];
-            pending.replace(&name, item.as_ref());
+            pending.replace(key, item.as_ref());
             if pending.bytes >= RECORD_BYTES {
-                self.commit(database, std::mem::take(pending), summary).await?;
+                self.commit(database, std::mem::take(pending), summary, done).await?;
             }
         }
 
         for (database, pending) in DatabaseId::all().zip(by_database).filter(|(_, pending)| pending.bytes > 0) {
-            self.commit(database, pending, summary).await?;
+            self.commit(database, pending, summary, done).await?;
         }
         Ok(())
     }
 
-    async fn commit(&mut self, database: DatabaseId, pending: Pending, summary: &mut Summary) -> Result<(), Failure> {
+    async fn commit(
+        &mut self,
+        database: DatabaseId,
+        pending: Pending,
+        summary: &mut Summary,
+        done: &mut Vec<KeyName>,
+    ) -> Result<(), Failure> {
         let journal = Journal::new(&self.client, database);
         let head = self.heads[database.index()];
         self.heads[database.index()] = self.patience.retry(|| journal.overwrite(head, pending.effects.clone())).await?;
 
         summary.matching += pending.puts;
         summary.deleted += pending.deletes;
+        done.extend(pending.keys);
         Ok(())
     }
 
@@ -121,24 +133,9 @@ impl SerialPort {
         Ok(())
     }
 
-    /// Passes the names of a database's keys to `visit`. Returns false if the token may not list them.
-    pub async fn list(
-        &mut self,
-        database: DatabaseId,
-        mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>,
-    ) -> Result<bool, Exit> {
-        let clock = self.clock;
-        let keys = match self.read(database).await {
-            Err(failure) if failure.is_permission_denied() => return Ok(false),
-            dataset => dataset?.keys(),
-        };
-
-        for first in (0..keys.len()).step_by(SCAN_PAGE_KEYS_MAX) {
-            let now_ms = clock.latest_ms();
-            let page = keys.range(first..keys.len()).take(SCAN_PAGE_KEYS_MAX);
-            visit(page.filter(|(_, item)| !item.has_expired(now_ms)).map(|(name, _)| name).collect()).await?;
-        }
-        Ok(true)
+    /// Frees the memory of the database that was last compared.
+    pub fn drop_copy(&mut self) {
+        self.copy = None;
     }
 
     /// Sources list one database after the other, so one copy is enough.

@@ -1,23 +1,20 @@
-//! Writes, compares and lists the keys of the sharded port.
+//! Writes and compares the keys of the sharded port.
 
+use super::KeyName;
 use super::destination::compare_expiries;
 use super::record::sharded_port_record;
 use super::summary::Summary;
-use super::{Exit, KeyName};
-use crate::auth::BucketKey;
 use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
 use crate::cli::load::{verify, write};
 use crate::cli::load_input::Record;
 use crate::cli::patience::Patience;
 use crate::client::Client;
-use crate::message::{DatabaseId, Failure, Quorum, RequestError, key_name};
-use crate::ops::s3::bucket_exists;
-use crate::ops::{Change, Scan, Write, WriteOptions, is_transient};
+use crate::message::{Failure, Quorum, RequestError};
+use crate::ops::{Change, Write, WriteOptions, is_transient};
 use crate::rdb::Entry;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use std::collections::BTreeSet;
 
 pub(super) struct ShardedPort {
     pub client: Client,
@@ -52,7 +49,13 @@ impl ShardedPort {
         records
     }
 
-    pub async fn write(&self, entries: Vec<Entry>, missing: Vec<KeyName>, summary: &mut Summary) -> Result<(), Failure> {
+    pub async fn write(
+        &self,
+        entries: Vec<Entry>,
+        missing: Vec<KeyName>,
+        summary: &mut Summary,
+        done: &mut Vec<KeyName>,
+    ) -> Result<(), Failure> {
         let puts = self.convert(entries, summary).into_iter().map(|(name, record)| (name, Update::Put(record)));
         let deletes = missing.into_iter().filter_map(|name| name.sharded_port_key().ok().map(|key| (name, Update::Delete(key))));
 
@@ -63,6 +66,9 @@ impl ShardedPort {
         let mut results = stream::iter(puts.chain(deletes)).map(send).buffer_unordered(self.in_flight);
 
         while let Some((name, update, result)) = results.next().await {
+            if result.is_ok() {
+                done.push(name.clone());
+            }
             match (result.map_err(RequestError::from), update) {
                 (Ok(()), Update::Put(_)) => summary.matching += 1,
                 (Ok(()), Update::Delete(_)) => summary.deleted += 1,
@@ -99,30 +105,5 @@ impl ShardedPort {
             }
         }
         Ok(())
-    }
-
-    /// Passes the names of a database's keys to `visit`, without those of S3 buckets. Returns false if the token may not list them.
-    pub async fn list(
-        &self,
-        database: DatabaseId,
-        mut visit: impl AsyncFnMut(Vec<Bytes>) -> Result<(), Exit>,
-    ) -> Result<bool, Exit> {
-        let mut next = Some(Scan { r: self.r, ..Scan::of(database.key(b"")) });
-        while let Some(scan) = next {
-            let page = match self.patience.retry(async || scan.page(&self.client).await.map_err(RequestError::from)).await {
-                Err(failure) if failure.is_permission_denied() => return Ok(false),
-                page => page?,
-            };
-
-            let mut buckets = BTreeSet::new();
-            for name in BTreeSet::from_iter(page.keys.iter().filter_map(|key| BucketKey::of(key)).map(|key| key.bucket)) {
-                buckets.extend(self.patience.retry(|| bucket_exists(&self.client, name)).await?.then_some(name));
-            }
-
-            let keys = page.keys.iter().filter(|key| BucketKey::of(key).is_none_or(|key| !buckets.contains(key.bucket)));
-            visit(keys.map(|key| key.slice_ref(key_name(key))).collect()).await?;
-            next = page.next;
-        }
-        Ok(true)
     }
 }

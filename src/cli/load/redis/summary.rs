@@ -10,7 +10,6 @@ use crate::rdb;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
-use twox_hash::XxHash3_64;
 
 /// Beyond this many, the keys of [`Findings`] are only counted.
 const TRACKED_KEYS_MAX: usize = 1 << 16;
@@ -22,6 +21,12 @@ pub(super) struct Summary {
     pub keys: u64,
     /// Loaded, or found equal.
     pub matching: u64,
+    /// The keys that a comparison did not have to write again.
+    pub unchanged: u64,
+    /// The labels of the keys that henge had before the load, and that it has overwritten.
+    pub replaced: Tally<String>,
+    /// The keys that the load wrote and a comparison missed at the source, if their names could not be listed.
+    pub unconfirmed: u64,
     pub deleted: u64,
     pub expired: u64,
     pub shortened_expiries: u64,
@@ -40,26 +45,22 @@ pub(super) struct Findings {
     untracked: u64,
 }
 
-fn hash(key: &KeyName) -> u64 {
-    XxHash3_64::oneshot_with_seed(key.database, &key.name)
-}
-
 impl Findings {
     pub fn add(&mut self, key: &KeyName, reason: &str) {
         if self.by_hash.len() < TRACKED_KEYS_MAX || self.contains(key) {
-            self.by_hash.insert(hash(key), format!("key {}: {reason}", key.label()));
+            self.by_hash.insert(key.fingerprint(), format!("key {}: {reason}", key.label()));
         } else {
             self.untracked += 1;
         }
     }
 
-    pub fn contains(&self, key: &KeyName) -> bool {
-        !self.by_hash.is_empty() && self.by_hash.contains_key(&hash(key))
+    fn contains(&self, key: &KeyName) -> bool {
+        !self.by_hash.is_empty() && self.by_hash.contains_key(&key.fingerprint())
     }
 
     fn remove(&mut self, key: &KeyName) {
         if !self.by_hash.is_empty() {
-            self.by_hash.remove(&hash(key));
+            self.by_hash.remove(&key.fingerprint());
         }
     }
 
@@ -88,6 +89,9 @@ impl Summary {
             started: Instant::now(),
             keys: 0,
             matching: 0,
+            unchanged: 0,
+            replaced: Tally::default(),
+            unconfirmed: 0,
             deleted: 0,
             expired: 0,
             shortened_expiries: 0,
@@ -104,6 +108,14 @@ impl Summary {
         self.keys += 1;
         self.unsupported.remove(key);
         self.rejected.remove(key);
+        self.mismatched.remove(key);
+    }
+
+    /// Adds a note, unless the summary already has it.
+    pub fn note(&mut self, note: String) {
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
     }
 
     pub fn not_loaded(&self) -> u64 {
@@ -111,13 +123,19 @@ impl Summary {
     }
 
     pub fn print_findings(&self) {
+        self.replaced.print("replaced key", |label| format!("key {label}: replaced the value that henge had"));
         for findings in [&self.unsupported, &self.rejected, &self.mismatched] {
             findings.tally().print("key", String::clone);
         }
     }
 
-    fn failures(&self) -> [(u64, &'static str); 3] {
-        [(self.mismatched.count(), "mismatched"), (self.rejected.count(), "rejected"), (self.unsupported.count(), "unsupported")]
+    fn failures(&self) -> [(u64, &'static str); 4] {
+        [
+            (self.mismatched.count(), "mismatched"),
+            (self.rejected.count(), "rejected"),
+            (self.unsupported.count(), "unsupported"),
+            (self.unconfirmed, "unconfirmed"),
+        ]
     }
 
     pub fn print(&self, notes: &[String], input_error: Option<&rdb::Error>, is_json: bool) -> Result<(), Exit> {
@@ -135,6 +153,8 @@ impl Summary {
                 "records": self.keys, if self.is_verification { "equal" } else { "acked" }: self.matching,
                 "deleted": self.deleted, "expired": self.expired, "mismatched": self.mismatched.json(),
                 "rejected": self.rejected.json(), "unsupported": self.unsupported.json(),
+                "replaced": { "count": self.replaced.count, "first": self.replaced.first },
+                "unchanged": self.unchanged, "unconfirmed": self.unconfirmed,
                 "serial_memory_bytes": self.serial_memory_bytes, "notes": notes,
                 "input_error": input_error.map(ToString::to_string), "seconds": seconds,
             }));
@@ -144,12 +164,17 @@ impl Summary {
         self.print_findings();
 
         let verb = if self.is_verification { "matched" } else { "acknowledged" };
-        let successes = [(self.matching, verb), (self.deleted, "deleted"), (self.expired, "expired")];
+        let successes =
+            [(self.matching, verb), (self.unchanged, "unchanged"), (self.deleted, "deleted"), (self.expired, "expired")];
         let counts = nonzero(&[successes, self.failures()].concat()).unwrap_or_else(|| "none processed".into());
+        let replaced = match self.replaced.count {
+            0 => String::new(),
+            count => format!("; replaced {} that henge already had", plural(count, "key")),
+        };
         let memory = self.serial_memory_bytes.map(|bytes| {
             format!(". They take {}, and need a --memory of {}", bytes_text(bytes), format_size(advised_memory(bytes)))
         });
-        print_line(format!("{}: {counts}; {seconds:.1} s{}", plural(self.keys, "key"), memory.unwrap_or_default()))
+        print_line(format!("{}: {counts}{replaced}; {seconds:.1} s{}", plural(self.keys, "key"), memory.unwrap_or_default()))
     }
 
     /// Fails if any key has a problem.
@@ -157,6 +182,10 @@ impl Summary {
         match nonzero(&self.failures()) {
             None => Ok(()),
             Some(failures) if self.is_verification => Err(Exit::new(Exit::REFUSED, format!("verification failed: {failures}"))),
+            Some(failures) if self.mismatched.count() + self.unconfirmed > 0 => {
+                let advice = "--verify names the keys that only henge has; delete those that came from this server";
+                Err(Exit::new(Exit::REFUSED, format!("henge differs from the server: {failures}. {advice}")))
+            }
             Some(_) => Err(Exit::new(Exit::REFUSED, format!("{} not loaded", plural(self.not_loaded(), "key")))),
         }
     }
