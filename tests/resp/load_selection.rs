@@ -52,7 +52,7 @@ async fn the_summary_counts_and_names_the_keys_that_were_replaced() {
         assert_eq!(summary["replaced"], json!({ "count": 1, "first": ["celery"] }), "{flag}");
 
         let repeated = servers.shell(&format!("henge load $URL {flag}"), 0).await;
-        assert_contains(&repeated.stdout.replace(',', ""), &["replaced 1102 keys"]);
+        assert_contains(&repeated.stdout, &["replaced 1102 keys"]);
         assert_contains(&repeated.stderr, &["replaced the value that henge had", "more replaced keys"]);
     }
 }
