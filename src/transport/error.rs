@@ -1,6 +1,6 @@
 //! TLS errors, worded for the operator.
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, OtherError};
 use std::io;
 
 /// Unusable certificates or keys, or a failed TLS handshake.
@@ -27,15 +27,21 @@ impl TlsError {
         let is_plaintext = is_handshaking && *error == Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
         let reason = match error {
             _ if is_plaintext => "it answered in plaintext; start it with --tls-cert, or connect without TLS".to_string(),
+            // A verifier of our own has already worded its reason.
+            Error::InvalidCertificate(CertificateError::Other(OtherError(reason))) if reason.is::<TlsError>() => reason.to_string(),
             Error::InvalidCertificate(error) => format!("its certificate {}", certificate_problem(error)),
             Error::AlertReceived(AlertDescription::CertificateExpired) => {
                 "it rejected our certificate as expired or not yet valid; renew --tls-cert, or correct the clock".to_string()
             }
             Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-                "it rejected our certificate, which was not issued by a CA that it trusts".to_string()
+                "it rejected our certificate, which was not issued by a CA that it trusts; check --tls-cert".to_string()
             }
             Error::AlertReceived(AlertDescription::BadCertificate | AlertDescription::UnsupportedCertificate) => {
                 "it rejected our certificate; check the names and purposes in --tls-cert".to_string()
+            }
+            // TLS 1.2 has no alert of its own for a missing certificate.
+            Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+                "it refused the handshake; it may need --tls-cert, or have no cipher suite in common with henge".to_string()
             }
             other => other.to_string(),
         };

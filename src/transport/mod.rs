@@ -2,7 +2,7 @@
 //!
 //! `socket` has the halves of a connection, `session` their shared TLS state, and `establish` the handshakes. `client_tls`,
 //! `server_tls` and `frontend_tls` build the configurations, each around an `identity`. `pem` parses their files, and `pem_files`
-//! notices when they are replaced.
+//! notices when they are replaced. `redis_tls` and `redis_verifier` have the wider rules for dialling a Redis server.
 
 mod client_tls;
 #[cfg(feature = "server")]
@@ -16,6 +16,10 @@ mod linger;
 mod pem;
 #[cfg(feature = "server")]
 mod pem_files;
+#[cfg(feature = "cli")]
+mod redis_tls;
+#[cfg(feature = "cli")]
+mod redis_verifier;
 #[cfg(feature = "server")]
 pub(crate) mod send_queue;
 #[cfg(feature = "server")]
@@ -35,6 +39,8 @@ pub use frontend_tls::FrontendTls;
 pub(crate) use identity::FrontendCertificate;
 pub use linger::linger;
 pub(crate) use pem::{certificates, read_pem};
+#[cfg(feature = "cli")]
+pub(crate) use redis_tls::{RedisTls, Verification};
 #[cfg(feature = "server")]
 pub use server_tls::{ServerTls, TlsFiles};
 pub(crate) use socket::{Reader, Socket, Writer};
