@@ -1,15 +1,23 @@
 //! A connection to a Redis server.
+//!
+//! A failure of the connection has the code [`Exit::UNAVAILABLE`], and a refusal by the server has [`Exit::REFUSED`].
 
 use super::Exit;
 use super::endpoint::{Endpoint, describe_tls};
 use super::reply::{Reply, ReplyReader};
+use super::url::Transport;
 use crate::gateway::resp::encode_command;
-use crate::transport::{self, Reader, Socket, TlsError, Writer, host_of};
+use crate::transport::{self, Socket, TlsError, host_of};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::io::InspectReader;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// For the connection, its handshake and the first reply.
@@ -19,6 +27,9 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) type Info = BTreeMap<String, String>;
 
 pub(super) type Command = Vec<Bytes>;
+
+pub(super) type Reader = Box<dyn AsyncRead + Send + Sync + Unpin>;
+pub(super) type Writer = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
 pub(super) struct Connection {
     pub replies: ReplyReader<BufReader<Reader>>,
@@ -30,6 +41,8 @@ pub(super) struct Connection {
 pub(super) struct Remote {
     address: String,
     timeout: Duration,
+    /// When the latest bytes arrived.
+    last_arrival: watch::Receiver<Instant>,
 }
 
 /// A command whose words are separated by spaces.
@@ -44,11 +57,24 @@ pub(super) async fn send(writer: &mut Writer, commands: impl IntoIterator<Item =
 }
 
 impl Remote {
-    /// Fails if a step fails or takes too long.
+    /// Fails if a step fails, or if the server is silent for too long. A reply that keeps arriving may take any time.
     pub async fn wait<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, Exit> {
-        match tokio::time::timeout(self.timeout, step).await {
-            Ok(result) => result.map_err(|error| self.unavailable(&error)),
-            Err(_) => Err(self.unavailable(&io::Error::other(format!("it has not responded for {:?}", self.timeout)))),
+        self.until_silent(step).await.map_err(|error| self.unavailable(&error))
+    }
+
+    async fn until_silent<T>(&self, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let mut step = pin!(step);
+        let mut silent_since = Instant::now();
+        loop {
+            if let Ok(result) = timeout_at(silent_since + self.timeout, &mut step).await {
+                return result;
+            }
+
+            let last_arrival = *self.last_arrival.borrow();
+            if last_arrival <= silent_since {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, format!("it has not responded for {:?}", self.timeout)));
+            }
+            silent_since = last_arrival;
         }
     }
 
@@ -66,16 +92,33 @@ impl Remote {
 }
 
 impl Connection {
-    pub async fn open(Endpoint { url, tls, timeout }: &Endpoint) -> Result<Connection, Exit> {
-        let remote = Remote { address: url.address.clone(), timeout: GREETING_TIMEOUT };
-        let Socket { reader, writer } = remote.wait(transport::connect(&url.address, host_of(&url.address), tls.as_ref())).await?;
+    pub async fn open(endpoint: &Endpoint) -> Result<Connection, Exit> {
+        let Endpoint { url, tls, timeout } = endpoint;
+        let (arrivals, last_arrival) = watch::channel(Instant::now());
+        let remote = Remote { address: url.address.clone(), timeout: GREETING_TIMEOUT, last_arrival };
+        let (reader, writer) = match remote.until_silent(dial(endpoint)).await {
+            Ok(halves) => halves,
+            // A server without TLS takes the handshake for an unfinished command.
+            Err(error) if tls.is_some() && error.kind() == io::ErrorKind::TimedOut => {
+                return Err(with_advice(remote.unavailable(&error), "if it has no TLS, use redis://"));
+            }
+            Err(error) => return Err(remote.unavailable(&error)),
+        };
+
+        let reader: Reader = Box::new(InspectReader::new(reader, move |_: &[u8]| {
+            arrivals.send_replace(Instant::now());
+        }));
         let mut connection =
             Connection { replies: ReplyReader::new(BufReader::with_capacity(BUFFER_BYTES, reader)), writer, remote };
 
         let credentials =
             url.password.iter().map(|password| [command("AUTH"), Vec::from_iter(url.user.clone()), vec![password.clone()]]);
         let greeting = credentials.map(|words| words.concat()).chain([command("PING")]);
-        let advice = if tls.is_some() { "it may need --redis-tls-cert" } else { "if it has TLS, use rediss://" };
+        let advice = match url.transport {
+            Transport::Tcp => "if it has TLS, use rediss://",
+            Transport::Tls => "it may need --redis-tls-cert",
+            Transport::Unix => "check that this is the unixsocket of Redis",
+        };
         let replies = connection.pipeline(greeting).await.map_err(|exit| with_advice(exit, advice))?;
         if let Some(error) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
             return Err(connection.remote.refused("the login", error));
@@ -117,6 +160,16 @@ impl Connection {
     }
 }
 
+async fn dial(Endpoint { url, tls, .. }: &Endpoint) -> io::Result<(Reader, Writer)> {
+    if url.transport == Transport::Unix {
+        let (reader, writer) = UnixStream::connect(&url.address).await?.into_split();
+        return Ok((Box::new(reader) as Reader, Box::new(writer) as Writer));
+    }
+
+    let Socket { reader, writer } = transport::connect(&url.address, host_of(&url.address), tls.as_ref()).await?;
+    Ok((Box::new(reader) as Reader, Box::new(writer) as Writer))
+}
+
 /// A field of INFO that is a number.
 pub(super) fn number_in(info: &Info, name: &str) -> Option<u64> {
     info.get(name)?.parse().ok()
@@ -124,4 +177,27 @@ pub(super) fn number_in(info: &Info, name: &str) -> Option<u64> {
 
 pub(super) fn with_advice(exit: Exit, advice: &str) -> Exit {
     Exit { message: exit.message.map(|message| format!("{message}; {advice}")), ..exit }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::{pending, poll_fn};
+    use std::task::Poll;
+
+    #[tokio::test]
+    async fn only_silence_times_out() {
+        let (arrivals, last_arrival) = watch::channel(Instant::now());
+        let remote = Remote { address: "host:1".into(), timeout: Duration::from_millis(1), last_arrival };
+
+        // Only the timeout wakes this reply, and each time a further piece has arrived.
+        let mut pieces = 0;
+        let long_reply = poll_fn(|_| {
+            pieces += 1;
+            arrivals.send_replace(Instant::now());
+            if pieces < 10 { Poll::Pending } else { Poll::Ready(Ok(())) }
+        });
+        assert!(remote.wait(long_reply).await.is_ok());
+        assert_eq!(remote.wait(pending::<io::Result<()>>()).await.unwrap_err().code, Exit::UNAVAILABLE);
+    }
 }
