@@ -3,7 +3,7 @@
 /// Libraries have many schemes, such as `redis+sentinel`, but each has one of these words.
 const SCHEME_WORDS: [&str; 5] = ["redis", "valkey", "sentinel", "unix", "socket"];
 
-/// Shortens each such URL of the command line to its scheme, and that of a socket without one to its path, wherever a message has it.
+/// Shortens each such URL of the command line to its scheme, wherever a message has it. The path of a socket loses its query.
 pub(super) fn hide(message: String) -> String {
     std::env::args_os().fold(message, |message, argument| hide_argument(message, &argument.to_string_lossy()))
 }
