@@ -9,13 +9,23 @@ use std::time::Duration;
 
 const PORTS: [(Frontend, &str); 2] = [(Frontend::Resp, ""), (Frontend::Serial, "--serial")];
 
-/// Starts `load --follow`, and waits for the end of its first copy.
 async fn follow(servers: &Servers, name: &str, flag: &str) -> Process {
-    let command = format!("--peer {} load {} --follow {flag}", servers.cluster.peers[0].address, servers.url());
+    follow_url(servers, &servers.url(), name, flag).await
+}
+
+/// Starts `load --follow`, and waits for the end of its first copy.
+pub async fn follow_url(servers: &Servers, url: &str, name: &str, flag: &str) -> Process {
+    let command = format!("--peer {} load {url} --follow {flag}", servers.cluster.peers[0].address);
     let follower =
         Process::start(servers.cluster.folder.path(), name, &Vec::from_iter(command.split_whitespace().map(String::from)));
     until("the first copy ends", async || follower.stderr().contains("s behind").then_some(())).await;
     follower
+}
+
+/// Waits for a follower to end with this code, and returns its messages.
+pub async fn ended(mut follower: Process, code: i32) -> String {
+    assert_eq!(follower.wait().await.code(), Some(code), "{}", follower.stderr());
+    follower.stderr()
 }
 
 #[tokio::test]
@@ -65,16 +75,12 @@ async fn a_follower_ends_level_with_the_server_and_counts_no_increment_twice() {
 }
 
 #[tokio::test]
-async fn a_follower_fails_at_a_flush_at_a_gap_and_while_clients_write() {
+async fn a_follower_fails_at_a_flush_and_while_clients_write() {
     let Some(mut servers) = Servers::start("live-follow-errors").await else { return };
-    for (command, code, reason) in [("FLUSHDB", 4, "has run FLUSHDB"), ("CLIENT KILL TYPE replica", 3, "lacks changes")] {
-        servers.redis.call("SET a 1").await;
-        let mut follower = follow(&servers, &format!("follower-{code}"), "").await;
-        servers.redis.call(command).await;
-
-        assert_eq!(follower.wait().await.code(), Some(code), "{command}");
-        assert_contains(&follower.stderr(), &[reason]);
-    }
+    servers.redis.call("SET a 1").await;
+    let follower = follow(&servers, "flushed", "").await;
+    servers.redis.call("FLUSHDB").await;
+    assert_contains(&ended(follower, 4).await, &["has run FLUSHDB"]);
 
     servers.redis.call("DEBUG POPULATE 10000").await;
     for (name, write) in [("increments", "INCR a"), ("deletions", "GETDEL key:#")] {

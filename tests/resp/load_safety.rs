@@ -1,9 +1,11 @@
 //! A load harms nothing, and its exit code 0 means a whole copy.
 
 use super::last_reply;
+use super::live_load::{ended, follow_url};
 use super::servers::{Servers, start_redis};
 use crate::harness::{Frontend, assert_contains, free_ports, henge, until};
 use crate::resp_client::Redis;
+use rustix::process::Signal;
 
 /// Lets Redis evict once it needs this much more memory than now.
 async fn limit_memory(redis: &mut Redis, free_bytes: u64) {
@@ -55,13 +57,14 @@ async fn evictions_during_a_load_are_reported() {
 }
 
 #[tokio::test]
-async fn a_redis_cluster_is_loaded_only_node_by_node() {
+async fn a_redis_cluster_is_loaded_whole_or_by_node_but_not_while_a_slot_moves() {
     let Some(servers) = Servers::start("load-cluster").await else { return };
     let start_node = async |slots: &str| {
         let bus_port = free_ports(1).to_string();
         let flags = ["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--cluster-config-file", &bus_port];
         let (port, process) = start_redis(servers.cluster.folder.path(), &flags).await;
         servers.shell(&format!("redis-cli -e -p {port} CLUSTER ADDSLOTSRANGE {slots}"), 0).await;
+        servers.shell(&format!("redis-cli -e -p {port} CONFIG SET repl-diskless-sync-delay 0"), 0).await;
         (port, bus_port, process)
     };
     let (first, bus_port, _first_process) = start_node("0 8191").await;
@@ -74,19 +77,37 @@ async fn a_redis_cluster_is_loaded_only_node_by_node() {
         until("the cluster is up", async || (node.call(&format!("SET {key} 1")).await == "+OK").then_some(())).await;
     }
 
-    for flag in ["", "--verify", "--dry-run", "--follow"] {
-        let refusal = servers.shell(&format!("henge load redis://{} {flag}", addresses[0]), 4).await;
-        assert_contains(&refusal.stderr, &["--one-node", &addresses[0], &addresses[1]]);
-    }
     let mut henge = servers.connect(Frontend::Resp).await;
-    assert_eq!(henge.call("MGET a b").await, "[nil nil]");
-
-    for address in &addresses {
-        servers
-            .shell(&format!("henge load redis://{address} --one-node; henge load redis://{address} --one-node --verify"), 0)
-            .await;
+    for (address, expected) in addresses.iter().zip(["[nil 1]", "[1 1]"]) {
+        let load = format!("henge load redis://{address} --one-node");
+        servers.shell(&format!("{load}; {load} --verify"), 0).await;
+        assert_eq!(henge.call("MGET a b").await, expected);
     }
-    assert_eq!(henge.call("MGET a b").await, "[1 1]");
+
+    let url = format!("redis://{}", addresses[0]);
+    let load = format!("henge load {url}");
+    let whole = servers.shell(&format!("{load} --serial; {load} --serial --verify; {load} --dry-run --json"), 0).await;
+    assert_contains(&whole.stdout, &["2 keys: 2 acknowledged", "2 keys: 2 matched", r#""keys":2"#]);
+    henge.call("SET {a}extra 1").await;
+    assert_contains(&servers.shell(&format!("{load} --verify"), 4).await.stderr, &["extra: only henge has it"]);
+
+    let mut follower = follow_url(&servers, &url, "both", "").await;
+    servers.shell(&format!("redis-cli -e -p {first} DEL b; redis-cli -e -p {second} INCR a"), 0).await;
+    follower.signal(Signal::INT);
+    ended(follower, 0).await;
+    assert_eq!(henge.call("MGET a b").await, "[2 nil]");
+
+    // In the replication stream, a key that moves away looks deleted.
+    let follower = follow_url(&servers, &url, "moving", "").await;
+    let migration = format!(
+        "from='redis-cli -e -p {second}'; to='redis-cli -e -p {first}'; slot=$($to CLUSTER KEYSLOT a); \
+        $to CLUSTER SETSLOT $slot IMPORTING $($from CLUSTER MYID); $from CLUSTER SETSLOT $slot MIGRATING $($to CLUSTER MYID); \
+        $from MIGRATE 127.0.0.1 {first} a 0 60000"
+    );
+    servers.shell(&migration, 0).await;
+    assert_contains(&ended(follower, 4).await, &["are moving"]);
+    assert_contains(&servers.shell(&load, 4).await.stderr, &["are moving"]);
+    assert_eq!(henge.call("GET a").await, "2");
 }
 
 #[tokio::test]

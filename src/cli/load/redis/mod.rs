@@ -1,28 +1,45 @@
 //! Loads the keys of Redis, from a snapshot or from a running server.
 //!
 //! ```text
-//! snapshot ─────────────────┐           ┌─ destination ─┬─ sharded_port
-//! server: a scan, or the    ├─ batches ─┤               └─ serial
-//! changes that follow finds ┘           └─ dry_run
+//! snapshot ────────────────────────────┐           ┌─ destination ─┬─ sharded_port
+//! source ─ each server: a scan, or the ├─ batches ─┤               └─ serial
+//!          keys that its feed names ───┘           └─ dry_run
 //! ```
+//!
+//! A server is read through a `link`, which survives a lost connection, and `continuity` is checked before each batch leaves it.
 
-mod changes;
+mod activity;
+pub(super) mod append_only;
+mod backlog;
 mod commands;
 mod connection;
+mod continuity;
 mod destination;
 mod dry_run;
 mod endpoint;
+mod feed;
 mod follow;
+mod ledger;
+mod link;
+mod listing;
+mod member_expiries;
+mod notifications;
 mod pipelines;
 mod record;
+mod replication;
 pub(crate) mod reply;
+mod selection;
 mod serial;
+mod served;
 mod server;
 mod sharded_port;
+mod slots;
 mod snapshot;
+mod source;
 mod summary;
+pub(crate) mod url;
 
-pub(super) use endpoint::is_url;
+pub(super) use endpoint::is_server;
 pub(super) use snapshot::check as check_snapshot;
 
 use super::{Args, Exit, GlobalArgs, progress_bar};
@@ -31,11 +48,12 @@ use crate::rdb::{Contents, Entry};
 use bytes::Bytes;
 use destination::Destination;
 use dry_run::Survey;
-use endpoint::Endpoint;
+use endpoint::{Endpoint, TlsOptions};
 use indicatif::ProgressBar;
-use server::Server;
+use selection::{Selection, SelectionOptions};
+use source::Source;
+use std::collections::BTreeSet;
 use std::io::Read;
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -57,18 +75,13 @@ pub(super) struct Options {
     /// Go on copying the keys that change. Ctrl-C catches up, and ends with exit code 0 once the writers have stopped
     #[arg(long, conflicts_with_all = ["verify", "dry_run"], help_heading = "Redis")]
     follow: bool,
-    /// Read only this node of a Redis Cluster; repeat the command for each of its masters
+    /// Read only this node of a Redis Cluster, instead of all its masters
     #[arg(long, help_heading = "Redis")]
     one_node: bool,
-    /// With rediss://, trust the CAs in this PEM file [default: those of the system]
-    #[arg(long, value_name = "FILE", help_heading = "Redis")]
-    redis_tls_ca: Option<PathBuf>,
-    /// With rediss://, present this PEM certificate chain
-    #[arg(long, value_name = "FILE", requires = "redis_tls_key", help_heading = "Redis")]
-    redis_tls_cert: Option<PathBuf>,
-    /// The PEM private key of --redis-tls-cert
-    #[arg(long, value_name = "FILE", requires = "redis_tls_cert", help_heading = "Redis")]
-    redis_tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    selection: SelectionOptions,
+    #[command(flatten)]
+    tls: TlsOptions,
 }
 
 /// A key of Redis, whose database henge may lack.
@@ -96,11 +109,12 @@ trait Sink {
 
 impl Options {
     pub fn needs_server(&self) -> bool {
-        self.follow || self.one_node || self.has_tls_files()
+        self.follow || self.one_node || self.tls.is_set()
     }
 
-    fn has_tls_files(&self) -> bool {
-        self.redis_tls_ca.is_some() || self.redis_tls_cert.is_some()
+    /// True if a file must be a snapshot.
+    pub fn needs_redis(&self) -> bool {
+        self.serial || self.dry_run || self.selection.is_set()
     }
 
     /// The memory beyond which a value is passed over.
@@ -140,7 +154,7 @@ async fn pump<T>(produce: impl AsyncFnOnce(mpsc::Sender<Batch>) -> Result<T, Exi
         }
         Ok(())
     };
-    tokio::try_join!(produce(sender), consume).map(|(produced, ())| produced)
+    tokio::try_join!(Box::pin(produce(sender)), consume).map(|(produced, ())| produced)
 }
 
 fn check_flags(args: &Args) -> Result<(), Exit> {
@@ -157,19 +171,20 @@ pub(super) async fn load_snapshot(
     global: &GlobalArgs,
 ) -> Result<(), Exit> {
     check_flags(args)?;
+    let selection = Selection::new(&args.redis.selection, None)?;
     let progress = progress_bar(length);
     let reader = snapshot::open(progress.wrap_read(input), args.redis.value_bytes_max())?;
     let read = async |sender| snapshot::read(reader, sender).await;
 
     if args.redis.dry_run {
-        let mut survey = Survey::default();
+        let mut survey = Survey::new(&selection);
         let end = pump(read, &mut survey).await?;
         progress.finish_and_clear();
         end.check("there is no report")?;
         return survey.report(&end.notes, global.json);
     }
 
-    let mut destination = Destination::connect(args, global, &progress, None).await?;
+    let mut destination = Destination::connect(args, global, &progress, &selection, None).await?;
     let end = pump(read, &mut destination).await?;
     progress.finish_and_clear();
 
@@ -180,47 +195,71 @@ pub(super) async fn load_snapshot(
 
 pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> Result<(), Exit> {
     check_flags(args)?;
-    let endpoint = Endpoint::parse(url, &args.redis, Duration::from_secs(args.patience.into()))?;
-    let mut server = Server::connect(&endpoint, args.redis.value_bytes_max()).await?;
-    if !args.redis.one_node {
-        server.require_all_slots().await?;
+    let patience = Duration::from_secs(args.patience.into());
+    let endpoint = Endpoint::parse(url, &args.redis.tls, patience)?;
+    let selection = Selection::new(&args.redis.selection, endpoint.url.database)?;
+    let mut source = Source::connect(&endpoint, &selection, &args.redis).await?;
+
+    // The masters of a Redis Cluster mostly have the same notes.
+    let mut notes = BTreeSet::new();
+    let mut unchecked = BTreeSet::new();
+    for server in &mut source.servers {
+        if args.redis.follow {
+            server.require_master()?;
+        }
+        server.require_current()?;
+        notes.extend(server.notes(&mut unchecked).await?);
     }
-    // --follow refuses every replica, with a reason of its own.
-    if !args.redis.follow {
-        server.require_current().await?;
-    }
-    let mut notes = server.notes().await?;
-    let progress = progress_bar(Some(server.count_keys().await?));
+    let progress = progress_bar(Some(source.count_keys()));
 
     if args.redis.dry_run {
-        let mut survey = Survey::of_commands(commands::served(&mut server).await?);
-        pump(async |sender| server.read_all(sender, &progress).await, &mut survey).await?;
+        let mut survey = survey_source(&mut source, &selection, &progress).await?;
         progress.finish_and_clear();
-        notes.extend(server.final_notes().await?);
-        return survey.report(&notes, global.json);
+        survey.unchecked.extend(unchecked);
+        notes.extend(source.final_notes().await?);
+        return survey.report(&Vec::from_iter(notes), global.json);
     }
 
-    let mut destination = Destination::connect(args, global, &progress, Some(&mut server)).await?;
+    let mut destination = Destination::connect(args, global, &progress, &selection, Some(source.servers[0].clock)).await?;
+    for server in &mut source.servers {
+        notes.extend(server.adapt_expiries(&destination.clock));
+        destination.expiry_slack_ms = destination.expiry_slack_ms.max(server.expiry_slack_ms());
+    }
+
     let result = if args.redis.follow {
-        follow::run(&endpoint, &mut server, &mut destination, &progress, global.json).await
+        // On the heap, since this future is large, and every command would otherwise carry it on the stack.
+        Box::pin(follow::run(&mut source, &mut destination, &progress, patience, global.json)).await
     } else {
-        copy_once(&mut server, &mut destination, &progress).await
+        copy_once(&mut source, &mut destination, &progress).await
     };
     progress.finish_and_clear();
 
     // A copy that has failed may have left replies unread, and one that is whole no longer needs the server.
     if result.is_ok() {
-        notes.extend(server.final_notes().await.unwrap_or_default());
+        notes.extend(source.final_notes().await.unwrap_or_default());
     }
-    destination.summary.print(&notes, None, global.json)?;
+    destination.summary.print(&Vec::from_iter(notes), None, global.json)?;
     result?;
     destination.summary.check()
 }
 
-async fn copy_once(server: &mut Server, destination: &mut Destination, progress: &ProgressBar) -> Result<(), Exit> {
-    pump(async |sender| server.read_all(sender, progress).await, destination).await?;
+async fn survey_source(source: &mut Source, selection: &Selection, progress: &ProgressBar) -> Result<Survey, Exit> {
+    let mut survey = Survey::new(selection);
+    for server in &mut source.servers {
+        server.link.run(async |connection| survey.add_server(connection).await).await?;
+    }
+    survey.follow = Some(follow::verdict(source).await);
+
+    let mut scan = source.begin_scan().await?;
+    pump(async |sender| source.scan(&mut scan, sender, progress).await, &mut survey).await?;
+    Ok(survey)
+}
+
+async fn copy_once(source: &mut Source, destination: &mut Destination, progress: &ProgressBar) -> Result<(), Exit> {
+    let mut scan = source.begin_scan().await?;
+    pump(async |sender| source.scan(&mut scan, sender, progress).await, destination).await?;
     if destination.summary.is_verification {
-        destination.find_extra_keys(server).await?;
+        destination.find_extra_keys(async |database, names| source.select_missing(database, names).await).await?;
     }
     Ok(())
 }

@@ -4,7 +4,8 @@
 //! for them, and any other server refuses its clients' writes. So the size of each value is learnt before the value is asked for.
 
 use super::Exit;
-use super::connection::{Connection, Info, number_in};
+use super::connection::{Info, number_in};
+use super::link::Link;
 use super::reply::Reply;
 use bytes::Bytes;
 
@@ -41,14 +42,14 @@ pub(super) struct Pipelines {
 }
 
 impl Pipelines {
-    pub async fn new(connection: &mut Connection) -> Result<Pipelines, Exit> {
-        let evicted_at_start = evicted_keys(connection).await?;
+    pub async fn new(link: &mut Link) -> Result<Pipelines, Exit> {
+        let evicted_at_start = evicted_keys(link).await?;
         Ok(Pipelines { free_bytes: 0, bytes_max: PIPELINE_BYTES_MIN, knows_sizes: true, was_full: false, evicted_at_start })
     }
 
     /// Adapts to the server's free memory, and returns the number of keys to handle before the next call.
-    pub async fn next_page(&mut self, connection: &mut Connection) -> Result<usize, Exit> {
-        self.free_bytes = free_bytes(&connection.info("memory").await?);
+    pub async fn next_page(&mut self, link: &mut Link) -> Result<usize, Exit> {
+        self.free_bytes = free_bytes(&link.info(&["memory"]).await?);
         let share = self.free_bytes / FREE_MEMORY_PARTS;
         self.bytes_max = share.clamp(PIPELINE_BYTES_MIN as u64, PIPELINE_BYTES_MAX as u64) as usize;
         self.was_full |= self.bytes_max == PIPELINE_BYTES_MIN;
@@ -56,9 +57,9 @@ impl Pipelines {
     }
 
     /// Divides a page of keys of the selected database. A key that exceeds a pipeline is read alone.
-    pub async fn divide<'a>(&mut self, connection: &mut Connection, names: &'a [Bytes]) -> Result<Vec<Pipeline<'a>>, Exit> {
+    pub async fn divide<'a>(&mut self, link: &mut Link, names: &'a [Bytes]) -> Result<Vec<Pipeline<'a>>, Exit> {
         // An estimate can miss a large element, but measuring a whole page of large collections at once would stall the server.
-        let estimates = self.measure(connection, names, SOME_ELEMENTS).await?;
+        let estimates = self.measure(link, names, SOME_ELEMENTS).await?;
 
         let mut pipelines = Vec::new();
         for (names, estimates) in self.split(names, &estimates) {
@@ -68,7 +69,7 @@ impl Pipelines {
                 continue;
             }
 
-            let sizes = self.measure(connection, names, ALL_ELEMENTS).await?;
+            let sizes = self.measure(link, names, ALL_ELEMENTS).await?;
             for (names, sizes) in self.split(names, &sizes) {
                 // A cache in its steady state has no free memory at all, and must still be readable.
                 let has_room = sizes[0] <= PIPELINE_BYTES_MAX || sizes[0] as u64 <= self.free_bytes;
@@ -79,7 +80,7 @@ impl Pipelines {
     }
 
     /// Notes on what the operator should know about the reading, once it has ended.
-    pub async fn notes(&self, connection: &mut Connection) -> Result<Vec<String>, Exit> {
+    pub async fn notes(&self, link: &mut Link) -> Result<Vec<String>, Exit> {
         let mut notes = Vec::new();
         if !self.knows_sizes {
             notes.push("the server refuses MEMORY USAGE, so its keys were read one at a time".into());
@@ -88,7 +89,7 @@ impl Pipelines {
             notes.push("the server is near its maxmemory, so it was read in small steps".into());
         }
 
-        let evicted = evicted_keys(connection).await?.saturating_sub(self.evicted_at_start);
+        let evicted = evicted_keys(link).await?.saturating_sub(self.evicted_at_start);
         if evicted > 0 {
             notes.push(format!(
                 "the server has evicted {evicted} of its keys while it was read; to prevent that, raise its maxmemory"
@@ -98,7 +99,7 @@ impl Pipelines {
     }
 
     /// The memory of each key, or that of a whole pipeline if it is unknown.
-    async fn measure(&mut self, connection: &mut Connection, names: &[Bytes], samples: &'static str) -> Result<Vec<usize>, Exit> {
+    async fn measure(&mut self, link: &mut Link, names: &[Bytes], samples: &'static str) -> Result<Vec<usize>, Exit> {
         if !self.knows_sizes {
             return Ok(vec![self.bytes_max; names.len()]);
         }
@@ -106,7 +107,7 @@ impl Pipelines {
         let commands =
             names.iter().map(|name| vec!["MEMORY".into(), "USAGE".into(), name.clone(), "SAMPLES".into(), samples.into()]);
         let mut sizes = Vec::with_capacity(names.len());
-        for reply in connection.pipeline(commands).await? {
+        for reply in link.pipeline(commands).await? {
             sizes.push(match reply {
                 Reply::Integer(bytes) => usize::try_from(bytes).unwrap_or(self.bytes_max),
                 Reply::Null => 0,
@@ -145,6 +146,6 @@ fn free_bytes(memory: &Info) -> u64 {
     }
 }
 
-async fn evicted_keys(connection: &mut Connection) -> Result<u64, Exit> {
-    Ok(number_in(&connection.info("stats").await?, "evicted_keys").unwrap_or(0))
+async fn evicted_keys(link: &mut Link) -> Result<u64, Exit> {
+    Ok(number_in(&link.info(&["stats"]).await?, "evicted_keys").unwrap_or(0))
 }

@@ -1,16 +1,20 @@
 //! Reads the keys of a running server with SCAN and DUMP, which need no fork and no rights of an administrator.
 
-use super::connection::{Command, Connection, command, number_in};
-use super::endpoint::{Endpoint, Url, sentinel_refusal};
+use super::backlog::Backlog;
+use super::connection::{Command, command};
+use super::continuity::{Continuity, disrupted};
+use super::endpoint::{Endpoint, sentinel_refusal};
+use super::feed::{Feed, Pace, Way};
+use super::link::Link;
 use super::pipelines::{Pipeline, Pipelines};
 use super::reply::Reply;
-use super::{Batch, Exit, KeyName};
+use super::selection::Selection;
+use super::{BATCH_BYTES, Batch, Exit, KeyName, member_expiries, notifications};
 use crate::cli::clock::RemoteClock;
-use crate::rdb::{Entry, Unsupported, payload};
-use crate::wire::escaped;
+use crate::rdb::{Contents, Entry, Unsupported, payload};
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::time::Instant;
 use tokio::sync::mpsc;
 
@@ -18,16 +22,22 @@ use tokio::sync::mpsc;
 const CLOCK_TOLERANCE_MS: u64 = 2_000;
 /// Before Redis 7, an expiry is the sum of two replies.
 const RELATIVE_EXPIRY_SLACK_MS: u64 = 1_000;
+/// After this many pages, a scan lets the changes at other servers be copied.
+const SCAN_STEP_PAGES_MAX: usize = 32;
 
 pub(super) struct Server {
-    pub connection: Connection,
-    pub url: Url,
+    pub link: Link,
+    pub continuity: Continuity,
+    /// Only with `--follow`.
+    pub feed: Option<Feed>,
+    selection: Selection,
     pub clock: RemoteClock,
     /// How far the clock of the cluster is ahead of the server's.
     cluster_lead_ms: i64,
     value_bytes_max: u64,
     /// True if it has PEXPIRETIME.
     has_absolute_expiries: bool,
+    has_member_expiries: bool,
     pipelines: Pipelines,
 }
 
@@ -36,56 +46,51 @@ pub(super) fn info_number(fields: &str, name: &str) -> Option<u64> {
     fields.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
-fn on_each<'a>(name: &'static str, keys: &'a [Bytes]) -> impl Iterator<Item = Command> + 'a {
+fn on_each<'a>(name: &'static str, keys: &'a [Bytes]) -> impl Iterator<Item = Command> + Clone + 'a {
     keys.iter().map(move |key| vec![name.into(), key.clone()])
 }
 
 impl Server {
-    pub async fn connect(endpoint: &Endpoint, value_bytes_max: u64) -> Result<Server, Exit> {
-        let mut connection = Connection::open(endpoint).await?;
-        if connection.info("server").await?.iter().any(|(name, value)| name.ends_with("_mode") && value == "sentinel") {
+    pub async fn connect(endpoint: &Endpoint, selection: &Selection, value_bytes_max: u64) -> Result<Server, Exit> {
+        let mut link = Link::open(endpoint).await?;
+        if link.is_sentinel() {
             return Err(sentinel_refusal());
         }
 
-        let pipelines = Pipelines::new(&mut connection).await?;
-
-        // From Redis 7.2 on, the reads then leave the order of evictions alone.
-        connection.try_call("CLIENT NO-TOUCH ON").await?;
-        let has_absolute_expiries = connection.try_call("PEXPIRETIME henge").await?.integer().is_some();
-
-        // Without this, a replica in a Redis Cluster refers every read to its master.
-        connection.try_call("READONLY").await?;
+        let pipelines = Pipelines::new(&mut link).await?;
+        let continuity = Continuity::begin(&mut link, selection).await?;
+        let has_member_expiries = link.run(async |connection| member_expiries::are_possible(connection).await).await?;
+        let expiry = link.try_call("PEXPIRETIME henge").await?;
 
         let asked = Instant::now();
-        let time = connection.call("TIME").await?;
-        let clock = RemoteClock::new(time_ms(&time).ok_or_else(|| connection.remote.refused("TIME", &time))?, asked);
+        let time = link.try_call("TIME").await?;
+        let clock = RemoteClock::new(time_ms(&time).ok_or_else(|| link.refused("TIME", &time))?, asked);
 
-        let url = endpoint.url.clone();
-        Ok(Server { connection, url, clock, cluster_lead_ms: 0, value_bytes_max, has_absolute_expiries, pipelines })
+        Ok(Server {
+            link,
+            continuity,
+            feed: None,
+            selection: selection.clone(),
+            clock,
+            cluster_lead_ms: 0,
+            value_bytes_max,
+            has_absolute_expiries: expiry.integer().is_some() || is_moved(&expiry),
+            has_member_expiries,
+            pipelines,
+        })
     }
 
-    /// Fails if the server has only a part of the keys of a Redis Cluster.
-    pub async fn require_all_slots(&mut self) -> Result<(), Exit> {
-        if number_in(&self.connection.info("cluster").await?, "cluster_enabled") != Some(1) {
-            return Ok(());
+    /// Being level with a replica would say nothing about the writes that it has yet to get.
+    pub fn require_master(&self) -> Result<(), Exit> {
+        if self.continuity.is_replica() {
+            return Err(Exit::new(Exit::REFUSED, "--follow needs the master, but the server is a replica, which may lag behind"));
         }
-
-        // The user may lack the right to this command, and the message then names no masters.
-        let nodes = self.connection.try_call("CLUSTER NODES").await?;
-        let masters = Vec::from_iter(nodes.text().unwrap_or_default().lines().filter_map(slot_owner));
-        if let [(_, true)] = masters[..] {
-            return Ok(());
-        }
-
-        let addresses = Vec::from_iter(masters.iter().map(|(address, _)| escaped(address).to_string())).join(", ");
-        let addresses = if masters.is_empty() { "CLUSTER NODES lists them" } else { &addresses };
-        let problem = "that is one node of a Redis Cluster, and has only a part of its keys; nothing was read";
-        Err(Exit::new(Exit::REFUSED, format!("{problem}. Run this command with --one-node for each master: {addresses}")))
+        Ok(())
     }
 
     /// Fails for a replica without its master, which may lack any number of keys.
-    pub async fn require_current(&mut self) -> Result<(), Exit> {
-        if self.connection.info("replication").await?.get("master_link_status").is_some_and(|status| status != "up") {
+    pub fn require_current(&self) -> Result<(), Exit> {
+        if self.continuity.info.get("master_link_status").is_some_and(|status| status != "up") {
             let problem = "the server is a replica that has lost its master, or has yet to copy it, and so may lack keys";
             let advice = "Load from the master, or run BGSAVE at the replica and load that file";
             return Err(Exit::new(Exit::REFUSED, format!("{problem}. {advice}")));
@@ -115,94 +120,134 @@ impl Server {
         if self.has_absolute_expiries { of_clocks } else { of_clocks + RELATIVE_EXPIRY_SLACK_MS }
     }
 
-    /// The number of keys in each database that has any.
-    async fn databases(&mut self) -> Result<BTreeMap<u64, u64>, Exit> {
-        let parse =
-            |(name, fields): (String, String)| Some((name.strip_prefix("db")?.parse().ok()?, info_number(&fields, "keys")?));
-        Ok(self.connection.info("keyspace").await?.into_iter().filter_map(parse).collect())
+    /// The selected databases that had keys at the latest check.
+    pub fn selected_databases(&self) -> Vec<u64> {
+        self.continuity.databases().into_keys().filter(|database| self.selection.covers_database(*database)).collect()
     }
 
-    pub async fn count_keys(&mut self) -> Result<u64, Exit> {
-        Ok(self.databases().await?.into_iter().filter(|(database, _)| self.url.covers(*database)).map(|(_, keys)| keys).sum())
-    }
-
-    /// The data and settings that a load leaves behind.
-    pub async fn notes(&mut self) -> Result<Vec<String>, Exit> {
+    /// The data and settings that a load leaves behind. Adds the subjects that the server withholds to `unchecked`.
+    pub async fn notes(&mut self, unchecked: &mut BTreeSet<String>) -> Result<Vec<String>, Exit> {
         let mut notes = Vec::new();
-        if self.databases().await?.into_keys().any(|database| !self.url.covers(database)) {
-            notes.push("the server has keys in other databases than that of the URL, which are left out".into());
-        }
-        if !self.connection.try_call("FUNCTION LIST").await?.elements().is_empty() {
-            notes.push("the server has Redis functions, which henge does not run".into());
+        let mut refuses = |command: &str, subject: &str| {
+            unchecked.insert(format!("{subject}, since the server refuses {command}"));
+        };
+        if self.selected_databases().len() < self.continuity.databases().len() {
+            notes.push("the server has keys in other databases than the selected one, which are left out".into());
         }
 
-        let setting = self.connection.try_call("CONFIG GET notify-keyspace-events").await?;
-        if let Some(letters) = setting.elements().get(1).and_then(Reply::text).filter(|letters| !letters.is_empty()) {
-            notes.push(format!(
+        match self.link.try_call("FUNCTION LIST").await? {
+            Reply::Array(libraries) if !libraries.is_empty() => {
+                notes.push("the server has Redis functions, which henge does not run".into());
+            }
+            // Functions came with PEXPIRETIME, in Redis 7.
+            Reply::Error(_) if self.has_absolute_expiries => refuses("FUNCTION LIST", "Redis functions"),
+            _ => {}
+        }
+
+        match self.link.run(async |connection| notifications::letters(connection).await).await?.as_deref() {
+            None => refuses("CONFIG GET", "keyspace notifications"),
+            Some("") => {}
+            Some(letters) => notes.push(format!(
                 "the server sends keyspace notifications; on the serial port, CONFIG SET notify-keyspace-events {letters}"
-            ));
+            )),
+        }
+
+        for (section, field, subject) in [
+            ("memory", "used_memory", "the free memory for replies"),
+            ("replication", "role", "whether it is a replica"),
+            ("cluster", "cluster_enabled", "whether it is a node of a Redis Cluster"),
+        ] {
+            if !self.link.info(&[section]).await?.contains_key(field) {
+                refuses(&format!("INFO {section}"), subject);
+            }
         }
         Ok(notes)
     }
 
     /// How the reading has gone.
     pub async fn final_notes(&mut self) -> Result<Vec<String>, Exit> {
-        self.pipelines.notes(&mut self.connection).await
+        self.pipelines.notes(&mut self.link).await
     }
 
-    /// Reads at least the keys that exist throughout.
-    pub async fn read_all(&mut self, sender: mpsc::Sender<Batch>, progress: &ProgressBar) -> Result<(), Exit> {
-        for database in self.databases().await?.into_keys() {
-            if self.url.covers(database) {
-                self.read_database(database, &sender, progress).await?;
-            }
-        }
+    pub async fn open_feed(&mut self, backlog_bytes_max: usize) -> Result<(), Exit> {
+        let feed = Feed::open(&self.link, Backlog::new(self.selection.clone(), backlog_bytes_max)).await;
+        // The new feed does not cover the time before it, and a restart would be the better explanation of a failure.
+        self.check().await?;
+        self.feed = Some(feed?);
         Ok(())
     }
 
-    async fn read_database(&mut self, database: u64, sender: &mpsc::Sender<Batch>, progress: &ProgressBar) -> Result<(), Exit> {
-        self.connection.call(&format!("SELECT {database}")).await?;
-        let mut batch = Batch::default();
-        let mut batched_names = HashSet::new();
-        let mut cursor = 0;
+    /// Fails if the server's keys have been replaced as a whole. Afterwards the feed has every earlier change, or a gap.
+    pub async fn check(&mut self) -> Result<(), Exit> {
+        let asked = Instant::now();
+        let has_stream = self.feed.as_ref().is_some_and(|feed| feed.way == Way::Replication && !feed.has_gap());
+        self.continuity.check(&mut self.link, has_stream).await?;
 
-        loop {
-            let page_keys = self.pipelines.next_page(&mut self.connection).await?;
-            let reply = self.connection.call(&format!("SCAN {cursor} COUNT {page_keys}")).await?;
-            let [next, names] = reply.elements() else { return Err(self.connection.remote.refused("SCAN", &reply)) };
-            let next: Option<u64> = next.text().and_then(|digits| digits.parse().ok());
-            cursor = next.ok_or_else(|| self.connection.remote.refused("SCAN", &reply))?;
-
-            // A scan can return a key twice, and two concurrent writes of it would conflict.
-            if batched_names.len() > batch.entries.len() + batch.missing.len() + page_keys {
-                batched_names = batch.entries.iter().map(|entry| entry.name.clone()).collect();
-            }
-            let names = names.elements().iter().filter_map(Reply::bytes).filter(|name| batched_names.insert(Bytes::clone(name)));
-            let names = Vec::from_iter(names.cloned());
-
-            self.read_keys(database, &names, &mut batch, sender).await?;
-            progress.inc(names.len() as u64);
-            if cursor == 0 {
-                return forward(&mut batch, sender).await;
-            }
+        match &mut self.feed {
+            Some(feed) => feed.catch_up(&mut self.link, &self.continuity.info, asked).await,
+            None => Ok(()),
         }
     }
 
-    /// Reads distinct keys, which are sorted by database.
-    pub async fn read_named(&mut self, keys: Vec<KeyName>, sender: mpsc::Sender<Batch>) -> Result<(), Exit> {
+    /// Reads some pages of a database from a cursor of SCAN. Returns the next cursor, which is 0 at the end.
+    pub async fn scan(
+        &mut self,
+        database: u64,
+        mut cursor: u64,
+        sender: &mpsc::Sender<Batch>,
+        progress: &ProgressBar,
+    ) -> Result<u64, Exit> {
+        self.link.select(database).await?;
+        let mut batch = Batch::default();
+        let mut seen = HashSet::new();
+        let mut seen_bytes = 0;
+
+        for _ in 0..SCAN_STEP_PAGES_MAX {
+            let mut names = self.scan_page(&mut cursor).await?;
+            progress.inc(names.len() as u64);
+            // A scan can return a key twice, and two concurrent writes of it would conflict.
+            names.retain(|name| self.selection.covers_name(name) && seen.insert(name.clone()));
+            seen_bytes += names.iter().map(Bytes::len).sum::<usize>();
+
+            self.read_keys(database, &names, &mut batch, sender).await?;
+            if cursor == 0 || seen_bytes > BATCH_BYTES || self.feed.as_ref().is_some_and(Feed::is_half_full) {
+                break;
+            }
+        }
+        self.forward(&mut batch, sender).await?;
+        Ok(cursor)
+    }
+
+    async fn scan_page(&mut self, cursor: &mut u64) -> Result<Vec<Bytes>, Exit> {
+        let page_keys = self.pipelines.next_page(&mut self.link).await?;
+        let mut scan = command(&format!("SCAN {cursor} COUNT {page_keys}"));
+        if let Some(pattern) = self.selection.scan_pattern() {
+            scan.extend([Bytes::from("MATCH"), pattern]);
+        }
+
+        let reply = self.link.pipeline([scan]).await?.swap_remove(0);
+        let [next, names] = reply.elements() else { return Err(self.link.refused("SCAN", &reply)) };
+        let next: Option<u64> = next.text().and_then(|digits| digits.parse().ok());
+        *cursor = next.ok_or_else(|| self.link.refused("SCAN", &reply))?;
+        Ok(names.elements().iter().filter_map(Reply::bytes).cloned().collect())
+    }
+
+    /// Reads the keys that the feed has named.
+    pub async fn read_changes(&mut self, pace: Pace, sender: &mpsc::Sender<Batch>) -> Result<(), Exit> {
+        let keys = self.feed.as_mut().map(|feed| feed.take(pace)).unwrap_or_default();
         let mut batch = Batch::default();
         for mut keys in keys.chunk_by(|key, next| key.database == next.database) {
             let database = keys[0].database;
-            self.connection.call(&format!("SELECT {database}")).await?;
+            self.link.select(database).await?;
 
             while !keys.is_empty() {
-                let page_keys = self.pipelines.next_page(&mut self.connection).await?;
+                let page_keys = self.pipelines.next_page(&mut self.link).await?;
                 let names = Vec::from_iter(keys.iter().take(page_keys).map(|key| key.name.clone()));
-                self.read_keys(database, &names, &mut batch, &sender).await?;
+                self.read_keys(database, &names, &mut batch, sender).await?;
                 keys = &keys[names.len()..];
             }
         }
-        forward(&mut batch, &sender).await
+        self.forward(&mut batch, sender).await
     }
 
     /// Adds a page of keys of the selected database to a batch, which is sent whenever it is full.
@@ -213,7 +258,7 @@ impl Server {
         batch: &mut Batch,
         sender: &mpsc::Sender<Batch>,
     ) -> Result<(), Exit> {
-        for pipeline in self.pipelines.divide(&mut self.connection, names).await? {
+        for pipeline in self.pipelines.divide(&mut self.link, names).await? {
             match pipeline {
                 Pipeline::Keys(names) => self.fetch(database, names, batch).await?,
                 Pipeline::NoRoom(name) => {
@@ -221,7 +266,7 @@ impl Server {
                 }
             }
             if batch.is_full() {
-                forward(batch, sender).await?;
+                self.forward(batch, sender).await?;
             }
         }
         Ok(())
@@ -230,56 +275,97 @@ impl Server {
     async fn fetch(&mut self, database: u64, names: &[Bytes], batch: &mut Batch) -> Result<(), Exit> {
         let expiry_command = if self.has_absolute_expiries { "PEXPIRETIME" } else { "PTTL" };
         let commands = [command("TIME")].into_iter().chain(on_each(expiry_command, names)).chain(on_each("DUMP", names));
-        let replies = self.connection.pipeline(commands).await?;
+        let replies = self.link.pipeline(commands).await?;
         let (expiries, payloads) = replies[1..].split_at(names.len());
 
-        let remote = &self.connection.remote;
-        batch.source_ms = time_ms(&replies[0]).ok_or_else(|| remote.refused("TIME", &replies[0]))?;
+        batch.source_ms = time_ms(&replies[0]).ok_or_else(|| self.link.refused("TIME", &replies[0]))?;
         let base_ms = if self.has_absolute_expiries { 0 } else { batch.source_ms };
-        let in_cluster_time = |ms: u64| ms.saturating_add(base_ms).saturating_add_signed(self.expiry_shift_ms());
+        let shift_ms = self.expiry_shift_ms();
+        let in_cluster_time = |ms: u64| ms.saturating_add(base_ms).saturating_add_signed(shift_ms);
 
+        let first_new = batch.entries.len();
         for ((name, expiry), dumped) in names.iter().cloned().zip(expiries).zip(payloads) {
+            let key = KeyName { database, name };
             match (expiry, dumped) {
-                (Reply::Integer(-2), _) | (Reply::Integer(_), Reply::Null) => batch.push_missing(KeyName { database, name }),
+                (Reply::Integer(-2), _) | (Reply::Integer(_), Reply::Null) => batch.push_missing(key),
                 (Reply::Integer(expiry), Reply::Bytes(encoded)) => {
                     let expiry_ms = u64::try_from(*expiry).ok().map(in_cluster_time);
-                    batch.push(Entry { database, name, expiry_ms, contents: payload::decode(encoded, self.value_bytes_max) });
+                    let contents = payload::decode(encoded, self.value_bytes_max);
+                    if let Some(feed) = &mut self.feed {
+                        feed.pace(&key, contents.as_ref().map_or(encoded.len(), Contents::bytes));
+                    }
+                    batch.push(Entry { database, name: key.name, expiry_ms, contents });
                 }
-                (Reply::Integer(_), other) => return Err(remote.refused("DUMP", other)),
-                (other, _) => {
-                    return Err(remote.refused(&format!("{expiry_command} of key {}", KeyName { database, name }.label()), other));
-                }
+                (Reply::Integer(_), other) => return Err(self.explain("DUMP", other).await),
+                (other, _) => return Err(self.explain(&format!("{expiry_command} of key {}", key.label()), other).await),
             }
+        }
+
+        if self.has_member_expiries {
+            let entries = &mut batch.entries[first_new..];
+            self.link.run(async |connection| member_expiries::refuse_keys(connection, entries).await).await?;
         }
         Ok(())
     }
 
-    /// Returns the names that a database lacks.
-    pub async fn select_missing(&mut self, database: u64, names: Vec<Bytes>) -> Result<Vec<Bytes>, Exit> {
-        if names.is_empty() || !self.databases().await?.contains_key(&database) {
-            return Ok(names);
+    /// The only way for keys to leave a server, so that nothing that was read after a flush reaches henge.
+    async fn forward(&mut self, batch: &mut Batch, sender: &mpsc::Sender<Batch>) -> Result<(), Exit> {
+        if batch.entries.is_empty() && batch.missing.is_empty() {
+            return Ok(());
         }
-        self.connection.call(&format!("SELECT {database}")).await?;
+
+        self.check().await?;
+        if self.continuity.is_in_doubt
+            && let Some(feed) = &self.feed
+        {
+            batch.missing.retain(|key| feed.explains_absence(key));
+        }
+        sender.send(std::mem::take(batch)).await.map_err(|_| Exit::silent(Exit::UNAVAILABLE))
+    }
+
+    /// Returns the names that a database lacks, and leaves in `names` those that belong to other nodes of a Redis Cluster.
+    pub async fn select_missing(&mut self, database: u64, names: &mut Vec<Bytes>) -> Result<Vec<Bytes>, Exit> {
+        let asked = std::mem::take(names);
+        let replies = match self.link.select(database).await {
+            Ok(()) => self.link.pipeline(on_each("EXISTS", &asked)).await?,
+            // The server has fewer databases than henge.
+            Err(exit) if exit.code == Exit::REFUSED && !self.continuity.databases().contains_key(&database) => {
+                asked.iter().map(|_| Reply::Integer(0)).collect()
+            }
+            Err(exit) => return Err(exit),
+        };
+        self.check().await?;
 
         let mut missing = Vec::new();
-        for (name, reply) in names.iter().zip(self.connection.pipeline(on_each("EXISTS", &names)).await?) {
-            // Another node of a Redis Cluster is responsible for that key.
-            if matches!(&reply, Reply::Error(error) if error.starts_with("MOVED ")) {
-                continue;
-            }
-            if reply.integer().ok_or_else(|| self.connection.remote.refused("EXISTS", &reply))? == 0 {
-                missing.push(name.clone());
+        for (name, reply) in asked.into_iter().zip(replies) {
+            if is_moved(&reply) {
+                names.push(name);
+            } else if reply.integer().ok_or_else(|| self.link.refused("EXISTS", &reply))? == 0 {
+                missing.push(KeyName { database, name });
             }
         }
-        Ok(missing)
+
+        if let Some(feed) = &self.feed {
+            missing.retain(|key| !feed.has_removal_of(key));
+            if self.continuity.is_in_doubt
+                && let Some(key) = missing.first()
+            {
+                let event = format!("has lost keys such as {}, and its INFO commandstats cannot rule out a flush", key.label());
+                return Err(disrupted(self.link.address(), &event));
+            }
+        }
+        Ok(missing.into_iter().map(|key| key.name).collect())
+    }
+
+    /// The error for a refused read. It names the cause, if that is a slot that has moved.
+    async fn explain(&mut self, command: &str, reply: &Reply) -> Exit {
+        self.check().await.err().unwrap_or_else(|| self.link.refused(command, reply))
     }
 }
 
-/// The address in a line of CLUSTER NODES, and whether it is that of the server itself. `None` for a node without slots.
-fn slot_owner(line: &str) -> Option<(&str, bool)> {
-    let fields = Vec::from_iter(line.split(' '));
-    let [_id, addresses, flags, _master, _ping, _pong, _epoch, _link, _slots, ..] = fields[..] else { return None };
-    Some((addresses.split('@').next()?, flags.contains("myself")))
+/// True if another node of a Redis Cluster is responsible for the key.
+fn is_moved(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if error.starts_with("MOVED "))
 }
 
 /// The reply of TIME in Unix milliseconds.
@@ -287,8 +373,4 @@ fn time_ms(reply: &Reply) -> Option<u64> {
     let [seconds, microseconds] = reply.elements() else { return None };
     let number = |part: &Reply| part.text()?.parse::<u64>().ok();
     number(seconds)?.checked_mul(1_000)?.checked_add(number(microseconds)? / 1_000)
-}
-
-async fn forward(batch: &mut Batch, sender: &mpsc::Sender<Batch>) -> Result<(), Exit> {
-    sender.send(std::mem::take(batch)).await.map_err(|_| Exit::silent(Exit::UNAVAILABLE))
 }
