@@ -87,6 +87,15 @@ impl<'a> Input<'a> {
         self.consume(count, |_| {})
     }
 
+    /// Skips the next byte if it is this one, and returns whether it was.
+    pub fn skip_if(&mut self, byte: u8) -> Result<bool, Error> {
+        let is_next = self.available()? > 0 && self.source.buffer()[0] == byte;
+        if is_next {
+            self.skip(1)?;
+        }
+        Ok(is_next)
+    }
+
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut array = [0; N];
         let mut filled = 0;
@@ -180,18 +189,22 @@ impl<'a> Input<'a> {
         Ok(items)
     }
 
-    /// Verifies the checksum, and that at most an end mark follows it. Returns false if there is no checksum.
-    pub fn finish(&mut self) -> Result<bool, Error> {
+    /// Reads the checksum of all earlier bytes. Returns false if the server has not computed one.
+    pub fn verify_checksum(&mut self) -> Result<bool, Error> {
         let computed = self.checksum.finalize();
         let stated = u64::from_le_bytes(self.array()?);
         if ![computed, NO_CHECKSUM].contains(&stated) {
             return Err(Error::Checksum);
         }
+        Ok(stated == computed)
+    }
 
+    /// Fails if anything but an end mark follows.
+    pub fn require_end(&mut self) -> Result<(), Error> {
         let mut rest = Vec::new();
         self.source.by_ref().take(END_MARK_BYTES + 1).read_to_end(&mut rest).map_err(Error::Io)?;
         let is_end_mark = rest.len() as u64 == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
-        if rest.is_empty() || is_end_mark { Ok(stated == computed) } else { Err(Error::TrailingData) }
+        if rest.is_empty() || is_end_mark { Ok(()) } else { Err(Error::TrailingData) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the snapshot files (RDB) of Redis 5 to 8 and of Valkey, one key at a time. A [`payload`] has one value in the same form.
+//! Reads the snapshot files (RDB) of Redis, Valkey and KeyDB, one key at a time. A [`payload`] has one value in the same form.
 //!
 //! ```text
 //! magic, version | { opcode and its arguments | type, key, value } | END | CRC-64 of all before
@@ -24,6 +24,8 @@ use std::io::{self, Read};
 
 /// The length of the magic and the version.
 pub(crate) const HEADER_BYTES: usize = 9;
+/// Earlier versions of the format, those before Redis 2.6, end without a checksum.
+const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 
 mod opcode {
     pub const KEY_METADATA: u8 = 243;
@@ -35,6 +37,7 @@ mod opcode {
     pub const PROPERTY: u8 = 250;
     pub const TABLE_SIZES: u8 = 251;
     pub const EXPIRY_MS: u8 = 252;
+    pub const EXPIRY_SECONDS: u8 = 253;
     pub const SELECT: u8 = 254;
     pub const END: u8 = 255;
 }
@@ -45,6 +48,11 @@ enum Dialect {
     Redis,
     /// From Valkey 9 on. Earlier versions write the files of Redis 7.2.
     Valkey,
+}
+
+struct Header {
+    dialect: Dialect,
+    version: u16,
 }
 
 /// Why a snapshot cannot be read any further.
@@ -60,12 +68,9 @@ pub(crate) enum Error {
     Checksum,
     #[error("key {key} has the unknown type {code}; delete such keys in Redis, and save another snapshot")]
     UnknownType { key: String, code: u8 },
-    #[error("it goes on after its end, as an append-only file does; use the file that BGSAVE writes")]
+    #[error("it goes on after its end, as an append-only file does")]
     TrailingData,
-    #[error(
-        "it is only the base of an append-only log, and lacks all later writes. Load from the server's URL instead, if need be \
-         after starting `redis-server --appendonly yes --dir DIR` on a copy of its directory"
-    )]
+    #[error("it is only the base of an append-only log, and lacks all later writes")]
     AppendOnlyBase,
     #[error(transparent)]
     Io(io::Error),
@@ -102,7 +107,7 @@ pub(crate) enum Note {
 
 pub(crate) struct Reader<'a> {
     input: Input<'a>,
-    dialect: Dialect,
+    header: Header,
     database: u64,
     is_finished: bool,
     is_append_only_base: bool,
@@ -114,7 +119,7 @@ pub(crate) struct Reader<'a> {
 
 /// True if a file that starts with these bytes is a snapshot.
 pub(crate) fn is_snapshot(head: &[u8]) -> bool {
-    dialect_of(head).is_some()
+    parse_header(head).is_some()
 }
 
 /// Reads a snapshot to its end. The last bytes alone prove nothing, since zeros there also mean that it has no checksum.
@@ -127,25 +132,28 @@ pub(crate) fn check(source: impl Read + Send) -> Result<(), Error> {
     Ok(())
 }
 
-fn dialect_of(head: &[u8]) -> Option<Dialect> {
+fn parse_header(head: &[u8]) -> Option<Header> {
     let (dialect, version) = match head.get(..HEADER_BYTES)? {
         [b'R', b'E', b'D', b'I', b'S', version @ ..] => (Dialect::Redis, version),
         header => (Dialect::Valkey, header.strip_prefix(b"VALKEY")?),
     };
-    version.iter().all(u8::is_ascii_digit).then_some(dialect)
+    if !version.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    Some(Header { dialect, version: str::from_utf8(version).ok()?.parse().ok()? })
 }
 
 impl<'a> Reader<'a> {
     /// A value that would take more than `value_bytes_max` of memory is passed over, and reported as too large.
     pub fn open(source: impl Read + Send + 'a, value_bytes_max: u64) -> Result<Reader<'a>, Error> {
         let mut input = Input::new(source, value_bytes_max);
-        let header = match input.array::<HEADER_BYTES>() {
+        let head = match input.array::<HEADER_BYTES>() {
             Err(Error::Truncated(_)) => return Err(Error::NotASnapshot),
             result => result?,
         };
 
-        let dialect = dialect_of(&header).ok_or(Error::NotASnapshot)?;
-        Ok(Reader { input, dialect, database: 0, is_finished: false, is_append_only_base: false, saved_ms: 0, notes: Vec::new() })
+        let header = parse_header(&head).ok_or(Error::NotASnapshot)?;
+        Ok(Reader { input, header, database: 0, is_finished: false, is_append_only_base: false, saved_ms: 0, notes: Vec::new() })
     }
 
     /// The next key, or `None` once the checksum has been verified. Do not call it again after an error.
@@ -157,6 +165,7 @@ impl<'a> Reader<'a> {
                 opcode::END => self.finish()?,
                 opcode::SELECT => self.database = self.input.number()?,
                 opcode::EXPIRY_MS => expiry_ms = Some(self.input.time_ms()?),
+                opcode::EXPIRY_SECONDS => expiry_ms = Some(u64::from(u32::from_le_bytes(self.input.array()?)) * 1_000),
                 opcode::FREQUENCY => self.input.skip(1)?,
                 opcode::IDLE_TIME => self.input.skip_numbers(1)?,
                 opcode::TABLE_SIZES => self.input.skip_numbers(2)?,
@@ -164,7 +173,7 @@ impl<'a> Reader<'a> {
                     self.input.skip_numbers(3)?;
                     self.note(Note::ClusterNode);
                 }
-                opcode::PROPERTY => self.read_property()?,
+                opcode::PROPERTY => _ = self.read_property()?,
                 opcode::FUNCTIONS => {
                     self.input.string()?;
                     self.note(Note::Functions);
@@ -174,7 +183,7 @@ impl<'a> Reader<'a> {
                     value::module_fields(&mut self.input)?;
                     self.note(Note::ModuleData);
                 }
-                opcode::KEY_METADATA if self.dialect == Dialect::Redis => self.skip_key_metadata()?,
+                opcode::KEY_METADATA if self.header.dialect == Dialect::Redis => self.skip_key_metadata()?,
                 code => {
                     let entry = self.read_key(code, expiry_ms.take())?;
                     // Older versions could save an empty collection, which is no key.
@@ -188,10 +197,11 @@ impl<'a> Reader<'a> {
     }
 
     fn finish(&mut self) -> Result<(), Error> {
-        let has_checksum = self.input.finish()?;
+        let has_checksum = self.header.version >= FIRST_VERSION_WITH_CHECKSUM && self.input.verify_checksum()?;
         if !has_checksum {
             self.note(Note::NoChecksum);
         }
+        self.input.require_end()?;
 
         self.is_finished = true;
         if self.is_append_only_base { Err(Error::AppendOnlyBase) } else { Ok(()) }
@@ -199,16 +209,25 @@ impl<'a> Reader<'a> {
 
     fn read_key(&mut self, code: u8, expiry_ms: Option<u64>) -> Result<Entry, Error> {
         let name = self.input.string()?;
-        let Some(contents) = value::read(&mut self.input, code, self.dialect)? else {
+        let Some(contents) = value::read(&mut self.input, code, self.header.dialect)? else {
             let key = format!("\"{}\" of database {}", name[..name.len().min(100)].escape_ascii(), self.database);
             return Err(Error::UnknownType { key, code });
         };
 
-        let contents = if self.input.is_over_budget() { Err(Unsupported::TooLarge) } else { contents };
+        let mut contents = if self.input.is_over_budget() { Err(Unsupported::TooLarge) } else { contents };
+
+        // KeyDB writes the expiries of a key's members as properties after its value.
+        while self.input.skip_if(opcode::PROPERTY)? {
+            self.input.renew_budget();
+            if self.read_property()? == "keydb-subexpire-key" && contents.is_ok() {
+                contents = Err(Unsupported::MemberExpiry);
+            }
+        }
         Ok(Entry { database: self.database, name, expiry_ms, contents })
     }
 
-    fn read_property(&mut self) -> Result<(), Error> {
+    /// Returns the name of the property.
+    fn read_property(&mut self) -> Result<Bytes, Error> {
         let name = self.input.string()?;
         let value = self.input.string()?;
         let number: Option<u64> = str::from_utf8(&value).ok().and_then(|digits| digits.parse().ok());
@@ -218,7 +237,7 @@ impl<'a> Reader<'a> {
             (b"ctime", Some(seconds)) => self.saved_ms = seconds.saturating_mul(1_000),
             _ => {}
         }
-        Ok(())
+        Ok(name)
     }
 
     /// Modules can attach data to any key.

@@ -4,7 +4,7 @@ use super::Error;
 use super::input::{ELEMENT_BYTES, Input};
 use bytes::{Buf, Bytes};
 
-/// The byte after the last element of a listpack or ziplist.
+/// The byte after the last element of a listpack, ziplist or zipmap.
 pub(super) const END: u8 = 0xff;
 
 #[derive(Clone, Copy)]
@@ -12,6 +12,8 @@ pub(super) enum Packing {
     /// Up to Redis 6, except in streams.
     Ziplist,
     Listpack,
+    /// A hash, up to Redis 2.4.
+    Zipmap,
     /// A set of integers.
     Intset,
 }
@@ -37,6 +39,7 @@ impl Input<'_> {
         let result = match packing {
             Packing::Ziplist => cursor.elements(10, Cursor::ziplist_element, &mut keep),
             Packing::Listpack => cursor.elements(6, Cursor::listpack_element, &mut keep),
+            Packing::Zipmap => cursor.zipmap(&mut keep),
             Packing::Intset => cursor.integers(&mut keep),
         };
 
@@ -123,6 +126,29 @@ impl Cursor {
             _ => return None,
         };
         self.take(length as usize)
+    }
+
+    /// Reads names and values in turn. The count in the first byte is ignored, since it saturates.
+    fn zipmap(&mut self, keep: &mut impl FnMut(Bytes)) -> Option<()> {
+        self.take(1)?;
+        while *self.0.first()? != END {
+            let name_length = self.zipmap_length()?;
+            keep(self.take(name_length)?);
+
+            let value_length = self.zipmap_length()?;
+            let padding = self.byte()?;
+            keep(self.take(value_length)?);
+            self.take(padding.into())?;
+        }
+        self.take(1).map(drop)
+    }
+
+    fn zipmap_length(&mut self) -> Option<usize> {
+        match self.byte()? {
+            END => None,
+            0xfe => Some(self.0.try_get_u32_le().ok()? as usize),
+            length => Some(length.into()),
+        }
     }
 
     fn integers(&mut self, keep: &mut impl FnMut(Bytes)) -> Option<()> {

@@ -1,11 +1,11 @@
 //! The payload of DUMP and RESTORE.
 //!
 //! ```text
-//! type, value | version of the format, in 2 bytes | CRC-64 of all before
+//! type, value | a property, from KeyDB only | version of the format, in 2 bytes | CRC-64 of all before
 //! ```
 
 use super::input::Input;
-use super::{Contents, Dialect, Unsupported, output, value};
+use super::{Contents, Dialect, Error, Unsupported, opcode, output, value};
 use crate::serial::Value;
 use crc_fast::{CrcAlgorithm, checksum};
 
@@ -39,8 +39,17 @@ pub(crate) fn decode(payload: &[u8], value_bytes_max: u64) -> Result<Contents, U
     if input.is_over_budget() {
         return Err(Unsupported::TooLarge);
     }
-    let is_whole = matches!(input.available(), Ok(0));
+    let is_whole = skip_property(&mut input).is_ok() && matches!(input.available(), Ok(0));
     if is_whole && !contents.is_empty_collection() { Ok(contents) } else { Err(Unsupported::Damaged) }
+}
+
+/// KeyDB appends `mvcc-tstamp`, which only orders the writes of its active replicas.
+fn skip_property(input: &mut Input<'_>) -> Result<(), Error> {
+    if input.skip_if(opcode::PROPERTY)? {
+        let _name = input.string()?;
+        let _value = input.string()?;
+    }
+    Ok(())
 }
 
 /// For the fuzzer: decodes a payload that lacks its checksum, and returns whether its value survives DUMP and RESTORE.

@@ -1,21 +1,24 @@
 //! The value of a key, in each of its encodings.
 
 use super::input::{ELEMENT_BYTES, Input};
-use super::packed::Packing::{self, Intset, Listpack, Ziplist};
+use super::packed::Packing::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::{Dialect, Error, stream};
 use crate::serial::stream::StreamChange;
 use crate::serial::{Item, KeyChange};
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
 
-/// The type codes that henge, or Redis 5 and later, write.
+/// The codes of the types and their encodings.
 pub(super) mod code {
     pub const STRING: u8 = 0;
     pub const LIST: u8 = 1;
     pub const SET: u8 = 2;
+    pub const SORTED_SET_DECIMAL: u8 = 3;
     pub const HASH: u8 = 4;
     pub const SORTED_SET: u8 = 5;
     pub const MODULE: u8 = 7;
+    pub const HASH_ZIPMAP: u8 = 9;
+    pub const LIST_ZIPLIST: u8 = 10;
     pub const SET_INTSET: u8 = 11;
     pub const SORTED_SET_ZIPLIST: u8 = 12;
     pub const HASH_ZIPLIST: u8 = 13;
@@ -32,6 +35,7 @@ pub(super) mod code {
     pub const EXPIRING_HASH_LISTPACK: u8 = 25;
     pub const STREAM_4: u8 = 26;
     pub const STREAM_5: u8 = 27;
+    pub const KEYDB_CRON_JOB: u8 = 64;
 }
 
 #[derive(PartialEq, Debug)]
@@ -54,6 +58,10 @@ pub(crate) enum Unsupported {
     Module(String),
     #[error("some of its fields expire, and henge expires only whole keys")]
     FieldExpiry,
+    #[error("some of its members expire, and henge expires only whole keys")]
+    MemberExpiry,
+    #[error("it is a cron job of KeyDB")]
+    CronJob,
     #[error("it is too large")]
     TooLarge,
     #[error("it was not read, since it exceeds the free memory of the server; raise its maxmemory, or load a snapshot")]
@@ -122,11 +130,14 @@ pub(super) fn read(input: &mut Input<'_>, code: u8, dialect: Dialect) -> Result<
         (code::SET_INTSET, _) => Contents::Set(input.packed(Intset)?),
         (code::SET_LISTPACK, _) => Contents::Set(input.packed(Listpack)?),
         (code::HASH, _) => Contents::Hash(input.sequence(field)?),
+        (code::HASH_ZIPMAP, _) => Contents::Hash(pairs(input, Zipmap)?),
         (code::HASH_ZIPLIST, _) => Contents::Hash(pairs(input, Ziplist)?),
         (code::HASH_LISTPACK, _) => Contents::Hash(pairs(input, Listpack)?),
         (code::SORTED_SET, _) => Contents::SortedSet(input.sequence(scored_member)?),
+        (code::SORTED_SET_DECIMAL, _) => Contents::SortedSet(input.sequence(decimal_scored_member)?),
         (code::SORTED_SET_ZIPLIST, _) => Contents::SortedSet(packed_scores(input, Ziplist)?),
         (code::SORTED_SET_LISTPACK, _) => Contents::SortedSet(packed_scores(input, Listpack)?),
+        (code::LIST_ZIPLIST, _) => Contents::List(input.packed(Ziplist)?),
         (code::LIST_ZIPLISTS, _) => list(input.sequence(|input| input.packed(Ziplist))?),
         (code::LIST_LISTPACKS, _) => list(input.sequence(list_node)?),
 
@@ -140,6 +151,7 @@ pub(super) fn read(input: &mut Input<'_>, code: u8, dialect: Dialect) -> Result<
         (code::EXPIRING_HASH, Dialect::Redis) => return Ok(Some(permanent_hash(expiring_fields(input)?))),
         (code::EXPIRING_HASH_LISTPACK, Dialect::Redis) => return Ok(Some(permanent_hash(packed_expiring_fields(input)?))),
         (code::MODULE, _) => return module(input).map(Some),
+        (code::KEYDB_CRON_JOB, Dialect::Redis) => return skip_cron_job(input).map(|()| Some(Err(Unsupported::CronJob))),
         _ => return Ok(None),
     };
     Ok(Some(Ok(contents)))
@@ -167,9 +179,27 @@ fn scored_member(input: &mut Input<'_>) -> Result<Scored, Error> {
     Ok(Scored { score, name })
 }
 
+/// Before Redis 4, a score is a byte of length and a text. The three greatest lengths stand for special values.
+fn decimal_scored_member(input: &mut Input<'_>) -> Result<Scored, Error> {
+    let name = input.string()?;
+    let score = match input.byte()? {
+        255 => Score::new(f64::NEG_INFINITY),
+        254 => Score::new(f64::INFINITY),
+        253 => None,
+        length => {
+            let text: Vec<u8> = (0..length).map(|_| input.byte()).collect::<Result<_, _>>()?;
+            parse_score(&text)
+        }
+    };
+    Ok(Scored { score: score.ok_or_else(|| input.damaged("a score is not a number"))?, name })
+}
+
+fn parse_score(text: &[u8]) -> Option<Score> {
+    Score::new(str::from_utf8(text).ok()?.parse().ok()?)
+}
+
 fn packed_scores(input: &mut Input<'_>, packing: Packing) -> Result<Vec<Scored>, Error> {
-    let parse = |text: &[u8]| Score::new(str::from_utf8(text).ok()?.parse().ok()?);
-    let members = pairs(input, packing)?.into_iter().map(|(name, text)| Some(Scored { score: parse(&text)?, name }));
+    let members = pairs(input, packing)?.into_iter().map(|(name, text)| Some(Scored { score: parse_score(&text)?, name }));
     members.collect::<Option<_>>().ok_or_else(|| input.damaged("a score is not a number"))
 }
 
@@ -209,6 +239,15 @@ fn expiring_fields(input: &mut Input<'_>) -> Result<Vec<ExpiringField>, Error> {
 fn packed_expiring_fields(input: &mut Input<'_>) -> Result<Vec<ExpiringField>, Error> {
     input.time_ms()?;
     Ok(groups(input, Listpack)?.into_iter().map(|[name, value, expiry]| ((name, value), expiry != "0")).collect())
+}
+
+fn skip_cron_job(input: &mut Input<'_>) -> Result<(), Error> {
+    let _script = input.string()?;
+    let _start = input.time_ms()?;
+    let _interval = input.time_ms()?;
+    let _keys = input.sequence(Input::string)?;
+    let _arguments = input.sequence(Input::string)?;
+    Ok(())
 }
 
 /// The id of a module's type has its name in nine characters of six bits, followed by a version of ten.

@@ -14,7 +14,7 @@ const SEEDS: [&[u8]; 4] = [
     include_bytes!("../../../../tests/fixtures/rdb/valkey-9.1-unsupported.rdb"),
 ];
 /// Without checksums: a compressed string, a list, a set of integers, a hash, a sorted set and a stream with a group.
-const PAYLOADS: [&[u8]; 6] = [
+const PAYLOADS: [&[u8]; 10] = [
     b"\0\xc3\x0a\x40P\x02\x61\x62\x61\xe0\x42\x01\x01\x61\x62\x0a\0",
     b"\x12\x01\x02\x0f\x0f\0\0\0\x03\0\x81x\x02\x07\x01\xde\xd4\x02\xff\x0a\0",
     b"\x0b\x14\x04\0\0\0\x03\0\0\0\x01\0\0\0\x02\0\0\0p\x11\x01\0\x0a\0",
@@ -23,6 +23,12 @@ const PAYLOADS: [&[u8]; 6] = [
     b"\x13\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81k\x02\0\x01\x02\x01\0\x01\
       \0\x01\x81v\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01\x01\x01g\x01\x01\x01\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01S\x3f\
       \xcd\xd1\xa2\x01\0\0\x01\x01\x01\x63S\x3f\xcd\xd1\xa2\x01\0\0\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x0a\0",
+    // From old servers: a sorted set with scores in text, a list in one ziplist, and a zipmap.
+    b"\x03\x03\x01l\xff\x01m\x08-1.5e+20\x01n\xfe\x06\0",
+    b"\x0a\x12\x12\0\0\0\x0d\0\0\0\x02\0\0\x01x\x03\xc0\x07\0\xff\x06\0",
+    b"\x09\x09\x01\x01f\x01\x02v..\xff\x06\0",
+    // From KeyDB.
+    b"\0\x01v\xfa\x0bmvcc-tstamp\xc0\x07\x09\0",
 ];
 const SKETCH: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80zS\x88E\xa0\x84\x08";
 const DENSE_SKETCH_BYTES: usize = 16 + 12_288;
@@ -37,7 +43,7 @@ pub(super) fn targets() -> Vec<Target> {
         Target {
             name: "redis-snapshot",
             seeds: || SEEDS.map(<[u8]>::to_vec).into(),
-            dictionary: &[b"\x80\x7f\xff\xff\xff", b"\x81", b"\xc3", b"\xf0", b"\xf3", b"\xf7", b"\xfc", b"\xff"],
+            dictionary: &[b"\x80\x7f\xff\xff\xff", b"\x81", b"\xc3", b"\xf0", b"\xf3", b"\xf7", b"\xfa", b"\xfc", b"\xfd", b"\xff"],
             check: check_snapshot,
             fix_up: clear_checksum,
             mutate_structure: no_structure,
