@@ -18,6 +18,7 @@ use crate::hedging::round_trip::window_factor;
 use crate::message::Quorum;
 use crate::rdb;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use redis::append_only;
 use source::Source;
 use std::future::Future;
 use std::io::{Cursor, Read};
@@ -32,9 +33,9 @@ const IN_FLIGHT_DEFAULT: usize = 256;
 
 /// The flags of `henge load`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "A snapshot of Redis or Valkey (dump.rdb) is recognized by its contents. A running server is \
-                  given as redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or with rediss:// for TLS; REDISCLI_AUTH may hold \
-                  the password. \
+#[command(after_help = "A snapshot of Redis, Valkey or KeyDB (dump.rdb) is recognized by its contents. A running server is \
+                  given as redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], with rediss:// for TLS, or as the path of its \
+                  Unix socket; REDISCLI_AUTH may hold the password. \
                   With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV with a header. Without it, \
                   lines look like {\"key\": …, \"value\": …}, as from `henge export`, or like 'key1' : {'city': 'Rome'} with \
                   single or double quotes. Malformed records are reported and skipped. Repeated keys are reported, and the last \
@@ -70,18 +71,19 @@ pub struct Args {
 
 /// Connects, and loads or verifies.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    if let Some(url) = args.file.to_str().filter(|text| redis::is_url(text) && !args.file.exists()) {
+    if let Some(url) = args.file.to_str().filter(|text| redis::is_server(text)) {
         return redis::load_server(url, &args, global).await;
     }
 
-    let Input { reader: input, length, is_snapshot } = open(&args.file)?;
+    let Input { reader: input, length, head } = open(&args.file)?;
+    append_only::refuse_file(&args.file, &head)?;
     if args.redis.needs_server() {
         return Err(Exit::new(
             Exit::USAGE,
             "--follow, --one-node and the --redis-tls flags need a running server, such as redis://HOST:6379",
         ));
     }
-    if is_snapshot || args.redis.serial || args.redis.dry_run {
+    if rdb::is_snapshot(&head) || args.redis.needs_redis() {
         return redis::load_snapshot(input, length, &args, global).await;
     }
 
@@ -139,7 +141,8 @@ struct Input {
     reader: Box<dyn Read + Send>,
     /// The input's size in bytes, if it is a regular file.
     length: Option<u64>,
-    is_snapshot: bool,
+    /// The first bytes, which tell the format. `reader` returns them too.
+    head: Vec<u8>,
 }
 
 fn open(path: &Path) -> Result<Input, Exit> {
@@ -151,6 +154,7 @@ fn open(path: &Path) -> Result<Input, Exit> {
     let file = std::fs::File::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if metadata.is_dir() {
+        append_only::refuse_directory(path)?;
         return Err(Exit::new(Exit::USAGE, format!("{} is a directory; expected a file of records", path.display())));
     }
 
@@ -167,7 +171,7 @@ impl Input {
 
         // A terminal would wait for a second end of file.
         let rest = reader.take(if head.len() < rdb::HEADER_BYTES { 0 } else { u64::MAX });
-        Ok(Input { is_snapshot: rdb::is_snapshot(&head), reader: Box::new(Cursor::new(head).chain(rest)), length })
+        Ok(Input { reader: Box::new(Cursor::new(head.clone()).chain(rest)), length, head })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads a snapshot file, on a thread of its own.
 
-use super::{Batch, Exit};
+use super::{Batch, Exit, append_only};
 use crate::rdb;
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -21,11 +21,14 @@ pub(in crate::cli::load) fn check(mut file: &File) -> Result<(), Exit> {
     }
 
     let result = rdb::check(file).and_then(|()| file.rewind().map_err(rdb::Error::Io));
-    result.map_err(|error| unreadable(&error, "nothing was loaded. To load as much as can be read, pipe it to `henge load -`"))
+    result.map_err(|error| match error {
+        rdb::Error::AppendOnlyBase | rdb::Error::TrailingData => unreadable(&error, "nothing was loaded"),
+        _ => unreadable(&error, "nothing was loaded. To load as much as can be read, pipe it to `henge load -`"),
+    })
 }
 
 pub(super) fn open<'a>(input: impl Read + Send + 'a, value_bytes_max: u64) -> Result<rdb::Reader<'a>, Exit> {
-    rdb::Reader::open(input, value_bytes_max).map_err(|error| unreadable(&error, "--serial and --dry-run need one, uncompressed"))
+    rdb::Reader::open(input, value_bytes_max).map_err(|error| unreadable(&error, "the flags for Redis need one, uncompressed"))
 }
 
 pub(super) async fn read(mut reader: rdb::Reader<'static>, sender: mpsc::Sender<Batch>) -> Result<End, Exit> {
@@ -60,6 +63,10 @@ impl End {
 }
 
 fn unreadable(error: &rdb::Error, outcome: &str) -> Exit {
-    let code = if let rdb::Error::Io(_) = error { Exit::USAGE } else { Exit::REFUSED };
-    Exit::new(code, format!("cannot read the input: {error}; {outcome}"))
+    let message = format!("cannot read the input: {error}; {outcome}");
+    match error {
+        rdb::Error::Io(_) => Exit::new(Exit::USAGE, message),
+        rdb::Error::AppendOnlyBase | rdb::Error::TrailingData => Exit::new(Exit::REFUSED, append_only::with_advice(&message)),
+        _ => Exit::new(Exit::REFUSED, message),
+    }
 }
