@@ -1,7 +1,9 @@
 //! `--dry-run`: says which port can take the keys and the commands of Redis, and how much memory it needs.
 
-use super::commands::MissingCommands;
+use super::connection::Connection;
 use super::record::{serial_item, sharded_port_record};
+use super::selection::Selection;
+use super::served::{Calls, MissingCommands};
 use super::summary::{Findings, print_notes};
 use super::{Batch, Exit, KeyName, Sink};
 use crate::cli::layout::{plural, table};
@@ -13,19 +15,33 @@ use crate::rdb::{Contents, Entry};
 use crate::wire::escaped;
 use serde::Serialize;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The index of the sharded port takes this much more for a key with a TTL. Values are on disk.
 const INDEX_EXPIRY_BYTES: usize = 11;
 
 #[derive(Default)]
 pub(super) struct Survey {
+    selection: Selection,
     /// By the name of their type. Those that neither port knows are left out.
     types: BTreeMap<&'static str, Sizes>,
     expired: u64,
     sharded_port: Fit,
     serial_port: Fit,
-    restricted_commands: BTreeMap<String, u64>,
+    missing_commands: MissingCommands,
+    /// The subjects that the report cannot cover, each with the reason.
+    pub unchecked: BTreeSet<String>,
+    /// `None` for a snapshot.
+    pub follow: Option<FollowVerdict>,
+}
+
+/// How `--follow` would learn of changes.
+#[derive(Serialize)]
+pub(super) struct FollowVerdict {
+    /// `None` if no way works with the server's current settings.
+    pub way: Option<&'static str>,
+    /// Whole sentences that name the way, or what to switch on.
+    pub advice: String,
 }
 
 /// Keys of one type, as a serial database would hold them.
@@ -42,12 +58,11 @@ struct Fit {
     misfits: Findings,
     /// The memory needed by the keys that fit the port.
     memory_bytes: u64,
-    /// The commands that the port lacks, each with its number of calls.
-    missing_commands: BTreeMap<String, u64>,
 }
 
 impl Sink for Survey {
     async fn take(&mut self, batch: Batch) -> Result<(), Exit> {
+        let batch = self.selection.apply(batch);
         for entry in batch.entries {
             if entry.has_expired(batch.source_ms) {
                 self.expired += 1;
@@ -60,13 +75,13 @@ impl Sink for Survey {
 }
 
 impl Survey {
-    pub fn of_commands(MissingCommands { sharded_port, serial_port, restricted }: MissingCommands) -> Survey {
-        Survey {
-            sharded_port: Fit { missing_commands: sharded_port, ..Fit::default() },
-            serial_port: Fit { missing_commands: serial_port, ..Fit::default() },
-            restricted_commands: restricted,
-            ..Survey::default()
-        }
+    pub fn new(selection: &Selection) -> Survey {
+        Survey { selection: selection.clone(), ..Survey::default() }
+    }
+
+    /// Adds the commands that a server has served to those of earlier servers.
+    pub async fn add_server(&mut self, connection: &mut Connection) -> Result<(), Exit> {
+        self.missing_commands.add_server(connection, &mut self.unchecked).await
     }
 
     fn add(&mut self, entry: Entry) {
@@ -93,20 +108,29 @@ impl Survey {
     }
 
     pub fn report(&self, notes: &[String], is_json: bool) -> Result<(), Exit> {
+        let commands = &self.missing_commands;
         if is_json {
-            let describe = |fit: &Fit| json!({ "unsupported": fit.misfits.json(), "memory_bytes": fit.memory_bytes, "missing_commands": fit.missing_commands });
-            let mut serial_port = describe(&self.serial_port);
+            let mut serial_port = self.serial_port.json(&commands.serial_port);
             serial_port["peer_memory_bytes"] = json!(advised_memory(self.serial_port.memory_bytes));
             print_line(json!({
-                "types": self.types, "expired": self.expired, "first_port": describe(&self.sharded_port),
-                "serial_port": serial_port, "restricted_commands": self.restricted_commands, "notes": notes,
+                "types": self.types,
+                "expired": self.expired,
+                "first_port": self.sharded_port.json(&commands.sharded_port),
+                "serial_port": serial_port,
+                "restricted_commands": commands.restricted,
+                "administrative_commands": commands.administrative,
+                "unchecked": self.unchecked,
+                "follow": self.follow,
+                "notes": notes,
             }))?;
         } else {
             print_notes(notes);
             self.print()?;
         }
 
-        if [&self.sharded_port, &self.serial_port].iter().all(|fit| fit.misfits.count() > 0 || !fit.missing_commands.is_empty()) {
+        let fits_sharded_port = self.sharded_port.misfits.count() == 0 && commands.sharded_port.is_empty();
+        let fits_serial_port = self.serial_port.misfits.count() == 0 && commands.serial_port.is_empty();
+        if !fits_sharded_port && !fits_serial_port {
             return Err(Exit::new(Exit::REFUSED, "neither port can take all keys and commands"));
         }
         Ok(())
@@ -124,11 +148,29 @@ impl Survey {
         if self.expired > 0 {
             print_line(format!("Already expired: {}.", plural(self.expired, "key")))?;
         }
-        self.sharded_port.print("sharded port", "of --memory")?;
-        print_commands("It has these only within a {hash tag}, or with --resp-allow", &self.restricted_commands)?;
+        self.print_ports()?;
+
+        if let Some(verdict) = &self.follow {
+            print_line(escaped(&verdict.advice))?;
+        }
+        if !self.unchecked.is_empty() {
+            print_line("Not checked:")?;
+        }
+        self.unchecked.iter().try_for_each(|line| print_line(format!("  {}", escaped(line))))
+    }
+
+    fn print_ports(&self) -> Result<(), Exit> {
+        let commands = &self.missing_commands;
+        self.sharded_port.print("sharded port", "of --memory", &commands.sharded_port)?;
+        print_commands("  It has these only within a {hash tag}, or with --resp-allow", &commands.restricted)?;
 
         let peer_memory = format_size(advised_memory(self.serial_port.memory_bytes));
-        self.serial_port.print("serial port", &format!("at each peer, and so a --memory of {peer_memory}"))
+        self.serial_port.print(
+            "serial port",
+            &format!("at each peer, and so a --memory of {peer_memory}"),
+            &commands.serial_port,
+        )?;
+        print_commands("Also missing, but usually sent only by administrators and tools such as this one", &commands.administrative)
     }
 }
 
@@ -144,7 +186,11 @@ impl Sizes {
 }
 
 impl Fit {
-    fn print(&self, port: &str, memory_suffix: &str) -> Result<(), Exit> {
+    fn json(&self, missing_commands: &Calls) -> serde_json::Value {
+        json!({ "unsupported": self.misfits.json(), "memory_bytes": self.memory_bytes, "missing_commands": missing_commands })
+    }
+
+    fn print(&self, port: &str, memory_suffix: &str, missing_commands: &Calls) -> Result<(), Exit> {
         let memory = format!("about {} {memory_suffix}", bytes_text(self.memory_bytes));
         let misfits = self.misfits.tally();
         if misfits.count == 0 {
@@ -155,15 +201,15 @@ impl Fit {
 
         let unlisted = (misfits.count > misfits.first.len() as u64).then_some("…");
         misfits.first.iter().map(String::as_str).chain(unlisted).try_for_each(|line| print_line(format!("  {}", escaped(line))))?;
-        print_commands("It lacks these commands, which the server has served", &self.missing_commands)
+        print_commands("  It lacks these commands, which the server has served", missing_commands)
     }
 }
 
-fn print_commands(introduction: &str, commands: &BTreeMap<String, u64>) -> Result<(), Exit> {
+fn print_commands(introduction: &str, commands: &Calls) -> Result<(), Exit> {
     if commands.is_empty() {
         return Ok(());
     }
     let describe =
         |(name, calls): (&String, &u64)| format!("{} ({})", escaped(name.to_uppercase().replace('|', " ")), plural(*calls, "call"));
-    print_line(format!("  {introduction}: {}.", Vec::from_iter(commands.iter().map(describe)).join(", ")))
+    print_line(format!("{introduction}: {}.", Vec::from_iter(commands.iter().map(describe)).join(", ")))
 }

@@ -46,6 +46,9 @@ pub(crate) struct Command<B> {
     pub(super) type_guard: TypeGuard,
     /// The name of the command's usual keyspace event.
     pub(super) event: &'static str,
+    /// The subcommands of a Redis server that the handler supports, in lower case. One that it accepts only in a special case,
+    /// such as CLIENT TRACKING OFF, is left out.
+    pub(crate) subcommands: &'static [&'static str],
 }
 
 /// The arguments of a command that are keys.

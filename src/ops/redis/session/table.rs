@@ -89,7 +89,20 @@ const fn command<B>(
 ) -> Command<B> {
     // Guarding values is always safe, so a command that may write has to opt in to guarding only types.
     let type_guard = if matches!(handler, Handler::Write(_) | Handler::Script) { TypeGuard::Never } else { TypeGuard::Always };
-    Command { name, group, arity, keys, handler, summary, flags: &[], plain: None, members: None, type_guard, event: name }
+    Command {
+        name,
+        group,
+        arity,
+        keys,
+        handler,
+        summary,
+        flags: &[],
+        plain: None,
+        members: None,
+        type_guard,
+        event: name,
+        subcommands: &[],
+    }
 }
 
 const fn serial<B>(
@@ -129,6 +142,11 @@ impl<B> Command<B> {
 
     const fn members(mut self, members: Members) -> Command<B> {
         self.members = Some(members);
+        self
+    }
+
+    const fn subcommands(mut self, names: &'static [&'static str]) -> Command<B> {
+        self.subcommands = names;
         self
     }
 
@@ -177,11 +195,16 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[SerialOnly, Blocking]),
         serial("bzpopmin", SortedSets, -3, AllButLast, Write(on_workspace!(zsets::bzpopmin)), "ZPOPMIN, waiting for a member.")
             .flags(&[SerialOnly, Blocking]),
-        local("client", Server, -2, Local::Client, "Inspects and configures client connections.").flags(&[Introspection]),
+        local("client", Server, -2, Local::Client, "Inspects and configures client connections.")
+            .flags(&[Introspection])
+            .subcommands(&["getname", "getredir", "id", "info", "kill", "list", "no-evict", "no-touch", "setinfo", "setname"]),
         refuse("cluster", unsupported::CLUSTER),
-        local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]),
+        local("command", Server, -1, Local::Command, "Describes the supported commands.")
+            .flags(&[Introspection])
+            .subcommands(&["count", "docs", "info", "list"]),
         local("config", Server, -2, Local::Config, "Returns some Redis options, or sets notify-keyspace-events.")
-            .flags(&[Introspection]),
+            .flags(&[Introspection])
+            .subcommands(&["get"]),
         command("copy", Generic, -3, FirstTwo, Write(run!(rename::copy)), "Copies a key with its expiry.")
             .flags(&[AlwaysBlock])
             .event("copy_to"),
@@ -343,7 +366,12 @@ impl<B: RedisBackend> Command<B> {
         refuse_in("json.type", Json, unsupported::JSON),
         command("keys", Generic, 2, Keys::None, Scan(run!(scan::keys)), "Returns all keys that match a pattern."),
         refuse("lastsave", unsupported::SERVER),
-        local("latency", Server, -2, Local::Latency, "Replies as Redis does with latency monitoring turned off."),
+        local("latency", Server, -2, Local::Latency, "Replies as Redis does with latency monitoring turned off.").subcommands(&[
+            "histogram",
+            "history",
+            "latest",
+            "reset",
+        ]),
         refuse("lcs", unsupported::LCS),
         serial("lindex", Lists, 3, First, Read(on_workspace!(lists::lindex)), "Returns the element at an index."),
         serial("linsert", Lists, 5, First, Write(on_workspace!(lists::linsert)), "Inserts an element beside another."),
@@ -359,7 +387,8 @@ impl<B: RedisBackend> Command<B> {
         serial("lrem", Lists, 4, First, Write(on_workspace!(lists::lrem)), "Removes elements by value."),
         serial("lset", Lists, 4, First, Write(on_workspace!(lists::lset)), "Replaces the element at an index."),
         serial("ltrim", Lists, 4, First, Write(on_workspace!(lists::ltrim)), "Keeps only a range of elements."),
-        command("memory", Server, -2, Second, Read(run!(keys::memory)), "Estimates the size of a key (MEMORY USAGE only)."),
+        command("memory", Server, -2, Second, Read(run!(keys::memory)), "Estimates the size of a key (MEMORY USAGE only).")
+            .subcommands(&["usage"]),
         command(
             "mget",
             Strings,
@@ -427,7 +456,8 @@ impl<B: RedisBackend> Command<B> {
         command("pttl", Generic, 2, First, Read(run!(expiry::pttl)), "Returns a key's remaining TTL in milliseconds."),
         command("publish", PubSub, 3, Keys::None, Channel(run!(channels::publish)), "Sends a message to a channel.")
             .flags(&[Publishes, LargeValue]),
-        command("pubsub", PubSub, -2, Keys::None, Channel(run!(channels::pubsub)), "Lists or counts the cluster's subscriptions."),
+        command("pubsub", PubSub, -2, Keys::None, Channel(run!(channels::pubsub)), "Lists or counts the cluster's subscriptions.")
+            .subcommands(&["channels", "numpat", "numsub"]),
         local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
             .flags(&[NoBlock, WhileSubscribed]),
         local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
@@ -457,7 +487,8 @@ impl<B: RedisBackend> Command<B> {
         refuse("save", unsupported::SERVER),
         command("scan", Generic, -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys."),
         command("scard", Sets, 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
-        command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets cached scripts."),
+        command("script", Scripting, -2, Keys::None, Script, "Loads, tests or forgets cached scripts.")
+            .subcommands(&["exists", "flush", "kill", "load"]),
         command("sdiff", Sets, -2, All, Read(run!(algebra::sdiff)), "Returns the difference of sets."),
         command("sdiffstore", Sets, -3, All, Write(run!(algebra::sdiffstore)), "Stores the difference of sets.")
             .flags(&[AlwaysBlock]),
@@ -485,7 +516,9 @@ impl<B: RedisBackend> Command<B> {
         command("sismember", Sets, 3, First, Read(run!(sets::sismember)), "Tests whether a set contains a member.")
             .members(Members::All),
         refuse("slaveof", unsupported::SERVER),
-        local("slowlog", Server, -2, Local::Slowlog, "Returns or resets this peer's slow commands.").flags(&[Introspection]),
+        local("slowlog", Server, -2, Local::Slowlog, "Returns or resets this peer's slow commands.")
+            .flags(&[Introspection])
+            .subcommands(&["get", "len", "reset"]),
         command("smembers", Sets, 2, First, Read(read!(ReadAs::Set)), "Returns the members of a set.")
             .plain(PlainForm::Get(ReadAs::Set)),
         command(
@@ -537,8 +570,10 @@ impl<B: RedisBackend> Command<B> {
         serial("xautoclaim", Streams, -6, First, Write(on_workspace!(streams::xautoclaim)), "Takes over idle pending entries."),
         serial("xclaim", Streams, -6, First, Write(on_workspace!(streams::xclaim)), "Takes over pending entries by id."),
         serial("xdel", Streams, -3, First, Write(on_workspace!(streams::xdel)), "Deletes entries by id."),
-        serial("xgroup", Streams, -2, Second, Write(on_workspace!(streams::xgroup)), "Manages groups and their consumers."),
-        serial("xinfo", Streams, -2, Second, Read(on_workspace!(streams::xinfo)), "Describes a stream or its groups."),
+        serial("xgroup", Streams, -2, Second, Write(on_workspace!(streams::xgroup)), "Manages groups and their consumers.")
+            .subcommands(&["create", "createconsumer", "delconsumer", "destroy", "setid"]),
+        serial("xinfo", Streams, -2, Second, Read(on_workspace!(streams::xinfo)), "Describes a stream or its groups.")
+            .subcommands(&["consumers", "groups", "stream"]),
         serial("xlen", Streams, 2, First, Read(on_workspace!(streams::xlen)), "Returns the length of a stream."),
         serial("xpending", Streams, -3, First, Read(on_workspace!(streams::xpending)), "Lists unacknowledged entries."),
         serial("xrange", Streams, -4, First, Read(on_workspace!(streams::xrange)), "Returns a range of entries."),
