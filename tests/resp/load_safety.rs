@@ -88,6 +88,13 @@ async fn a_redis_cluster_is_loaded_whole_or_by_node_but_not_while_a_slot_moves()
     let load = format!("henge load {url}");
     let whole = servers.shell(&format!("{load} --serial; {load} --serial --verify; {load} --dry-run --json"), 0).await;
     assert_contains(&whole.stdout, &["2 keys: 2 acknowledged", "2 keys: 2 matched", r#""keys":2"#]);
+
+    // The statistics of the masters add up.
+    for address in &addresses {
+        Redis::connect(address).await.call("LASTSAVE").await;
+    }
+    assert_contains(&servers.shell(&format!("{load} --dry-run"), 0).await.stdout, &["LASTSAVE (2 calls)"]);
+
     henge.call("SET {a}extra 1").await;
     assert_contains(&servers.shell(&format!("{load} --verify"), 4).await.stderr, &["extra: only henge has it"]);
 

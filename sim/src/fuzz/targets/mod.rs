@@ -16,6 +16,7 @@ mod lua;
 mod msgpack;
 mod objects;
 mod redis_data;
+mod redis_url;
 mod resp;
 mod ring_state;
 mod s3;
@@ -46,6 +47,7 @@ pub fn all() -> Vec<Target> {
         inquiries::targets(),
         journal::targets(),
         redis_data::targets(),
+        redis_url::targets(),
         json_path::targets(),
         glob::targets(),
         load_input::targets(),
