@@ -43,7 +43,7 @@ const IN_FLIGHT_DEFAULT: usize = 256;
                   was acknowledged (with --verify: matched); 2: the file cannot be read to its end; 3: the cluster stayed down \
                   and records remain unacknowledged; 4: some records were malformed, were rejected or did not match.")]
 pub struct Args {
-    /// Input file, or the URL of a Redis server; - reads standard input
+    /// Input file, or the URL or socket of a Redis server; - reads standard input
     file: PathBuf,
     /// Number of concurrent requests [default: 256, and up to 2048 between distant sites]
     #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u16).range(1..=8_192))]

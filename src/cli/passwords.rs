@@ -2,8 +2,10 @@
 
 /// Libraries have many schemes, such as `redis+sentinel`, but each has one of these words.
 const SCHEME_WORDS: [&str; 5] = ["redis", "valkey", "sentinel", "unix", "socket"];
+/// A password follows one of these in the query of a socket's path, or in a connection string of .NET.
+const PARAMETERS: [&str; 2] = ["password=", "pass="];
 
-/// Shortens each such URL of the command line to its scheme, wherever a message has it. The path of a socket loses its query.
+/// Shortens each such URL of the command line to its scheme, wherever a message has it. Other arguments end before a password.
 pub(super) fn hide(message: String) -> String {
     std::env::args_os().fold(message, |message, argument| hide_argument(message, &argument.to_string_lossy()))
 }
@@ -17,13 +19,14 @@ fn hide_argument(message: String, argument: &str) -> String {
 }
 
 /// The end of an argument that may have a password, and the separator before it.
-fn secret_part(argument: &str) -> Option<(&'static str, &str)> {
+fn secret_part(argument: &str) -> Option<(&str, &str)> {
     if let Some((scheme, rest)) = argument.split_once("://") {
         let is_of_redis = SCHEME_WORDS.iter().any(|word| scheme.to_lowercase().contains(word));
-        let may_have_password = rest.contains(['@', '?']);
-        return (is_of_redis && may_have_password).then_some(("://", rest));
+        if is_of_redis && rest.contains(['@', '?']) {
+            return Some(("://", rest));
+        }
     }
 
-    let (_, query) = argument.split_once('?')?;
-    query.to_lowercase().contains("pass").then_some(("?", query))
+    let lowercase = argument.to_ascii_lowercase();
+    PARAMETERS.iter().find_map(|name| Some(argument[lowercase.find(name)?..].split_at(name.len())))
 }

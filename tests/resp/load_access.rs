@@ -74,11 +74,25 @@ async fn a_socket_is_reached_and_a_query_gives_the_database_and_the_password() {
         ("'redis+socket://:p%40hunter2@/proc/self/cwd/s?virtual_host=2'", 0, "1 key: 1 acknowledged"),
         ("'s?db=0&password=p@hunter2'", 0, "2 keys: 2 acknowledged"),
         ("'s?password=hunter2'", 4, "WRONGPASS"),
-        ("'missing?password=hunter2'", 3, "cannot read from Redis at missing:"),
+        ("'missing?password=hunter2'", 2, "cannot read missing?password=…: No such file"),
+        ("127.0.0.1:1,Password=hunter2", 2, "No such file"),
         ("'s?password=p&hunter2=1'", 2, "parameter 2"),
         ("dump.rdb 's?password=hunter2'", 2, "unexpected argument"),
         ("s --redis-tls-insecure", 2, "rediss://"),
     ] {
         assert_load(&servers, arguments, code, expected).await;
+    }
+
+    servers.shell("redis-cli -s s -a p@hunter2 CONFIG SET requirepass 'p?db=hunter2'", 0).await;
+    assert_load(&servers, &format!("'redis://:p?db=hunter2@127.0.0.1:{port}/2'"), 0, "1 key: 1 acknowledged").await;
+}
+
+#[tokio::test]
+async fn the_name_of_a_file_may_look_like_a_url() {
+    let Some(servers) = Servers::start("load-file-names").await else { return };
+    for name in ["'export?a=b'", "unix:users"] {
+        assert_load(&servers, name, 2, "No such file").await;
+        servers.shell(&format!(r#"echo '{{"key": "k", "value": 1}}' >{name}"#), 0).await;
+        assert_load(&servers, name, 0, "1 acknowledged").await;
     }
 }

@@ -1,7 +1,7 @@
 //! How to reach a Redis server: its URL, completed from the flags and the environment.
 
 use super::Exit;
-use super::url::{Transport, Url, UrlError, is_url};
+use super::url::{Transport, Url, UrlError, is_url, split_query};
 use crate::transport::{ClientTls, RedisTls, TlsError, Verification, host_of};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
@@ -47,7 +47,7 @@ pub(in crate::cli::load) fn is_server(text: &str) -> bool {
         // Standard input is a socket under some parents, such as Node.js.
         Ok(_) if text == "/dev/stdin" || text.starts_with("/dev/fd/") => false,
         Ok(metadata) => metadata.file_type().is_socket(),
-        Err(_) => is_url(text),
+        Err(_) => is_url(text) || std::fs::metadata(split_query(text).0).is_ok_and(|metadata| metadata.file_type().is_socket()),
     }
 }
 

@@ -12,6 +12,8 @@ const PORT_DEFAULT: u16 = 6379;
 /// A parameter with one of these in its name only tunes a client library.
 const TUNING_WORDS: [&str; 10] =
     ["timeout", "interval", "retry", "retries", "pool", "idle", "keepalive", "connections", "conns", "lifetime"];
+/// A parameter with one of these in its name takes a text, which may have an unescaped `@`.
+const TEXT_WORDS: [&str; 4] = ["pass", "user", "name", "ssl"];
 
 #[derive(Clone, Default, PartialEq)]
 #[cfg_attr(test, derive(Debug))]
@@ -59,18 +61,21 @@ impl Url {
     pub fn parse(text: &str) -> Result<Url, UrlError> {
         // This fragment skips the verification in redis-rs. Here only a flag does.
         let (location, query) = split_query(text.strip_suffix("#insecure").unwrap_or(text));
-        let mut url = match split_scheme(location) {
-            Some((scheme, rest)) => match transport_of(scheme)? {
-                Transport::Unix => Url::of_socket(rest).ok_or(UrlError::Malformed)?,
-                transport => Url::of_host(transport, rest).ok_or(UrlError::Malformed)?,
-            },
-            None => Url { transport: Transport::Unix, address: location.into(), ..Url::default() },
-        };
-
+        let mut url = Url::of_location(location)?;
         for (index, parameter) in query.split('&').filter(|parameter| !parameter.is_empty()).enumerate() {
             url.apply(parameter, index + 1)?;
         }
         Ok(url)
+    }
+
+    /// Parses the part before the query.
+    fn of_location(text: &str) -> Result<Url, UrlError> {
+        let Some((scheme, rest)) = split_scheme(text) else { return Ok(Url::new(Transport::Unix, text.into(), "")) };
+        let url = match transport_of(scheme)? {
+            Transport::Unix => Url::of_socket(rest),
+            transport => Url::of_host(transport, rest),
+        };
+        url.ok_or(UrlError::Malformed)
     }
 
     /// As for `redis-cli`, credentials of a single word are the password.
@@ -145,28 +150,31 @@ impl Url {
     }
 }
 
-/// True for a URL of any scheme, and for a path with a query.
+/// True for a URL of any scheme.
 pub(super) fn is_url(text: &str) -> bool {
-    split_scheme(text).is_some() || split_query(text).1.contains('=')
+    split_scheme(text).is_some()
 }
 
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
-    text.split_once("://").or_else(|| Some(("unix", text.strip_prefix("unix:")?)))
+    if text.starts_with("unix:/") && !text.starts_with("unix://") { text.split_once(':') } else { text.split_once("://") }
 }
 
 /// A password may have an unescaped `?` before the host, or an unescaped `@` in the query. So a `?` before the last `@` begins the
-/// query only if `NAME=` follows it.
-fn split_query(text: &str) -> (&str, &str) {
-    let credentials_end = text.rfind('@').unwrap_or(0);
+/// query only if it follows a valid address, and a parameter can account for that `@`.
+pub(super) fn split_query(text: &str) -> (&str, &str) {
+    let last_at_sign = text.rfind('@').unwrap_or(0);
     for (index, _) in text.match_indices('?') {
-        let query = &text[index + 1..];
-        let after_name = query.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_-.[]&".contains(c));
-        let has_parameter = after_name.len() < query.len() && after_name.starts_with('=');
-        if has_parameter || index >= credentials_end {
-            return (&text[..index], query);
+        let location = &text[..index];
+        if index >= last_at_sign || (has_text_parameter(&text[index + 1..last_at_sign]) && Url::of_location(location).is_ok()) {
+            return (location, &text[index + 1..]);
         }
     }
     (text, "")
+}
+
+fn has_text_parameter(query: &str) -> bool {
+    let mut parameters = query.split('&').filter_map(|parameter| parameter.split_once('='));
+    parameters.any(|(name, _)| !name.contains('@') && TEXT_WORDS.iter().any(|word| name.to_ascii_lowercase().contains(word)))
 }
 
 fn transport_of(scheme: &str) -> Result<Transport, UrlError> {
@@ -228,6 +236,16 @@ mod tests {
     }
 
     #[test]
+    fn a_password_may_look_like_a_query() {
+        for (user, password) in [(":", "a?b=c"), (":", "a?password=c"), ("", "a?b=c"), ("ada:", "12?db=3"), (":", "a@b?c=d&e")] {
+            for query in ["", "?db=1", "?client_name=a@b"] {
+                let text = format!("redis://{user}{password}@host{query}");
+                assert_eq!(parse_redis_url(&text), Some(("host:6379".into(), Some(password.into()))), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn a_socket_is_named_in_the_way_of_any_library() {
         let expected = Url { database: Some(2), ..Url::new(Transport::Unix, "/run/redis@a/s".into(), "x") };
         for text in [
@@ -256,6 +274,7 @@ mod tests {
             ("redis://host/1?db=2", Err(UrlError::Contradiction(1))),
             ("redis://host?db=x", Err(UrlError::InvalidValue(1))),
             ("redis://host?db=1&keyPrefix=app", Err(UrlError::UnknownParameter(2))),
+            ("redis://host?keyPrefix=app&password=a@b", Err(UrlError::UnknownParameter(1))),
             ("redis://host?master_name=main", Err(UrlError::Sentinel)),
         ] {
             assert_eq!(Url::parse(text), expected, "{text}");
