@@ -9,17 +9,28 @@ use serde_json::{Value, json};
 
 /// Calls of subcommands that succeed at Redis in this order.
 const SUBCOMMANDS: [(&str, &str); 11] = [
+    ("config", "resetstat, get port, set timeout 0"),
     ("client", "id, info, list, setname a, getname, getredir, kill id 99999, no-evict on, pause 0, unpause, unblock 99999"),
     ("client", "tracking on optin, caching yes, trackinginfo, help"),
     ("command", "count, list, info get, docs get, getkeys get k, getkeysandflags get k"),
-    ("config", "get port, set timeout 0"),
     ("latency", "latest, history fork, histogram get, reset, doctor"),
-    ("memory", "usage k, doctor, stats, purge"),
+    ("memory", "usage k, doctor, stats, malloc-stats, purge"),
     ("pubsub", "channels, numpat, numsub, shardchannels, shardnumsub"),
     ("script", "load return, exists a, flush, debug no"),
     ("slowlog", "get, len, reset"),
     ("xgroup", "create s g 0 mkstream, setid s g 0, createconsumer s g c, delconsumer s g c, destroy s other"),
     ("xinfo", "stream s, groups s, consumers s g"),
+];
+
+/// The subcommands that Redis 7.0 lacks or would not answer here, with the start of henge's reply. A unit test in `served.rs` looks
+/// them up in the table.
+const UNCOUNTED_SUBCOMMANDS: [(&str, &str, &str); 6] = [
+    ("client|no-touch", "on", "+OK"),
+    ("client|reply", "off", "-ERR"),
+    ("client|setinfo", "lib-name a", "+OK"),
+    ("config|rewrite", "", "-ERR"),
+    ("latency|graph", "fork", "-ERR"),
+    ("script|kill", "", "-NOTBUSY"),
 ];
 
 /// A snapshot in the format of Redis 2.4, which has no checksum.
@@ -77,9 +88,26 @@ async fn a_dry_run_names_exactly_the_subcommands_that_henge_refuses() {
     let report = dry_run(&servers, "$URL", 4).await;
     let missing = &report["serial_port"]["missing_commands"];
     assert_eq!(missing, &json!({ "client|caching": 1, "client|tracking": 1, "pubsub|shardchannels": 1, "pubsub|shardnumsub": 1 }));
-    for (name, reply) in replies {
-        let is_named = missing.get(&name).is_some() || report["administrative_commands"].get(&name).is_some();
+    for (name, reply) in &replies {
+        let is_named = missing.get(name).is_some() || report["administrative_commands"].get(name).is_some();
         assert_eq!(is_named, reply.starts_with('-'), "{name}: {reply}");
+    }
+
+    for (name, arguments, expected) in UNCOUNTED_SUBCOMMANDS {
+        let call = format!("{} {arguments}", name.replace('|', " "));
+        let reply = serial.call(call.trim_end()).await;
+        assert!(reply.starts_with(expected), "{call}: {reply}");
+        replies.push((name.into(), reply));
+    }
+
+    // The calls cover every subcommand that Redis has for a command of henge, so a new handler cannot go unnoticed.
+    let address = servers.cluster.peers[0].address_of(Frontend::Serial);
+    let supported = servers.shell(&format!("redis-cli -u redis://{address} COMMAND LIST"), 0).await.stdout;
+    for name in servers.shell("redis COMMAND LIST", 0).await.stdout.lines() {
+        let Some((command, subcommand)) = name.split_once('|') else { continue };
+        if subcommand != "help" && supported.lines().any(|line| line == command) {
+            assert!(replies.iter().any(|(called, _)| called == name), "add {name} to SUBCOMMANDS");
+        }
     }
 }
 
@@ -91,13 +119,17 @@ async fn the_commands_of_administrators_and_tools_count_against_neither_port() {
         assert!(!servers.redis.call(call).await.starts_with('-'), "{call}");
     }
     let report = servers.shell("henge load $URL; henge load $URL --dry-run", 0).await.stdout;
-    assert_contains(&report, &["administrators", "LASTSAVE (1 call)", "MEMORY DOCTOR (1 call)"]);
-    assert!(!report.contains("It lacks") && !report.contains("Not checked"), "{report}");
+    assert_contains(&report, &["Both ports lack", "LASTSAVE (1 call)", "MEMORY DOCTOR (1 call)", "OBJECT ENCODING (1 call)"]);
+    assert!(!report.contains("It lacks") && !report.contains("Not checked") && !report.contains("FUNCTION LIST"), "{report}");
 
     // Without COMMAND, the server does not say which commands are an administrator's.
     assert_replies(&mut servers.redis, &[("ACL SETUSER default -command -config -function", "+OK")]).await;
     let report = servers.shell("henge load $URL --dry-run", 0).await.stdout;
     assert_contains(report.split_once("Not checked:").unwrap().1, &["CONFIG", "FUNCTION"]);
+
+    // An application may depend on this one.
+    servers.redis.call("OBJECT IDLETIME k").await;
+    assert_eq!(dry_run(&servers, "$URL", 4).await["serial_port"]["missing_commands"], json!({ "object|idletime": 1 }));
 }
 
 #[tokio::test]

@@ -170,7 +170,13 @@ impl Survey {
             &format!("at each peer, and so a --memory of {peer_memory}"),
             &commands.serial_port,
         )?;
-        print_commands("Also missing, but usually sent only by administrators and tools such as this one", &commands.administrative)
+
+        let introduction = "Both ports lack these commands of administrators and tools, so check that no application needs them";
+        print_commands(introduction, &commands.administrative)?;
+        if commands.has_cluster_calls() {
+            print_line("An application with a client for Redis Cluster has to change to a client for a single server.")?;
+        }
+        Ok(())
     }
 }
 

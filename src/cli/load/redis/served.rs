@@ -10,24 +10,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The commands and subcommands that run or inspect a server. The server's flag `admin` is not enough: LASTSAVE and CLUSTER INFO
 /// lack it, and a server may refuse to describe its commands.
-const ADMINISTRATIVE: [&[&str]; 8] = [
+const ADMINISTRATIVE: [&[&str]; 9] = [
     // Persistence and settings.
     &["acl", "bgrewriteaof", "bgsave", "config", "lastsave", "module", "save", "shutdown"],
     // Replicas and Sentinel.
-    &["client|pause", "client|unpause", "failover", "psync", "replconf", "replicaof", "slaveof", "sync"],
+    &["client|pause", "client|unpause", "failover", "replicaof", "slaveof", "sync"],
     // The replicas of KeyDB.
     &["keydb.mvccrestore", "replping", "rreplay"],
     // The routing of a Redis Cluster.
     &["asking", "client|capa", "cluster", "command"],
     // Monitoring.
-    &["commandlog", "ft._list", "ft.info", "function|stats", "latency", "memory", "monitor", "object"],
+    &["commandlog", "ft._list", "ft.info", "function|stats", "latency", "memory", "monitor"],
+    // Browsers of keys, and `redis-cli --hotkeys`. OBJECT IDLETIME is left out, since applications act on it.
+    &["object|encoding", "object|freq", "object|refcount"],
     // Debugging.
     &["client|trackinginfo", "client|unblock", "debug", "lolwut", "pfdebug", "pfselftest", "script|debug", "script|show"],
     // Tools that copy keys.
-    &["client|import-source", "function|dump", "function|list", "migrate"],
+    &["client|import-source", "function|dump", "migrate"],
     // Before Redis 7, a stray HTTP request counts as one of these.
     &["host_", "post"],
 ];
+
+/// A load sends these itself, so their calls say nothing about the server's other clients.
+const SENT_BY_LOADS: [&str; 3] = ["function|list", "psync", "replconf"];
 
 /// The number of calls of each command, by its name in lower case. Subcommands have names such as `client|tracking`.
 pub(super) type Calls = BTreeMap<String, u64>;
@@ -62,11 +67,16 @@ impl MissingCommands {
         }
 
         let descriptions = parse_descriptions(&connection.try_call("COMMAND").await?);
-        for (name, calls) in served.into_iter().filter(|(_, calls)| *calls > 0) {
+        for (name, calls) in served.into_iter().filter(|(name, calls)| *calls > 0 && !SENT_BY_LOADS.contains(&name.as_str())) {
             let has_admin_flag = descriptions.get(&name).is_some_and(|description| description.is_for_administrators);
             self.add(&name, calls, has_admin_flag);
         }
         Ok(())
+    }
+
+    /// True if a client may have asked for the slots of a Redis Cluster.
+    pub fn has_cluster_calls(&self) -> bool {
+        self.administrative.keys().any(|name| name.starts_with("cluster"))
     }
 
     fn add(&mut self, name: &str, calls: u64, has_admin_flag: bool) {
@@ -109,4 +119,20 @@ fn find_row(name: &str) -> Option<&'static Command<LocalClient>> {
 fn is_administrative(name: &str) -> bool {
     let (container, subcommand) = name.split_once('|').unwrap_or((name, ""));
     subcommand == "help" || ADMINISTRATIVE.iter().any(|group| group.contains(&name) || group.contains(&container))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `tests/resp/load_survey.rs` checks the handlers of these, but cannot have Redis 7.0 count them.
+    #[test]
+    fn the_table_agrees_with_the_handlers_of_uncounted_subcommands() {
+        for name in ["client|no-touch", "client|setinfo", "script|kill"] {
+            assert!(find_row(name).is_some(), "{name}");
+        }
+        for name in ["client|reply", "config|rewrite", "latency|graph"] {
+            assert!(find_row(name).is_none(), "{name}");
+        }
+    }
 }
