@@ -133,9 +133,14 @@ impl Trust {
             return Ok(());
         }
 
-        let advice = match common_name.or_else(|| first_alternative_name(&chain.leaf)) {
-            Some(name) => format!("it names {name:?}. If that is your server, give its name as --redis-tls-name"),
-            None => "it has no usable name, so give the certificate itself as --redis-tls-ca".into(),
+        let advice = match (common_name, first_alternative_name(&chain.leaf)) {
+            (_, Some(name)) if name.starts_with("*.") => {
+                format!("it names {name:?}. If that is your server, give its full name, without the *, as --redis-tls-name")
+            }
+            (Some(name), _) | (_, Some(name)) => {
+                format!("it names {name:?}. If that is your server, give that name as --redis-tls-name")
+            }
+            (None, None) => "it has no usable name, so give the certificate itself as --redis-tls-ca".into(),
         };
         Err(refusal(&format!("is not valid for the name {}; {advice}", self.name)))
     }
