@@ -109,6 +109,65 @@ async fn closed_connections_lead_to_a_comparison() {
 }
 
 #[tokio::test]
+async fn a_follower_outlasts_a_long_script_and_a_backlog_that_overflows() {
+    let Some(servers) = Servers::start("load-overflow").await else { return };
+    let mut source = Source::start(&servers, "", "--lua-time-limit 1").await;
+    source.run("MSET a 1 gone 1").await;
+    let follower = source.follow(&servers).await;
+
+    let script = "repeat until redis.call('INFO', 'errorstats'):find('BUSY')";
+    assert_eq!(source.redis.call_args(&["EVAL", script, "0"]).await, "nil");
+
+    // One long name fills the backlog at once, however fast the load is.
+    source.run("EVAL redis.call('DEL','a',string.rep('x',26000000)) 0; DEL gone; SET new 1").await;
+    assert_contains(&finish(follower).await, &["may have been missed"]);
+    assert_eq!(servers.connect(Frontend::Serial).await.call("MGET a gone new").await, "[nil nil 1]");
+}
+
+#[tokio::test]
+async fn without_counts_of_commands_a_sample_tells_deletions_from_a_flush() {
+    let Some(servers) = Servers::start("load-sample").await else { return };
+    let mut henge = servers.connect(Frontend::Serial).await;
+    for (database, removal, code, keys) in [(1, "DEL 1", 0, ":99"), (2, "FLUSHDB; SET 1 1", 4, ":100")] {
+        let mut source = Source::start(&servers, "", "").await;
+        source.run(&format!("SELECT {database}")).await;
+        source.redis.call_args(&["EVAL", "for i = 1, 100 do redis.call('SET', i, 1) end", "0"]).await;
+        // A key that henge cannot take is no failure once it is gone.
+        let unsupported = "x".repeat(20_000);
+        source.run(&format!("SET {unsupported} 1")).await;
+        let mut follower = source.follow(&servers).await;
+
+        source.run(&format!("CLIENT KILL TYPE replica; DEL {unsupported}; {removal}; CONFIG RESETSTAT")).await;
+        if code == 0 {
+            follower.signal(Signal::INT);
+        }
+        ended(follower, code).await;
+        assert_eq!(last_reply(&mut henge, &format!("SELECT {database}; DBSIZE")).await, keys);
+    }
+}
+
+#[tokio::test]
+async fn a_follower_deletes_what_an_earlier_load_left_and_ends_while_other_databases_change() {
+    let Some(servers) = Servers::start("load-neighbours").await else { return };
+    let mut source = Source::start(&servers, "", "").await;
+    let mut henge = servers.connect(Frontend::Serial).await;
+    henge.call("MSET earlier 1 other 1").await;
+    let mut follower = follow_url(&servers, &format!("{}/0", source.url), "follower", "--serial --patience 20").await;
+
+    source.redis.call_args(&["EVAL", "for i = 1, 3000 do redis.call('SET', i, 1, 'PX', 20 * i) end", "0"]).await;
+    source.run("SET earlier 2; DEL earlier; SELECT 1").await;
+    follower.signal(Signal::INT);
+    until("the load ends", async || {
+        source.run("SET unselected 1; DEL unselected").await;
+        follower.exit_status()
+    })
+    .await;
+
+    assert_contains(&ended(follower, 0).await, &["key earlier: replaced"]);
+    assert_eq!(henge.call("MGET earlier other").await, "[nil 1]");
+}
+
+#[tokio::test]
 async fn a_plain_load_resumes_after_its_connection_is_closed() {
     let Some(mut servers) = Servers::start("load-resume").await else { return };
     last_reply(&mut servers.redis, "SELECT 1; DEBUG POPULATE 3000").await;

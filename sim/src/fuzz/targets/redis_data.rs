@@ -1,9 +1,9 @@
-//! The bytes that Redis and Valkey write: snapshots, payloads of DUMP, HyperLogLogs and replies.
+//! The bytes that Redis and Valkey write: snapshots, payloads of DUMP, HyperLogLogs, replies and notifications.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use henge::unstable::redis::count_sketch;
-use henge::unstable::{count_replies, count_snapshot_keys, survives_dump};
+use henge::unstable::{count_replies, count_snapshot_keys, parse_cluster_nodes, parse_notified_key, survives_dump};
 use std::iter::repeat;
 
 const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -37,6 +37,9 @@ const REPLIES: [&[u8]; 3] = [
     b"\n\n$9\r\nREDIS0011",
     b"$EOF:0123456789012345678901234567890123456789\r\nREDIS0123456789012345678901234567890123456789",
 ];
+const CLUSTER_NODES: &[u8] = b"a 127.0.0.1:1@9,one,shard-id=x master - 0 0 1 connected 0-99 101\n\
+    b ::1:2@9 myself,master - 0 0 2 connected 100 102-16383 [100->-a]\n";
+const CHANNELS: [&[u8]; 2] = [b"__keyspace@0__:user:1", b"__keyevent@15__:del"];
 
 pub(super) fn targets() -> Vec<Target> {
     vec![
@@ -78,6 +81,24 @@ pub(super) fn targets() -> Vec<Target> {
             mutate_structure: no_structure,
             memory_max: |length| VALUE_BYTES_MAX + 64 * length,
         },
+        Target {
+            name: "redis-cluster-nodes",
+            seeds: || vec![CLUSTER_NODES.to_vec()],
+            dictionary: &[b" 0-65535", b" 9-1", b",", b"@", b"\n"],
+            check: check_cluster_nodes,
+            fix_up: no_fix_up,
+            mutate_structure: no_structure,
+            memory_max: |length| 4_096 + 128 * length,
+        },
+        Target {
+            name: "redis-notification",
+            seeds: || CHANNELS.map(<[u8]>::to_vec).into(),
+            dictionary: &[b"__:", b"@", b"18446744073709551616"],
+            check: check_notification,
+            fix_up: no_fix_up,
+            mutate_structure: no_structure,
+            memory_max: |length| 4_096 + 4 * length,
+        },
     ]
 }
 
@@ -116,5 +137,25 @@ fn check_replies(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     Ok(match probe.decode(|| count_replies(input)) {
         (0, false) => Outcome::Rejected(outcome_class("replies", &[input.len()])),
         (replies, is_snapshot) => Outcome::Accepted(outcome_class("replies", &[replies, is_snapshot.into()])),
+    })
+}
+
+fn check_cluster_nodes(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let text = String::from_utf8_lossy(input);
+    let (masters, has_all_slots) = probe.decode(|| parse_cluster_nodes(&text));
+    let class = outcome_class("masters", &[masters.len(), has_all_slots.into(), input.len()]);
+    Ok(if masters.is_empty() { Outcome::Rejected(class) } else { Outcome::Accepted(class) })
+}
+
+/// Takes the input as a key's name, which must arrive whole, and then as a channel.
+fn check_notification(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let channel = [b"__keyspace@7__:".as_slice(), input].concat();
+    if parse_notified_key(&channel, b"set") != Some((7, input.to_vec())) {
+        return Err("a notification names another key".into());
+    }
+
+    Ok(match probe.decode(|| parse_notified_key(input, b"set")) {
+        Some((_, name)) => Outcome::Accepted(outcome_class("key", &[name.len()])),
+        None => Outcome::Rejected(outcome_class("channel", &[input.len()])),
     })
 }

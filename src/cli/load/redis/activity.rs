@@ -14,6 +14,8 @@ pub(super) struct Activity(Vec<Counts>);
 struct Counts {
     writes: Writes,
     own_deletions: u64,
+    expired_keys: u64,
+    has_expiring_keys: bool,
     /// The time of the last snapshot, and the changes since. Expiries do not count.
     unsaved: Option<(u64, u64)>,
 }
@@ -31,9 +33,11 @@ impl Activity {
         let Activity(later) = Activity::watch(source).await?;
 
         let is_quiet = self.0.iter().zip(ends).zip(later).all(|((start, end), later)| {
-            // The server counts its own deletions of all keys together.
-            let elsewhere = end.writes.by_either_elsewhere - start.writes.by_either_elsewhere;
-            let own = later.own_deletions.saturating_sub(start.own_deletions).saturating_sub(elsewhere);
+            // The server counts its own deletions of all keys together, so this is an upper bound for the selected ones.
+            let mut own = later.own_deletions.saturating_sub(start.own_deletions);
+            if !start.has_expiring_keys {
+                own = own.saturating_sub(later.expired_keys.saturating_sub(start.expired_keys));
+            }
             end.writes.by_clients == start.writes.by_clients && end.writes.by_either - start.writes.by_either <= own
         });
         Ok(is_quiet && !source.feeds().any(Feed::has_gap))
@@ -54,6 +58,8 @@ impl Counts {
         Counts {
             writes: server.feed.as_ref().map(Feed::writes).unwrap_or_default(),
             own_deletions: own_deletions(info),
+            expired_keys: number_in(info, "expired_keys").unwrap_or(0),
+            has_expiring_keys: server.continuity.has_expiring_keys(),
             unsaved: number_in(info, "rdb_last_save_time").zip(number_in(info, "rdb_changes_since_last_save")),
         }
     }

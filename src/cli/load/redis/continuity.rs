@@ -67,11 +67,16 @@ impl Continuity {
 
     /// The number of keys in each database that had any at the latest check.
     pub fn databases(&self) -> BTreeMap<u64, u64> {
-        databases(&self.info)
+        count_by_database(&self.info, "keys").collect()
     }
 
     pub fn selected_keys(&self) -> u64 {
         self.count_keys(&self.info, true)
+    }
+
+    /// True if a selected database had keys with a TTL at the latest check.
+    pub fn has_expiring_keys(&self) -> bool {
+        count_by_database(&self.info, "expires").any(|(database, keys)| keys > 0 && self.selection.covers_database(database))
     }
 
     pub fn is_replica(&self) -> bool {
@@ -122,7 +127,10 @@ impl Continuity {
     fn may_have_flushed_elsewhere(&self, now: &Info, has_stream: bool) -> bool {
         let covers_all = self.selection.covers_database(0) && self.selection.covers_database(1);
         let others_have_shrunk = self.count_keys(now, false) < self.count_keys(&self.info, false);
-        !covers_all && (has_stream || (others_have_shrunk && !self.has_lost_most_keys(now)))
+        // Clients can refill a small database between two checks, so its size alone proves nothing.
+        let is_large = self.selected_keys() >= SUSPICIOUS_KEYS_MIN;
+        let seems_intact = (is_large || others_have_shrunk) && !self.has_lost_most_keys(now);
+        !covers_all && (has_stream || seems_intact)
     }
 
     fn has_lost_most_keys(&self, now: &Info) -> bool {
@@ -131,7 +139,8 @@ impl Continuity {
     }
 
     fn count_keys(&self, info: &Info, is_selected: bool) -> u64 {
-        let counted = databases(info).into_iter().filter(|(database, _)| self.selection.covers_database(*database) == is_selected);
+        let counted =
+            count_by_database(info, "keys").filter(|(database, _)| self.selection.covers_database(*database) == is_selected);
         counted.map(|(_, keys)| keys).fold(0, u64::saturating_add)
     }
 }
@@ -139,7 +148,7 @@ impl Continuity {
 async fn observe(link: &mut Link) -> Result<Info, Exit> {
     let asked = Instant::now();
     let info = link.info(&SECTIONS).await?;
-    if !info.contains_key("# Keyspace") && databases(&info).is_empty() {
+    if !info.contains_key("# Keyspace") && count_by_database(&info, "keys").next().is_none() {
         let problem = format!("the server at {} withholds INFO keyspace, so its databases are unknown", link.address());
         return Err(Exit::new(Exit::REFUSED, format!("{problem}; allow INFO, or load a snapshot")));
     }
@@ -149,8 +158,9 @@ async fn observe(link: &mut Link) -> Result<Info, Exit> {
     Ok(info)
 }
 
-fn databases(info: &Info) -> BTreeMap<u64, u64> {
-    info.iter().filter_map(|(name, fields)| Some((name.strip_prefix("db")?.parse().ok()?, info_number(fields, "keys")?))).collect()
+/// The number of each database in INFO keyspace, with one of its counts.
+fn count_by_database<'a>(info: &'a Info, count: &'static str) -> impl Iterator<Item = (u64, u64)> + 'a {
+    info.iter().filter_map(move |(name, fields)| Some((name.strip_prefix("db")?.parse().ok()?, info_number(fields, count)?)))
 }
 
 /// How often a command has succeeded.
@@ -180,7 +190,8 @@ mod tests {
     fn a_flush_is_noticed_or_leaves_doubt() {
         assert_eq!(check("db0:keys=1"), Ok(false));
         assert_eq!(check("cmdstat_flushall:calls=4,failed_calls=1"), Ok(false));
-        assert_eq!(check("cmdstat_flushdb:calls=1"), Err("has run FLUSHDB"));
+        assert_eq!(check("cmdstat_flushdb:calls=1 db0:keys=99"), Err("has run FLUSHDB"));
+        assert_eq!(check("cmdstat_flushdb:calls=1"), Ok(true));
         assert_eq!(check("cmdstat_flushdb:calls=1 db1:keys=0"), Ok(true));
         assert_eq!(check("cmdstat_info:calls=1 cmdstat_flushall:calls=1"), Err("has run FLUSHALL"));
 

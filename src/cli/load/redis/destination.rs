@@ -1,6 +1,6 @@
 //! The cluster's side of a load or a verification, at either port.
 //!
-//! Other loads and applications may share the cluster, so a load deletes only keys that its ledger attributes to it.
+//! Other loads and applications may share the cluster, so a comparison deletes only keys that the ledger attributes to this load.
 
 use super::ledger::{Digest, KeyState, Ledger};
 use super::listing::Lister;
@@ -44,8 +44,10 @@ pub(super) struct Destination {
     pub clock: RemoteClock,
     progress: ProgressBar,
     pub summary: Summary,
-    /// If set, a key that is missing or has expired is deleted, provided that the load has written an earlier version.
+    /// If set, a key that is missing or has expired is deleted.
     pub deletes: bool,
+    /// Set when a comparison writes a new key or a changed value.
+    has_found_changes: bool,
     /// How far an expiry may be from that of the source, in milliseconds.
     pub expiry_slack_ms: u64,
     /// Unlimited, unless the keys are written to serial databases.
@@ -125,6 +127,7 @@ impl Destination {
             progress: progress.clone(),
             summary,
             deletes: false,
+            has_found_changes: false,
             expiry_slack_ms: 0,
             capacity,
         })
@@ -168,6 +171,13 @@ impl Destination {
     /// Prepares for another copy of all keys, of which only those that have changed are written.
     pub fn begin_comparison(&mut self) {
         self.ledger.unconfirm_all();
+        self.summary.forget_findings();
+        self.has_found_changes = false;
+    }
+
+    /// True if the latest comparison has found a new key or a changed value. Expiries do not count, since they may be imprecise.
+    pub fn has_found_changes(&self) -> bool {
+        self.has_found_changes
     }
 
     /// Deletes or reports the keys that the load has written and the source no longer has. `select_missing` is as for
@@ -220,10 +230,11 @@ impl Destination {
     }
 
     /// Lists each database before the load first writes to it.
-    async fn take_inventories(&mut self, entries: &[Entry]) {
+    async fn take_inventories(&mut self, entries: &[Entry], missing: &[KeyName]) {
         for database in DatabaseId::all() {
             let index = database.index();
-            if self.was_empty[index].is_some() || entries.iter().all(|entry| entry.database != index as u64) {
+            let mut reached = entries.iter().map(|entry| entry.database).chain(missing.iter().map(|key| key.database));
+            if self.was_empty[index].is_some() || reached.all(|number| number != index as u64) {
                 continue;
             }
 
@@ -256,13 +267,18 @@ impl Destination {
         Ok(is_empty)
     }
 
-    async fn write(&mut self, mut entries: Vec<Entry>, missing: Vec<KeyName>) -> Result<(), Failure> {
-        self.take_inventories(&entries).await;
+    async fn write(&mut self, mut entries: Vec<Entry>, mut missing: Vec<KeyName>) -> Result<(), Failure> {
+        self.take_inventories(&entries, &missing).await;
+        // A deletion at the source replaces what an earlier load has left, as any other write does.
+        let had_keys = |key: &KeyName| self.was_empty.get(key.database as usize) == Some(&Some(false));
+        missing.retain(|key| had_keys(key) || self.ledger.may_have_written(key));
+
         let mut digests = if self.is_following { self.retain_changed(&mut entries) } else { HashMap::new() };
         self.send(entries, missing, &mut digests).await?;
 
         // A key that no longer fits must not keep its earlier value.
-        self.send(Vec::new(), digests.into_keys().collect(), &mut HashMap::new()).await?;
+        let outdated = Vec::from_iter(digests.into_keys().filter(|key| self.ledger.may_have_written(key)));
+        self.send(Vec::new(), outdated, &mut HashMap::new()).await?;
 
         self.summary.unconfirmed = self.summary.unconfirmed.min(self.ledger.unconfirmed());
         if self.ledger.has_overflowed {
@@ -294,15 +310,21 @@ impl Destination {
     async fn send(
         &mut self,
         entries: Vec<Entry>,
-        mut missing: Vec<KeyName>,
+        missing: Vec<KeyName>,
         digests: &mut HashMap<KeyName, Digest>,
     ) -> Result<(), Failure> {
-        missing.retain(|key| self.ledger.may_have_written(key));
         let mut done = Vec::with_capacity(entries.len() + missing.len());
         let result = self.port.write(entries, missing, &mut self.summary, &mut done).await;
 
         for key in done {
-            let previous = self.ledger.set(&key, digests.remove(&key).map(KeyState::Written));
+            let digest = digests.remove(&key);
+            let previous = self.ledger.set(&key, digest.map(KeyState::Written));
+            self.has_found_changes |= match (previous, digest) {
+                (_, None) => false,
+                (Some(KeyState::Written(old) | KeyState::Unconfirmed(old)), Some(new)) => new.has_other_value_than(old),
+                // Every comparison writes the keys for which the ledger has no room.
+                _ => !self.ledger.has_overflowed,
+            };
             if previous == Some(KeyState::Preexisting) {
                 self.summary.replaced.add(|| key.label());
             }

@@ -184,13 +184,12 @@ impl Follower<'_> {
 
     /// Reads all keys again, and repairs those that differ. Returns true if there were any.
     async fn compare(&mut self) -> Result<bool, Exit> {
-        let written = self.destination.summary.matching;
         self.destination.begin_comparison();
         self.scan().await?;
 
         let deleted = self.destination.summary.deleted;
         self.destination.finish_comparison(async |database, names| self.source.select_missing(database, names).await).await?;
-        Ok(self.destination.summary.matching > written || self.destination.summary.deleted > deleted)
+        Ok(self.destination.has_found_changes() || self.destination.summary.deleted > deleted)
     }
 
     async fn scan(&mut self) -> Result<(), Exit> {

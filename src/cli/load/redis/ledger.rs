@@ -17,7 +17,10 @@ type Tag = [u8; 6];
 
 /// A hash of a value and its expiry. A digest is compared only with that of the same key, so 48 bits are enough.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) struct Digest([u8; 6]);
+pub(super) struct Digest {
+    of_value: [u8; 2],
+    of_both: [u8; 4],
+}
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum KeyState {
@@ -41,13 +44,18 @@ impl Digest {
     /// which only costs a write.
     pub fn of(entry: &Entry, precision_ms: u64) -> Digest {
         let mut hasher = DefaultHasher::new();
-        entry.expiry_ms.map(|at_ms| at_ms / precision_ms).hash(&mut hasher);
         if let Ok(contents) = &entry.contents {
             hash_contents(contents, &mut hasher);
         }
+        let of_value = (hasher.finish() as u16).to_le_bytes();
 
-        let [_, _, digest @ ..] = hasher.finish().to_le_bytes();
-        Digest(digest)
+        entry.expiry_ms.map(|at_ms| at_ms / precision_ms).hash(&mut hasher);
+        Digest { of_value, of_both: (hasher.finish() as u32).to_le_bytes() }
+    }
+
+    /// False if only the expiries differ.
+    pub fn has_other_value_than(self, other: Digest) -> bool {
+        self.of_value != other.of_value
     }
 }
 
@@ -147,7 +155,8 @@ fn search(slots: &[(Tag, KeyState)], tag: Tag) -> Result<usize, usize> {
 mod tests {
     use super::*;
 
-    const DIGEST: Digest = Digest([1; 6]);
+    const DIGEST: Digest = Digest { of_value: [1; 2], of_both: [1; 4] };
+    const OTHER: Digest = Digest { of_both: [2; 4], ..DIGEST };
 
     fn key(number: u64) -> KeyName {
         KeyName { database: number % 16, name: (number / 16).to_string().into() }
@@ -155,7 +164,7 @@ mod tests {
 
     #[test]
     fn only_a_written_key_with_the_same_digest_is_confirmed() {
-        let states = [None, Some(KeyState::Preexisting), Some(KeyState::Written(DIGEST)), Some(KeyState::Written(Digest([2; 6])))];
+        let states = [None, Some(KeyState::Preexisting), Some(KeyState::Written(DIGEST)), Some(KeyState::Written(OTHER))];
         let keys = || (0..100_000).map(key).zip(states.into_iter().cycle());
         let mut ledger = Ledger::default();
         for (key, state) in keys() {
@@ -189,6 +198,8 @@ mod tests {
         assert_eq!(original, digest(Contents::List(vec!["ab".into()]), None));
         assert_ne!(original, digest(Contents::Set(vec!["ab".into()]), None));
         assert_ne!(original, digest(Contents::List(vec!["a".into(), "b".into()]), None));
-        assert_ne!(original, digest(Contents::List(vec!["ab".into()]), Some(1)));
+
+        let expiring = digest(Contents::List(vec!["ab".into()]), Some(1));
+        assert!(expiring != original && !expiring.has_other_value_than(original));
     }
 }

@@ -150,11 +150,8 @@ async fn connect(endpoint: &Endpoint) -> Result<(Connection, Info), Exit> {
 async fn info(connection: &mut Connection, sections: &[&str]) -> Result<Info, Exit> {
     let mut info = Info::new();
     for reply in connection.pipeline(sections.iter().map(|section| command(&format!("INFO {section}")))).await? {
-        match &reply {
-            Reply::Bytes(text) => info.extend(parse_info(&String::from_utf8_lossy(text))),
-            // A server that runs a long script withholds nothing, and must not seem to have changed.
-            Reply::Error(error) if error.starts_with("BUSY") => return Err(connection.remote.refused("INFO", &reply)),
-            _ => {}
+        if let Reply::Bytes(text) = reply {
+            info.extend(parse_info(&String::from_utf8_lossy(&text)));
         }
     }
     Ok(info)

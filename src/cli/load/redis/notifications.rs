@@ -81,6 +81,12 @@ fn parse_event(channel: &Bytes, message: &Bytes) -> Option<(KeyName, Bytes)> {
     Some((KeyName { database: database.parse().ok()?, name }, event))
 }
 
+/// For the fuzzer: the database and the name of the key that a notification is about.
+pub fn parse_notified_key(channel: &[u8], message: &[u8]) -> Option<(u64, Vec<u8>)> {
+    let (key, _) = parse_event(&Bytes::copy_from_slice(channel), &Bytes::copy_from_slice(message))?;
+    Some((key.database, key.name.to_vec()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,7 +14,7 @@ use crate::cli::clock::RemoteClock;
 use crate::rdb::{Contents, Entry, Unsupported, payload};
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Instant;
 use tokio::sync::mpsc;
 
@@ -24,6 +24,10 @@ const CLOCK_TOLERANCE_MS: u64 = 2_000;
 const RELATIVE_EXPIRY_SLACK_MS: u64 = 1_000;
 /// After this many pages, a scan lets the changes at other servers be copied.
 const SCAN_STEP_PAGES_MAX: usize = 32;
+/// The size of a database's sample. A smaller one could consist of busy keys, which clients recreate after a flush.
+const SAMPLE_KEYS: usize = 64;
+/// A database that still has this many keys of its sample has not been flushed.
+const SURVIVORS_MIN: usize = 48;
 
 pub(super) struct Server {
     pub link: Link,
@@ -39,6 +43,8 @@ pub(super) struct Server {
     has_absolute_expiries: bool,
     has_member_expiries: bool,
     pipelines: Pipelines,
+    /// Random names from the first scan of each database.
+    samples: BTreeMap<u64, Vec<Bytes>>,
 }
 
 /// A field of a value such as `keys=1,expires=0`.
@@ -77,6 +83,7 @@ impl Server {
             has_absolute_expiries: expiry.integer().is_some() || is_moved(&expiry),
             has_member_expiries,
             pipelines,
+            samples: BTreeMap::new(),
         })
     }
 
@@ -214,6 +221,8 @@ impl Server {
                 break;
             }
         }
+
+        self.samples.entry(database).or_insert_with(|| seen.into_iter().take(SAMPLE_KEYS).collect());
         self.forward(&mut batch, sender).await?;
         Ok(cursor)
     }
@@ -349,12 +358,20 @@ impl Server {
             missing.retain(|key| !feed.has_removal_of(key));
             if self.continuity.is_in_doubt
                 && let Some(key) = missing.first()
+                && !self.has_kept_sample(database).await?
             {
                 let event = format!("has lost keys such as {}, and its INFO commandstats cannot rule out a flush", key.label());
                 return Err(disrupted(self.link.address(), &event));
             }
         }
         Ok(missing.into_iter().map(|key| key.name).collect())
+    }
+
+    /// Rules out a flush before this call, for a server whose counts of commands cannot.
+    async fn has_kept_sample(&mut self, database: u64) -> Result<bool, Exit> {
+        let Some(sample) = self.samples.get(&database) else { return Ok(false) };
+        let replies = self.link.pipeline(on_each("EXISTS", sample)).await?;
+        Ok(replies.iter().filter(|reply| reply.integer() == Some(1)).count() >= SURVIVORS_MIN)
     }
 
     /// The error for a refused read. It names the cause, if that is a slot that has moved.

@@ -93,6 +93,12 @@ fn slots_in(range: &str) -> Option<u64> {
     Some(u64::from(distance) + 1)
 }
 
+/// For the fuzzer: the addresses of the masters in a reply to CLUSTER NODES, and whether they have all slots.
+pub fn parse_cluster_nodes(text: &str) -> (Vec<String>, bool) {
+    let map = SlotMap::parse(text);
+    (map.masters(true).into_iter().map(|(_, address)| address).collect(), map.has_all_slots())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

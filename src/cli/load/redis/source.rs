@@ -13,7 +13,8 @@ use std::collections::VecDeque;
 use tokio::sync::mpsc;
 
 /// The most memory for the changes that wait at all servers. As many again may be in the round that is being copied.
-const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// From 28 MiB on, short names would double the hash tables of both.
+const BACKLOG_BYTES_MAX: usize = 24 << 20;
 const ONE_NODE_ADVICE: &str = "to read the masters one by one, run this command with --one-node for each";
 
 pub(super) struct Source {

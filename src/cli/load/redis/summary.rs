@@ -111,6 +111,13 @@ impl Summary {
         self.mismatched.remove(key);
     }
 
+    /// Forgets the problems of all keys before they are read again, since some of those keys may be gone.
+    pub fn forget_findings(&mut self) {
+        for findings in [&mut self.unsupported, &mut self.rejected, &mut self.mismatched] {
+            *findings = Findings::default();
+        }
+    }
+
     /// Adds a note, unless the summary already has it.
     pub fn note(&mut self, note: String) {
         if !self.notes.contains(&note) {
