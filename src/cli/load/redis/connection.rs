@@ -16,12 +16,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::io::InspectReader;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// For the connection, its handshake and the first reply.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The fields of INFO, by name.
 pub(super) type Info = BTreeMap<String, String>;
@@ -119,7 +120,8 @@ impl Connection {
             Transport::Tls => "it may need --redis-tls-cert",
             Transport::Unix => "check that this is the unixsocket of Redis",
         };
-        let replies = connection.pipeline(greeting).await.map_err(|exit| with_advice(exit, advice))?;
+        let replies = connection.pipeline(greeting).await;
+        let replies = replies.map_err(|exit| if exit.code == Exit::UNAVAILABLE { with_advice(exit, advice) } else { exit })?;
         if let Some(error) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
             return Err(connection.remote.refused("the login", error));
         }
@@ -129,7 +131,23 @@ impl Connection {
     }
 
     /// Returns a reply to each command, which may be an error.
+    ///
+    /// While the server is busy with a long script, all commands are repeated. No caller mistakes that for a withheld command.
     pub async fn pipeline(&mut self, commands: impl IntoIterator<Item = Command>) -> Result<Vec<Reply>, Exit> {
+        let commands = Vec::from_iter(commands);
+        let started = Instant::now();
+        loop {
+            let replies = self.exchange(commands.clone()).await?;
+            let busy = replies.iter().find(|reply| matches!(reply, Reply::Error(error) if error.starts_with("BUSY ")));
+            let Some(busy) = busy else { return Ok(replies) };
+            if started.elapsed() >= self.remote.timeout {
+                return Err(self.remote.refused("reading", busy));
+            }
+            sleep(BUSY_INTERVAL).await;
+        }
+    }
+
+    async fn exchange(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, Exit> {
         let exchange = async {
             let mut replies = Vec::new();
             for _ in 0..send(&mut self.writer, commands).await? {
