@@ -161,6 +161,7 @@ async fn a_server_may_require_a_password_and_tls() {
     servers.shell(&format!("henge load redis://default:p%40ss%2Fword@{plain}"), 0).await;
     let limited = format!("REDISCLI_AUTH=word henge load redis://mover:@{plain}");
     servers.shell(&format!("{limited} --dry-run; {limited} --verify"), 0).await;
+    servers.shell(&format!("redis -a p@ss/word ACL SETUSER mover -time; {limited}"), 0).await;
 
     let secure = format!("REDISCLI_AUTH=p@ss/word henge load rediss://127.0.0.1:{port} --verify");
     assert_contains(&servers.shell(&secure, 3).await.stderr, &["certificate"]);

@@ -1,11 +1,11 @@
 //! Reads the keys of a running server with SCAN and DUMP, which need no fork and no rights of an administrator.
 
 use super::backlog::Backlog;
-use super::connection::{Command, command};
+use super::connection::{Command, command, number_in};
 use super::continuity::{Continuity, disrupted};
 use super::endpoint::{Endpoint, sentinel_refusal};
 use super::feed::{Feed, Pace, Way};
-use super::link::Link;
+use super::link::{Link, parse_info};
 use super::pipelines::{Pipeline, Pipelines};
 use super::reply::Reply;
 use super::selection::Selection;
@@ -36,6 +36,7 @@ pub(super) struct Server {
     pub feed: Option<Feed>,
     selection: Selection,
     pub clock: RemoteClock,
+    time_command: &'static str,
     /// How far the clock of the cluster is ahead of the server's.
     cluster_lead_ms: i64,
     value_bytes_max: u64,
@@ -68,9 +69,7 @@ impl Server {
         let has_member_expiries = link.run(async |connection| member_expiries::are_possible(connection).await).await?;
         let expiry = link.try_call("PEXPIRETIME henge").await?;
 
-        let asked = Instant::now();
-        let time = link.try_call("TIME").await?;
-        let clock = RemoteClock::new(time_ms(&time).ok_or_else(|| link.refused("TIME", &time))?, asked);
+        let (clock, time_command) = read_clock(&mut link).await?;
 
         Ok(Server {
             link,
@@ -78,6 +77,7 @@ impl Server {
             feed: None,
             selection: selection.clone(),
             clock,
+            time_command,
             cluster_lead_ms: 0,
             value_bytes_max,
             has_absolute_expiries: expiry.integer().is_some() || is_moved(&expiry),
@@ -283,11 +283,11 @@ impl Server {
 
     async fn fetch(&mut self, database: u64, names: &[Bytes], batch: &mut Batch) -> Result<(), Exit> {
         let expiry_command = if self.has_absolute_expiries { "PEXPIRETIME" } else { "PTTL" };
-        let commands = [command("TIME")].into_iter().chain(on_each(expiry_command, names)).chain(on_each("DUMP", names));
+        let commands = [command(self.time_command)].into_iter().chain(on_each(expiry_command, names)).chain(on_each("DUMP", names));
         let replies = self.link.pipeline(commands).await?;
         let (expiries, payloads) = replies[1..].split_at(names.len());
 
-        batch.source_ms = time_ms(&replies[0]).ok_or_else(|| self.link.refused("TIME", &replies[0]))?;
+        batch.source_ms = time_ms(&replies[0]).ok_or_else(|| self.link.refused(self.time_command, &replies[0]))?;
         let base_ms = if self.has_absolute_expiries { 0 } else { batch.source_ms };
         let shift_ms = self.expiry_shift_ms();
         let in_cluster_time = |ms: u64| ms.saturating_add(base_ms).saturating_add_signed(shift_ms);
@@ -385,8 +385,22 @@ fn is_moved(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(error) if error.starts_with("MOVED "))
 }
 
-/// The reply of TIME in Unix milliseconds.
+/// Returns the server's clock, and the command that has told it. A user who may not run TIME finds it in INFO from Redis 6.2 on.
+async fn read_clock(link: &mut Link) -> Result<(RemoteClock, &'static str), Exit> {
+    let commands = ["TIME", "INFO server"];
+    let asked = Instant::now();
+    let replies = link.pipeline(commands.map(command)).await?;
+
+    let found = replies.iter().zip(commands).find_map(|(reply, name)| Some((RemoteClock::new(time_ms(reply)?, asked), name)));
+    found.ok_or_else(|| link.refused("TIME", &replies[0]))
+}
+
+/// The time in a reply to TIME or INFO server, in Unix milliseconds.
 fn time_ms(reply: &Reply) -> Option<u64> {
+    if let Some(text) = reply.text() {
+        return Some(number_in(&parse_info(text), "server_time_usec")? / 1_000);
+    }
+
     let [seconds, microseconds] = reply.elements() else { return None };
     let number = |part: &Reply| part.text()?.parse::<u64>().ok();
     number(seconds)?.checked_mul(1_000)?.checked_add(number(microseconds)? / 1_000)
