@@ -25,8 +25,18 @@ fn secret_part(argument: &str) -> Option<(&str, &str)> {
         if is_of_redis && rest.contains(['@', '?']) {
             return Some(("://", rest));
         }
+    } else if let Some(rest) = after_user(argument) {
+        return Some((":", rest));
     }
 
     let lowercase = argument.to_ascii_lowercase();
     PARAMETERS.iter().find_map(|name| Some(argument[lowercase.find(name)?..].split_at(name.len())))
+}
+
+/// The part after the user in `:PASSWORD@HOST` or `USER:PASSWORD@HOST:PORT`. A key such as `user:ada@example.com` is neither.
+fn after_user(argument: &str) -> Option<&str> {
+    let (user, rest) = argument.split_once(':')?;
+    let (_, address) = rest.rsplit_once('@')?;
+    let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.starts_with(|c: char| c.is_ascii_digit()));
+    if user.is_empty() || has_port { Some(rest) } else { None }
 }

@@ -75,6 +75,8 @@ async fn a_socket_is_reached_and_a_query_gives_the_database_and_the_password() {
         ("'s?db=0&password=p@hunter2'", 0, "2 keys: 2 acknowledged"),
         ("'s?password=hunter2'", 4, "WRONGPASS"),
         ("'missing?password=hunter2'", 2, "cannot read missing?password=…: No such file"),
+        (":hunter2@127.0.0.1", 2, "cannot read :…: No such file"),
+        ("ada:hunter2@127.0.0.1:1/2", 2, "cannot read ada:…: No such file"),
         ("127.0.0.1:1,Password=hunter2", 2, "No such file"),
         ("'s?password=p&hunter2=1'", 2, "parameter 2"),
         ("dump.rdb 's?password=hunter2'", 2, "unexpected argument"),
