@@ -53,8 +53,9 @@ pub(super) enum Author {
 pub(super) struct Writes {
     pub by_clients: u64,
     pub by_either: u64,
-    /// Of keys outside the selection.
+    /// This count and the next are of keys outside the selection.
     pub by_clients_elsewhere: u64,
+    pub by_either_elsewhere: u64,
 }
 
 impl Backlog {
@@ -79,7 +80,8 @@ impl Backlog {
             (Author::Client, true) => self.writes.by_clients += 1,
             (Author::Client, false) => self.writes.by_clients_elsewhere += 1,
             (Author::Either, true) => self.writes.by_either += 1,
-            (Author::Either, false) | (Author::Server, _) => {}
+            (Author::Either, false) => self.writes.by_either_elsewhere += 1,
+            (Author::Server, _) => {}
         }
         if is_selected {
             self.insert(key, Change { since: self.caught_up_at, may_remove });

@@ -74,9 +74,9 @@ impl Continuity {
         self.count_keys(&self.info, true)
     }
 
-    /// True if a selected database had keys with a TTL at the latest check.
-    pub fn has_expiring_keys(&self) -> bool {
-        count_by_database(&self.info, "expires").any(|(database, keys)| keys > 0 && self.selection.covers_database(database))
+    /// True if keys outside the selection may have had a TTL at the latest check.
+    pub fn may_expire_elsewhere(&self) -> bool {
+        count_by_database(&self.info, "expires").any(|(database, keys)| keys > 0 && !self.selection.covers_whole_database(database))
     }
 
     pub fn is_replica(&self) -> bool {
@@ -164,7 +164,7 @@ fn count_by_database<'a>(info: &'a Info, count: &'static str) -> impl Iterator<I
 }
 
 /// How often a command has succeeded.
-fn calls(info: &Info, command: &str) -> u64 {
+pub(super) fn calls(info: &Info, command: &str) -> u64 {
     let Some(fields) = info.get(&format!("cmdstat_{command}")) else { return 0 };
     info_number(fields, "calls").unwrap_or(0).saturating_sub(info_number(fields, "failed_calls").unwrap_or(0))
 }

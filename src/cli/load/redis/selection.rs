@@ -68,6 +68,10 @@ impl Selection {
         self.source.is_none_or(|only| only == database)
     }
 
+    pub fn covers_whole_database(&self, database: u64) -> bool {
+        self.covers_database(database) && self.include.is_empty() && self.exclude.is_empty()
+    }
+
     pub fn covers_name(&self, name: &[u8]) -> bool {
         let is_in = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
         (self.include.is_empty() || is_in(&self.include)) && !is_in(&self.exclude)
