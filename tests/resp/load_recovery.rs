@@ -147,6 +147,21 @@ async fn without_counts_of_commands_a_sample_tells_deletions_from_a_flush() {
 }
 
 #[tokio::test]
+async fn keys_from_after_a_flush_are_no_sample() {
+    let Some(servers) = Servers::start("load-late-sample").await else { return };
+    let mut henge = servers.connect(Frontend::Serial).await;
+    let mut source = Source::start(&servers, "", "").await;
+    let follower = source.follow(&servers).await;
+    source.run("SET kept 1").await;
+    until_reply(&mut henge, "MGET kept", "[1]").await;
+
+    let refill = Vec::from_iter((0..100).map(|number| format!("{number} 1"))).join(" ");
+    source.run(&format!("CLIENT KILL TYPE replica; FLUSHDB; MSET {refill}; CONFIG RESETSTAT")).await;
+    assert_contains(&ended(follower, 4).await, &["cannot rule out a flush"]);
+    assert_eq!(henge.call("GET kept").await, "1");
+}
+
+#[tokio::test]
 async fn a_follower_deletes_what_an_earlier_load_left_and_ends_while_other_databases_change() {
     let Some(servers) = Servers::start("load-neighbours").await else { return };
     let mut source = Source::start(&servers, "", "").await;

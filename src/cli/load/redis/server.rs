@@ -44,7 +44,7 @@ pub(super) struct Server {
     has_absolute_expiries: bool,
     has_member_expiries: bool,
     pipelines: Pipelines,
-    /// Random names from the first scan of each database.
+    /// Random names from the first scan of each database. Empty if changes of the database were copied before that.
     samples: BTreeMap<u64, Vec<Bytes>>,
 }
 
@@ -247,6 +247,8 @@ impl Server {
         let mut batch = Batch::default();
         for mut keys in keys.chunk_by(|key, next| key.database == next.database) {
             let database = keys[0].database;
+            // A sample that is taken after these keys were copied could not rule out a flush in between.
+            self.samples.entry(database).or_default();
             self.link.select(database).await?;
 
             while !keys.is_empty() {

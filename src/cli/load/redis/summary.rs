@@ -112,10 +112,11 @@ impl Summary {
     }
 
     /// Forgets the problems of all keys before they are read again, since some of those keys may be gone.
+    ///
+    /// Rejections remain, since a comparison does not repeat the deletion of a key that henge had before the load.
     pub fn forget_findings(&mut self) {
-        for findings in [&mut self.unsupported, &mut self.rejected, &mut self.mismatched] {
-            *findings = Findings::default();
-        }
+        self.unsupported = Findings::default();
+        self.mismatched = Findings::default();
     }
 
     /// Adds a note, unless the summary already has it.
