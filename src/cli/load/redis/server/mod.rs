@@ -1,27 +1,27 @@
 //! Reads the keys of a running server with SCAN and DUMP, which need no fork and no rights of an administrator.
 
+mod inspection;
+mod time;
+
+use self::time::{read_clock, time_ms};
 use super::backlog::Backlog;
-use super::connection::{Command, command, number_in};
+use super::connection::{Command, command};
 use super::continuity::{Continuity, disrupted};
 use super::endpoint::{Endpoint, sentinel_refusal};
 use super::feed::{Feed, Pace, Way};
-use super::link::{Link, parse_info};
+use super::link::Link;
 use super::pipelines::{Pipeline, Pipelines};
 use super::reply::Reply;
 use super::selection::Selection;
-use super::{BATCH_BYTES, Batch, Exit, KeyName, member_expiries, notifications};
+use super::{BATCH_BYTES, Batch, Exit, KeyName, member_expiries};
 use crate::cli::clock::RemoteClock;
 use crate::rdb::{Contents, Entry, Unsupported, payload};
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 use tokio::sync::mpsc;
 
-/// If the clocks of the server and the cluster differ by no more, expiries are copied exactly.
-const CLOCK_TOLERANCE_MS: u64 = 2_000;
-/// Before Redis 7, an expiry is the sum of two replies.
-const RELATIVE_EXPIRY_SLACK_MS: u64 = 1_000;
 /// After this many pages, a scan lets the changes at other servers be copied.
 const SCAN_STEP_PAGES_MAX: usize = 32;
 /// The size of a database's sample. A smaller one could consist of busy keys, which clients recreate after a flush.
@@ -87,93 +87,9 @@ impl Server {
         })
     }
 
-    /// Being level with a replica would say nothing about the writes that it has yet to get.
-    pub fn require_master(&self) -> Result<(), Exit> {
-        if self.continuity.is_replica() {
-            return Err(Exit::new(Exit::REFUSED, "--follow needs the master, but the server is a replica, which may lag behind"));
-        }
-        Ok(())
-    }
-
-    /// Fails for a replica without its master, which may lack any number of keys.
-    pub fn require_current(&self) -> Result<(), Exit> {
-        if self.continuity.info.get("master_link_status").is_some_and(|status| status != "up") {
-            let problem = "the server is a replica that has lost its master, or has yet to copy it, and so may lack keys";
-            let advice = "Load from the master, or run BGSAVE at the replica and load that file";
-            return Err(Exit::new(Exit::REFUSED, format!("{problem}. {advice}")));
-        }
-        Ok(())
-    }
-
-    /// Lets each key keep the time that it has left by the server's clock. Returns a note if that moves the expiries.
-    pub fn adapt_expiries(&mut self, cluster: &RemoteClock) -> Option<String> {
-        self.cluster_lead_ms = cluster.lead_ms(&self.clock);
-        if self.expiry_shift_ms() == 0 {
-            return None;
-        }
-
-        let seconds = self.cluster_lead_ms.unsigned_abs().div_ceil(1_000);
-        let direction = if self.cluster_lead_ms > 0 { "behind" } else { "ahead of" };
-        Some(format!("the server's clock is {seconds} s {direction} that of henge, so expiries are moved to keep each key's TTL"))
-    }
-
-    fn expiry_shift_ms(&self) -> i64 {
-        if self.cluster_lead_ms.unsigned_abs() > CLOCK_TOLERANCE_MS { self.cluster_lead_ms } else { 0 }
-    }
-
-    /// How far an expiry may be from the one that an earlier load has read, which compared the clocks for itself.
-    pub fn expiry_slack_ms(&self) -> u64 {
-        let of_clocks = 2 * self.cluster_lead_ms.unsigned_abs().min(CLOCK_TOLERANCE_MS);
-        if self.has_absolute_expiries { of_clocks } else { of_clocks + RELATIVE_EXPIRY_SLACK_MS }
-    }
-
     /// The selected databases that had keys at the latest check.
     pub fn selected_databases(&self) -> Vec<u64> {
         self.continuity.databases().into_keys().filter(|database| self.selection.covers_database(*database)).collect()
-    }
-
-    /// The data and settings that a load leaves behind. Adds the subjects that the server withholds to `unchecked`.
-    pub async fn notes(&mut self, unchecked: &mut BTreeSet<String>) -> Result<Vec<String>, Exit> {
-        let mut notes = Vec::new();
-        let mut refuses = |command: &str, subject: &str| {
-            unchecked.insert(format!("{subject}, since the server refuses {command}"));
-        };
-        if self.selected_databases().len() < self.continuity.databases().len() {
-            notes.push("the server has keys in other databases than the selected one, which are left out".into());
-        }
-
-        match self.link.try_call("FUNCTION LIST").await? {
-            Reply::Array(libraries) if !libraries.is_empty() => {
-                notes.push("the server has Redis functions, which henge does not run".into());
-            }
-            // Functions came with PEXPIRETIME, in Redis 7.
-            Reply::Error(_) if self.has_absolute_expiries => refuses("FUNCTION LIST", "Redis functions"),
-            _ => {}
-        }
-
-        match self.link.run(async |connection| notifications::letters(connection).await).await?.as_deref() {
-            None => refuses("CONFIG GET", "keyspace notifications"),
-            Some("") => {}
-            Some(letters) => notes.push(format!(
-                "the server sends keyspace notifications; on the serial port, CONFIG SET notify-keyspace-events {letters}"
-            )),
-        }
-
-        for (section, field, subject) in [
-            ("memory", "used_memory", "the free memory for replies"),
-            ("replication", "role", "whether it is a replica"),
-            ("cluster", "cluster_enabled", "whether it is a node of a Redis Cluster"),
-        ] {
-            if !self.link.info(&[section]).await?.contains_key(field) {
-                refuses(&format!("INFO {section}"), subject);
-            }
-        }
-        Ok(notes)
-    }
-
-    /// How the reading has gone.
-    pub async fn final_notes(&mut self) -> Result<Vec<String>, Exit> {
-        self.pipelines.notes(&mut self.link).await
     }
 
     pub async fn open_feed(&mut self, backlog_bytes_max: usize) -> Result<(), Exit> {
@@ -385,25 +301,4 @@ impl Server {
 /// True if another node of a Redis Cluster is responsible for the key.
 fn is_moved(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(error) if error.starts_with("MOVED "))
-}
-
-/// Returns the server's clock, and the command that has told it. A user who may not run TIME finds it in INFO from Redis 6.2 on.
-async fn read_clock(link: &mut Link) -> Result<(RemoteClock, &'static str), Exit> {
-    let commands = ["TIME", "INFO server"];
-    let asked = Instant::now();
-    let replies = link.pipeline(commands.map(command)).await?;
-
-    let found = replies.iter().zip(commands).find_map(|(reply, name)| Some((RemoteClock::new(time_ms(reply)?, asked), name)));
-    found.ok_or_else(|| link.refused("TIME", &replies[0]))
-}
-
-/// The time in a reply to TIME or INFO server, in Unix milliseconds.
-fn time_ms(reply: &Reply) -> Option<u64> {
-    if let Some(text) = reply.text() {
-        return Some(number_in(&parse_info(text), "server_time_usec")? / 1_000);
-    }
-
-    let [seconds, microseconds] = reply.elements() else { return None };
-    let number = |part: &Reply| part.text()?.parse::<u64>().ok();
-    number(seconds)?.checked_mul(1_000)?.checked_add(number(microseconds)? / 1_000)
 }

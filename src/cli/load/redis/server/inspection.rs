@@ -1,0 +1,70 @@
+//! Tells whether a server is fit to be loaded, and what its user should know.
+
+use super::super::reply::Reply;
+use super::super::{Exit, notifications};
+use super::Server;
+use std::collections::BTreeSet;
+
+impl Server {
+    /// Being level with a replica would say nothing about the writes that it has yet to get.
+    pub fn require_master(&self) -> Result<(), Exit> {
+        if self.continuity.is_replica() {
+            return Err(Exit::new(Exit::REFUSED, "--follow needs the master, but the server is a replica, which may lag behind"));
+        }
+        Ok(())
+    }
+
+    /// Fails for a replica without its master, which may lack any number of keys.
+    pub fn require_current(&self) -> Result<(), Exit> {
+        if self.continuity.info.get("master_link_status").is_some_and(|status| status != "up") {
+            let problem = "the server is a replica that has lost its master, or has yet to copy it, and so may lack keys";
+            let advice = "Load from the master, or run BGSAVE at the replica and load that file";
+            return Err(Exit::new(Exit::REFUSED, format!("{problem}. {advice}")));
+        }
+        Ok(())
+    }
+
+    /// The data and settings that a load leaves behind. Adds the subjects that the server withholds to `unchecked`.
+    pub async fn notes(&mut self, unchecked: &mut BTreeSet<String>) -> Result<Vec<String>, Exit> {
+        let mut notes = Vec::new();
+        let mut refuses = |command: &str, subject: &str| {
+            unchecked.insert(format!("{subject}, since the server refuses {command}"));
+        };
+        if self.selected_databases().len() < self.continuity.databases().len() {
+            notes.push("the server has keys in other databases than the selected one, which are left out".into());
+        }
+
+        match self.link.try_call("FUNCTION LIST").await? {
+            Reply::Array(libraries) if !libraries.is_empty() => {
+                notes.push("the server has Redis functions, which henge does not run".into());
+            }
+            // Functions came with PEXPIRETIME, in Redis 7.
+            Reply::Error(_) if self.has_absolute_expiries => refuses("FUNCTION LIST", "Redis functions"),
+            _ => {}
+        }
+
+        match self.link.run(async |connection| notifications::letters(connection).await).await?.as_deref() {
+            None => refuses("CONFIG GET", "keyspace notifications"),
+            Some("") => {}
+            Some(letters) => notes.push(format!(
+                "the server sends keyspace notifications; on the serial port, CONFIG SET notify-keyspace-events {letters}"
+            )),
+        }
+
+        for (section, field, subject) in [
+            ("memory", "used_memory", "the free memory for replies"),
+            ("replication", "role", "whether it is a replica"),
+            ("cluster", "cluster_enabled", "whether it is a node of a Redis Cluster"),
+        ] {
+            if !self.link.info(&[section]).await?.contains_key(field) {
+                refuses(&format!("INFO {section}"), subject);
+            }
+        }
+        Ok(notes)
+    }
+
+    /// How the reading has gone.
+    pub async fn final_notes(&mut self) -> Result<Vec<String>, Exit> {
+        self.pipelines.notes(&mut self.link).await
+    }
+}
