@@ -33,8 +33,9 @@ impl Requests {
         reply: &PlainReply,
     ) -> bool {
         mutant!(SloppyReadKept, return false);
+        // A wrong clock is the last resort. Without it, no key could be read once the clocks of all its owners have jumped.
         let lacked_owners = match reply {
-            PlainReply::Found(found) => found.stood_in > 0,
+            PlainReply::Found(found) => found.stood_in > 0 && !cx.cluster.has_wrong_clock(),
             PlainReply::Failed(failure) => failure.kind == FailureKind::Unavailable,
             _ => false,
         };
@@ -48,8 +49,7 @@ impl Requests {
 
         let partition = cx.cluster.partition_of(&read.key);
         let owners = cx.cluster.owners_of(partition);
-        let may_coordinate =
-            cx.cluster.is_fit_to_coordinate() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
+        let may_coordinate = cx.cluster.is_confirmed() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
         if !may_coordinate || cx.cluster.count_live(owners) < read.r.capped_size(owners.len()) {
             return false;
         }
