@@ -1,4 +1,4 @@
-//! The optional workloads and conditions of a run. A seed draws each one independently of the others.
+//! The optional workloads and conditions of a run. A seed draws each one from an RNG stream of its own.
 
 use crate::rng::SimRng;
 use std::fmt;
@@ -55,6 +55,9 @@ const TABLE: [(Feature, &str, f64); 13] = [
     (Feature::Serial, "serial", 0.07),
 ];
 
+/// A ring change is short, so few appends would meet one if these seeds had only the usual share of serial databases.
+const SERIAL_SHARE_OF_RING: f64 = 0.2;
+
 /// A set of features, written as `ring,s3` or `none`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Features(u32);
@@ -63,7 +66,13 @@ impl Features {
     /// The features of a seed.
     pub fn draw(seed: u64) -> Features {
         let drawn = TABLE.into_iter().filter(|(feature, _, share)| SimRng::new(seed, STREAMS + *feature as u64).chance(*share));
-        drawn.map(|(feature, ..)| feature).collect()
+        let features: Features = drawn.map(|(feature, ..)| feature).collect();
+
+        let rng = &mut SimRng::new(seed, STREAMS + Feature::Serial as u64);
+        if features.has(Feature::Ring) && rng.chance(SERIAL_SHARE_OF_RING) {
+            return features.union(Features::from_iter([Feature::Serial]));
+        }
+        features
     }
 
     /// True if the feature is in the set.
