@@ -58,6 +58,12 @@ pub fn compared_installs(peer: &crate::peer::Peer) -> u64 {
     peer.store().compared_installs()
 }
 
+/// The number of keys that a backup of these copies saves of a serial database. `None` if that backup is partial or fails.
+pub fn saved_serial_keys<D: crate::storage::Disk>(copies: &mut crate::backup::Copies<D>, database: DatabaseId) -> Option<usize> {
+    let (dataset, is_whole) = copies.read_serial(database).ok()?;
+    is_whole.then_some(dataset.keys().len())
+}
+
 /// The parts of consensus that only append rounds use.
 pub mod appends {
     use crate::consensus::{Batch, Delta, Heads, Proposer, Register};

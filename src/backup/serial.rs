@@ -1,6 +1,7 @@
 //! Reads a serial database from copies of data directories.
 
 use super::{Copies, CopiesError};
+use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::message::journal_key::JournalKey;
 use crate::serial::{self, Catalog, Dataset, Head, Replay};
@@ -26,6 +27,8 @@ impl<D: Disk> Copies<D> {
     pub(crate) fn read_serial(&mut self, database: DatabaseId) -> Result<(Dataset, bool), CopiesError> {
         let Some(mut replay) = self.read_snapshot(database)? else { return Ok((Dataset::default(), false)) };
         let mut tail = self.read_tail(database);
+        mutant!(BackupIgnoresTail, tail = Tail::default());
+
         loop {
             // An entry under its key has been chosen, so it overrules a rival in the register.
             let position = replay.position().wrapping_add(1);

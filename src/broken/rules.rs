@@ -921,6 +921,10 @@ rules! {
     ResendKeepsRoom("resend_keeps_room", "peer", Gate),
     /// A read that full replicas also serve counts as proof of room.
     AnyReadFindsRoom("any_read_finds_room", "peer", Gate),
+    /// After a prepare, an append goes by a head that no read has compared with its key.
+    HeadUnchecked("head_unchecked", "peer", Gate),
+    /// A backup from data directories leaves out the entries that are only in their registers.
+    BackupIgnoresTail("backup_ignores_tail", "backup", Gate),
     /// A proposer sends a tentative reply before its own vote is synced.
     TentativeUnsynced("tentative_unsynced", "peer", Gate),
     /// A sender takes a tentative reply before its own vote is synced.

@@ -10,11 +10,14 @@ use crate::oracle::redis::OK;
 use crate::plan::Plan;
 use crate::plan::conditions::OldPeer;
 use crate::world::redis::{Connection, Frontend};
+use crate::world::serial::journal_prefix;
 use crate::world::tasks::{Promise, Task};
 use crate::world::{Action, World};
+use henge::backup::Copies;
 use henge::consensus::ConsensusMessage::{self, Accept, Peek, PeekResult, Read, Survey, Tentative};
-use henge::unstable::JournalSettings;
+use henge::storage::StoppedStore;
 use henge::unstable::redis::Response::{self, Integer};
+use henge::unstable::{DatabaseId, JournalSettings, saved_serial_keys};
 
 /// Ample for a few rounds, and too short for a resend or a delayed commit (microseconds).
 pub(super) const INSTANT: u64 = SECOND / 40;
@@ -139,6 +142,30 @@ pub(super) fn power_fails_before_the_commits(seed: u64, print_trace: bool) -> Ve
     finish(world)
 }
 
+/// No commit leaves a. All peers then lose power, and a backup reads the directories of the other two.
+pub(super) fn backup_follows_a_power_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_journal(serial_plan(seed), print_trace);
+    block_applies(&mut world, |_, _, _| true);
+    for key in 0..3 {
+        check(&mut world, a, &format!("SET key{key} value"), OK);
+    }
+    for node in [a, b, c] {
+        world.go_down_for(node, Down::PowerCut, SECOND);
+    }
+
+    let stores = [b, c].map(|node| {
+        let store = StoppedStore::open(world.nodes[node].disk.copy()).expect("a power cut corrupts nothing");
+        (world.nodes[node].name.clone(), store)
+    });
+    let mut copies = Copies::new(Vec::from(stores)).expect("the directories belong to one cluster");
+    let keys = saved_serial_keys(&mut copies, DatabaseId::default());
+    expect(&mut world, "durability", keys == Some(5), &format!("a backup has {keys:?} of five acknowledged keys"));
+
+    world.stop_intercepting();
+    wait(&mut world, 5 * SECOND);
+    finish(world)
+}
+
 /// No commit leaves a, whose client keeps writing large values.
 pub(super) fn commits_fall_behind(seed: u64, print_trace: bool) -> Vec<Violation> {
     const VALUE_BYTES: usize = 4 << 10;
@@ -222,6 +249,22 @@ fn expect_check_for_room(world: &mut World, node: usize, count: i64, cause: &str
     check(world, node, "INCR count", Integer(count));
     let has_checked = has_seen_any(world);
     expect(world, "serial", has_checked, &format!("the append after {cause} has not asked the replicas for room"));
+}
+
+/// Peer b takes over, and finds room with another key. It must still read the head, which may differ from that in the registers
+/// after a loss of data.
+pub(super) fn successor_finds_room_elsewhere(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_journal(serial_plan(seed), print_trace);
+    world.go_down_for(a, Down::Kill, 6 * SECOND);
+    let head = [journal_prefix(), vec![b'h']].concat();
+    watch(&mut world, move |_, message| matches!(message, Read(read) if read.keys.iter().any(|(key, _)| key.starts_with(&head))));
+    wait(&mut world, 3 * SECOND);
+
+    find_room(&mut world, b);
+    check(&mut world, b, "INCR count", Integer(1));
+    let has_read_head = has_seen_any(&mut world);
+    expect(&mut world, "serial", has_read_head, "a new proposer has appended without reading the head");
+    finish(world)
 }
 
 /// Peer c sends three appends, for which b does not vote. Each also lacks a synced vote of a or of c for a while.

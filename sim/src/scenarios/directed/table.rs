@@ -955,6 +955,11 @@ pub const DIRECTED: &[Directed] = &[
         run: appends::power_fails_before_the_commits,
         detects: &[Rule::DeltasUnrepeated, Rule::DeltasRepeatedOnce, Rule::SettledBeforeCommit],
     },
+    Directed {
+        name: "a backup reads directories whose appends are not committed",
+        run: appends::backup_follows_a_power_cut,
+        detects: &[Rule::BackupIgnoresTail],
+    },
     Directed { name: "the commits of appends fall behind", run: appends::commits_fall_behind, detects: &[Rule::RepeatsUnbounded] },
     Directed {
         name: "plain reads follow appends",
@@ -965,6 +970,11 @@ pub const DIRECTED: &[Directed] = &[
         name: "a batch of appends is ignored once",
         run: appends::batch_is_ignored_once,
         detects: &[Rule::AppendIgnoresRoom, Rule::ResendKeepsRoom, Rule::AnyReadFindsRoom],
+    },
+    Directed {
+        name: "a new proposer finds room with another key",
+        run: appends::successor_finds_room_elsewhere,
+        detects: &[Rule::HeadUnchecked],
     },
     Directed {
         name: "the votes for an append are late",

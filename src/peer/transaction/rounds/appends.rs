@@ -91,7 +91,13 @@ impl Rounds {
         let mut keys = Vec::new();
         for transaction in self.calls.unproposed() {
             let append = transaction.as_append()?;
-            let mut head = heads.get(append.head_key).filter(|_| self.checked_heads.contains(append.head_key))?;
+            let mut is_checked = self.checked_heads.contains(append.head_key);
+            mutant!(HeadUnchecked, is_checked = true);
+            if !is_checked {
+                return None;
+            }
+
+            let mut head = heads.get(append.head_key)?;
             let mut is_at_head = head.live().first().is_some_and(|version| version.value == append.base);
             mutant!(RefusalSkipsRead, is_at_head = true);
             let has_rival = keys.iter().any(|(key, _)| key == append.head_key);
