@@ -90,6 +90,13 @@ async fn a_socket_is_reached_and_a_query_gives_the_database_and_the_password() {
 }
 
 #[tokio::test]
+async fn a_password_that_the_server_quotes_is_not_shown() {
+    let Some(servers) = Servers::start("load-without-auth").await else { return };
+    let (port, _server) = start_redis(servers.cluster.folder.path(), &["--rename-command", "AUTH", "OWN-AUTH"]).await;
+    assert_load(&servers, &format!("redis://:hunter2@127.0.0.1:{port}"), 4, "unknown command").await;
+}
+
+#[tokio::test]
 async fn the_name_of_a_file_may_look_like_a_url() {
     let Some(servers) = Servers::start("load-file-names").await else { return };
     for name in ["'export?a=b'", "unix:users"] {

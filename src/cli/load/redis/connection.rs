@@ -87,6 +87,8 @@ impl Remote {
     /// For an error, or a reply of the wrong form.
     pub fn refused(&self, command: &str, reply: &Reply) -> Exit {
         let reason = if let Reply::Error(error) = reply { error } else { "its reply has an unexpected form" };
+        // A server quotes the arguments of a command that it does not know, and those of AUTH have the password.
+        let reason = reason.split_once(", with args beginning with").map_or(reason, |(problem, _)| problem);
         let advice = if reason.starts_with("NOAUTH") { " Put the password into the URL or REDISCLI_AUTH" } else { "" };
         Exit::new(Exit::REFUSED, format!("{command} has failed at {}: {reason}{advice}", self.address))
     }
