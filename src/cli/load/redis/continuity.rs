@@ -35,7 +35,9 @@ pub(super) fn disrupted(address: &str, event: &str) -> Exit {
 
 /// The number of keys and fields that a server has deleted by itself.
 pub(super) fn own_deletions(info: &Info) -> u64 {
-    ["expired_keys", "expired_subkeys", "evicted_keys"].iter().filter_map(|name| number_in(info, name)).fold(0, u64::saturating_add)
+    // Redis counts the fields of hashes as subkeys, and Valkey as fields.
+    let counts = ["expired_keys", "expired_subkeys", "expired_fields", "evicted_keys"];
+    counts.iter().filter_map(|name| number_in(info, name)).fold(0, u64::saturating_add)
 }
 
 impl Continuity {
@@ -198,6 +200,13 @@ mod tests {
         let withheld = "cmdstat_info: cmdstat_flushall:";
         assert_eq!(check(&format!("{withheld} db0:keys=1 expired_keys:4999")), Ok(true));
         assert!(check(&format!("{withheld} db0:keys=1")).is_err());
+    }
+
+    #[test]
+    fn expired_fields_are_the_own_deletions_of_redis_and_of_valkey() {
+        for name in ["expired_subkeys", "expired_fields"] {
+            assert_eq!(own_deletions(&parse_info(&format!("expired_keys:1\n{name}:2"))), 3, "{name}");
+        }
     }
 
     #[test]
