@@ -274,6 +274,7 @@ async fn a_follower_gets_no_snapshot_hides_from_sentinel_and_paces_a_large_key()
     let mut source = Source::start(&servers, "", "--rdbcompression no").await;
     let mut henge = servers.connect(Frontend::Serial).await;
     source.run("SETRANGE large 4999999 x").await;
+    let started = Instant::now();
     let follower = source.follow(&servers).await;
     assert!(statistic(&mut source.redis, "total_net_repl_output_bytes:").await < 100_000);
 
@@ -293,13 +294,12 @@ async fn a_follower_gets_no_snapshot_hides_from_sentinel_and_paces_a_large_key()
     assert_contains(&sentinel.call("INFO sentinel").await, &["slaves=0"]);
 
     // The small key shows that a round has passed. A slow machine only raises the allowance.
-    let started = Instant::now();
     for round in 1..=10 {
         source.run("APPEND large x; INCR small").await;
         until_reply(&mut henge, "MGET small", &format!("[{round}]")).await;
     }
     let large_reads = statistic(&mut source.redis, "cmdstat_dump:calls=").await - 10;
-    assert!(large_reads <= 2 + started.elapsed().as_secs() / 10, "{large_reads}");
+    assert!(large_reads <= 1 + started.elapsed().as_secs() / 20, "{large_reads}");
 
     finish(follower).await;
     assert_eq!(henge.call("STRLEN large").await, ":5000010");

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use tokio::io::BufReader;
 use tokio::sync::{mpsc, watch};
 
-/// The rate at which a key that keeps changing is copied. A key of 5 MB is copied every 10 s.
-const PACED_BYTES_PER_SECOND: f64 = 500_000.0;
+/// The rate at which a key that keeps changing is copied. A key of 5 MB is copied every 20 s.
+const PACED_BYTES_PER_SECOND: f64 = 250_000.0;
 /// The interval of rounds keeps a smaller key below that rate.
-const PACED_BYTES_MIN: usize = 50_000;
+const PACED_BYTES_MIN: usize = 25_000;
 
 /// Ordered from the most complete to the least.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,9 +154,9 @@ impl Feed {
         keys
     }
 
-    /// Postpones the next copy of a changed key that has just been read.
+    /// Postpones the next copy of a key that has just been read.
     pub fn pace(&mut self, key: &KeyName, bytes: usize) {
-        if bytes >= PACED_BYTES_MIN && self.taken.contains_key(key) {
+        if bytes >= PACED_BYTES_MIN {
             self.resting.insert(key.clone(), Instant::now() + Duration::from_secs_f64(bytes as f64 / PACED_BYTES_PER_SECOND));
         }
     }
