@@ -935,6 +935,10 @@ rules! {
     TentativeWithoutQuorum("tentative_without_quorum", "peer", Gate),
     /// An owner that has lost its votes counts towards the majority of a peek.
     PeekCountsNonVoter("peek_counts_non_voter", "peer", Gate),
+    /// An owner in another epoch counts towards the majority of a peek.
+    PeekIgnoresEpoch("peek_ignores_epoch", "peer", Gate),
+    /// A copy fetches entries up to a head that only a peek has shown, and that no transaction has committed.
+    CatchUpPeeks("catch_up_peeks", "ops", Gate),
     /// A sender that has lost its votes takes a tentative reply.
     NonVoterLearns("non_voter_learns", "peer", Gate),
     /// Batches have heads while an older peer may run.

@@ -43,11 +43,11 @@ pub(super) fn start_journal<const N: usize>(plan: Plan, print_trace: bool) -> (W
 }
 
 /// Lets all consensus messages pass, and keeps copies of the selected ones for [`has_seen_any`].
-fn watch(world: &mut World, is_selected: impl Fn(usize, &ConsensusMessage) -> bool + 'static) {
+pub(super) fn watch(world: &mut World, is_selected: impl Fn(usize, &ConsensusMessage) -> bool + 'static) {
     world.intercept_consensus(move |from, _, message| if is_selected(from, message) { Action::SendAndHold } else { Action::Send });
 }
 
-fn has_seen_any(world: &mut World) -> bool {
+pub(super) fn has_seen_any(world: &mut World) -> bool {
     !world.take_held_messages().is_empty()
 }
 

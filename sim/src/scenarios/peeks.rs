@@ -1,17 +1,21 @@
 //! Directed runs for the reads that a sequencer answers beside its rounds. Peer a is the proposer, and no notices arrive.
 
-use super::appends::{INSTANT, start_journal};
+use super::appends::{INSTANT, has_seen_any, start_journal, watch};
 use super::directed::wait;
-use super::ring_changes::{expect, finish};
+use super::ring_changes::{commit, expect, finish};
 use super::serial::{bulk, check, drop_held_messages, expect_reply, hold_replies, is_write, resume, send, serial_plan};
-use super::transactions::hold;
+use super::transactions::{MOMENT, hold};
 use crate::oracle::Violation;
 use crate::oracle::redis::OK;
+use crate::plan::Plan;
+use crate::plan::ring::RingPlan;
+use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::serial::journal_prefix;
 use crate::world::tasks::Promise;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage::{Accept, PeekResult};
+use henge::consensus::ConsensusMessage::{Accept, PeekResult, Propose};
+use henge::membership::Command;
 use henge::unstable::redis::Response::{self, Array, Integer, Null};
 
 fn hold_writes(world: &mut World, node: usize) {
@@ -34,6 +38,44 @@ pub(super) fn reader_has_missed_a_batch(seed: u64, print_trace: bool) -> Vec<Vio
     check(&mut world, a, "INCR count", Integer(1));
     check(&mut world, b, "GET count", bulk("1"));
     drop_held_messages(&mut world);
+    finish(world)
+}
+
+/// Peer b catches up on an entry that is only in the registers. If it took that for lost, it would reload its copy, which fails
+/// every WATCH.
+pub(super) fn reader_needs_an_uncommitted_entry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_journal(serial_plan(seed), print_trace);
+    let watcher = world.serial_client(b, async |mut connection, task| {
+        connection.send("WATCH other".to_string()).await;
+        task.wait(2 * MOMENT).await;
+        connection.send(Request::Block(vec!["GET other".into(), "GET count".into()])).await
+    });
+    let watcher = world.spawn(b, watcher);
+
+    wait(&mut world, MOMENT);
+    check(&mut world, a, "INCR count", Integer(1));
+    expect_reply(&mut world, watcher, Array(vec![bulk("0"), bulk("1")]));
+    finish(world)
+}
+
+/// A reader misses the start of a ring change. Its list of owners may be out of date, so it must ask the proposer.
+pub(super) fn reader_has_missed_an_epoch(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let plan = Plan { ring: Some(RingPlan::scripted(3)), ..serial_plan(seed) };
+    let (mut world, [_, b, c]) = start_journal(plan, print_trace);
+    // Peer 0 proposes the change. Only a weight changes, since the handshake of a new peer would show the ring to the reader.
+    let reader = b.max(c);
+    world.nodes[reader].drops_control = true;
+    let mut target = Vec::from_iter(world.nodes.iter().map(|node| node.founder()));
+    target[0].weight = 10;
+    commit(&mut world, Command::Reshape(target));
+    wait(&mut world, MOMENT);
+
+    watch(&mut world, move |from, message| from == reader && matches!(message, Propose(_)));
+    check(&mut world, reader, "GET count", bulk("0"));
+    let has_asked_proposer = has_seen_any(&mut world);
+    expect(&mut world, "serial", has_asked_proposer, "a peek has counted the owners of another epoch");
+
+    world.nodes[reader].drops_control = false;
     finish(world)
 }
 

@@ -139,7 +139,9 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// Reads the head, the catalog or the floor in a transaction, which orders it with all commits.
     async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, RequestError> {
-        self.value_of(self.read_transaction(key)).await
+        let mut read = self.read_transaction(key);
+        mutant!(CatchUpPeeks, read.is_peek = matches!(key, JournalKey::Head));
+        self.value_of(read).await
     }
 
     fn read_transaction(&self, key: JournalKey) -> TransactionRequest {

@@ -125,7 +125,9 @@ impl Peeks {
 /// An owner's response. A vote that is not synced yet may be shown, since it follows the synced one.
 pub(super) fn answer(cluster: &Cluster, store: &Store, request: &PeekRequest) -> PeekResponse {
     let partition = PartitionId(request.partition);
-    let is_same_epoch = cluster.epoch() == Some(request.epoch);
+    let mut is_same_epoch = cluster.epoch() == Some(request.epoch);
+    mutant!(PeekIgnoresEpoch, is_same_epoch = true);
+
     let votes = store.register(partition).votes();
     PeekResponse {
         id: request.id,
@@ -150,23 +152,4 @@ fn outcome_of(head: &Entry) -> TransactionOutcome {
     });
     let result = KeyResult { previous, ..KeyResult::default() };
     TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::peer::testing::TestCluster;
-
-    #[test]
-    fn an_owner_counts_only_for_a_peek_of_its_own_epoch() {
-        let mut cluster = TestCluster::upgraded(3);
-        cluster.wait(2_000);
-        let owner = cluster.peer(0);
-        let own_epoch = owner.env.cluster.epoch().unwrap();
-
-        for epoch in [own_epoch, own_epoch + 1] {
-            let request = PeekRequest { partition: 0, epoch, id: OperationId(1), key: Bytes::new() };
-            assert_eq!(answer(&owner.env.cluster, owner.store(), &request).is_voter, epoch == own_epoch);
-        }
-    }
 }

@@ -1003,6 +1003,12 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::PeekWithoutMajority, Rule::PeekTakesFirstHead],
     },
     Directed {
+        name: "a reader needs an uncommitted entry",
+        run: peeks::reader_needs_an_uncommitted_entry,
+        detects: &[Rule::CatchUpPeeks],
+    },
+    Directed { name: "a reader has missed an epoch", run: peeks::reader_has_missed_an_epoch, detects: &[Rule::PeekIgnoresEpoch] },
+    Directed {
         name: "an append is visible before its reply",
         run: peeks::own_append_is_visible_elsewhere,
         detects: &[Rule::ReadPassesOwnAppend, Rule::ReadPassesOwnFlush],
