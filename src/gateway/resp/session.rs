@@ -71,6 +71,7 @@ impl Connection for Session {
 
     fn run(&mut self, command: Local, args: Args) -> Step {
         let result = match command {
+            Local::Acl | Local::Monitor | Local::Ssubscribe | Local::Sunsubscribe => Err(syntax_error()),
             Local::Auth => self.auth(&args),
             Local::Client if args[1].eq_ignore_ascii_case(b"KILL") => {
                 return clients::kill(&self.thread.shared, &self.info, self.commands.backend(), &args[2..], &mut self.is_leaving)

@@ -15,6 +15,7 @@ mod feature;
 pub mod glob;
 mod inquiry;
 pub mod json_path;
+mod monitor;
 mod receipt;
 mod reply_budget;
 mod response;

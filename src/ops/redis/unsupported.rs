@@ -16,18 +16,10 @@ pub(super) const SCRIPT: &str =
     "scripts are disabled: start the peer with --resp-allow scripts, or use the serial port (--resp-serial)";
 /// INFO, COMMAND and PUBSUB in a script.
 pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
-/// Redis functions.
-pub(super) const FUNCTION: &str = "functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
 /// SORT.
 pub(super) const SORT: &str = "SORT is not supported: use a sorted set, or sort in the client";
-/// The expiry of hash fields.
-pub(super) const FIELD_EXPIRY: &str = "hash fields cannot expire separately: EXPIRE the hash, or use one key for each field";
-/// Other hash commands that read and write.
-pub(super) const HASH: &str = "not supported for hashes: use HGET, HSET, HDEL and EXPIRE between MULTI and EXEC";
 /// The other commands of RedisJSON.
 pub(super) const JSON: &str = "not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
-/// Sharded pub/sub.
-pub(super) const CHANNEL: &str = "shard channels are not supported: use PUBLISH, which goes only to peers with subscribers";
 /// FLUSHALL and FLUSHDB, unless they are allowed.
 pub(super) const FLUSH: &str = "flushing is disabled, because it deletes every key of the cluster and is not atomic: start the \
      peer with --resp-allow flush, or find keys with SCAN and DEL them";
@@ -41,13 +33,9 @@ pub(super) const SERVER: &str =
 /// The protocol of Redis Cluster.
 pub(super) const CLUSTER: &str =
     "This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";
-/// MONITOR.
-pub(super) const MONITOR: &str = "not supported: no peer sees the commands of all others. See `henge top`";
 /// MOVE.
 pub(super) const MOVE: &str = "keys cannot move between databases: DUMP the key, and RESTORE it in the other one";
 /// LCS.
 pub(super) const LCS: &str = "LCS is not supported: GET both values, and compare them in the client";
-/// Geospatial indexes.
-pub(super) const GEO: &str = "geospatial commands are not supported: keep geohashes in a sorted set, and query it by score";
 /// MIGRATE.
 pub(super) const MIGRATE: &str = "MIGRATE is not supported: use DUMP and RESTORE, or `henge export --format resp`";

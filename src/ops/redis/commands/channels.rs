@@ -75,3 +75,7 @@ async fn visible_topics(db: &Database<impl RedisBackend>) -> Result<Vec<Topic>, 
     topics.retain(|topic| !is_reserved_name(topic.name()) && db.backend.may(Action::Subscribe(topic.name())));
     Ok(topics)
 }
+
+pub(crate) async fn spublish(_: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
+    Err(Response::error("not implemented"))
+}

@@ -8,6 +8,7 @@ use crate::limits::RESP_STAGED_MESSAGE_BYTES_MAX;
 use crate::message::channel::Published;
 use crate::message::key_name;
 use crate::message::operation::{Operation, OperationError};
+use crate::ops::redis::monitor::ScriptCalls;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::sequence::Size;
 use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, ItemHeader, KeyChange, Popped, Record, Value};
@@ -39,6 +40,10 @@ pub(crate) struct Workspace {
     pub next_hold: Option<HoldId>,
     /// If set, the keys that commands have read are added, so that eviction can spare them.
     pub hits: Option<Vec<(Bytes, ItemHeader)>>,
+    /// True if the running request notes its reads, for a client that caches them.
+    pub tracks_reads: bool,
+    /// True if the running request notes the commands of its scripts, for MONITOR.
+    pub is_monitored: bool,
     outputs: Outputs,
     /// The usual event of the running command.
     event: Event,
@@ -56,6 +61,11 @@ pub(crate) struct Outputs {
     /// Set by a blocking command that has found nothing.
     pub wait: Option<Wait>,
     pub lookups: Lookups,
+    /// The names of the tracked keys, each with the number of effects before its read.
+    pub reads: Vec<(usize, Bytes)>,
+    /// True if the request has found a key or a field expired. Its client has not asked for that effect.
+    pub has_expired_data: bool,
+    pub script_calls: ScriptCalls,
 }
 
 /// The keyspace hits and misses of one request.
@@ -96,6 +106,8 @@ impl Workspace {
             checkpoints,
             next_hold: None,
             hits: None,
+            tracks_reads: false,
+            is_monitored: false,
             outputs: Outputs::default(),
             event: Event::DELETED,
             notified: None,
@@ -158,6 +170,10 @@ impl Workspace {
 
     /// Records a keyspace hit or miss. A batch may run several times, so the statistics get it only with the request's reply.
     pub(crate) fn count_lookup(&mut self, key: &[u8]) {
+        if self.tracks_reads {
+            self.track(key_name(key));
+        }
+
         let time_ms = self.time_ms();
         let Some(header) = self.look_up(key_name(key)).map(Item::header).filter(|header| !header.has_expired(time_ms)) else {
             self.outputs.lookups.misses += 1;
@@ -169,6 +185,22 @@ impl Workspace {
             && hits.len() < HITS_MAX
         {
             hits.push((Bytes::copy_from_slice(key_name(key)), header));
+        }
+    }
+
+    fn track(&mut self, name: &[u8]) {
+        // The read sees the key after its expiry, so that effect must come first.
+        let name = Bytes::copy_from_slice(name);
+        self.item(&name);
+        if self.outputs.reads.last().is_none_or(|(effects, last)| *effects < self.effects.len() || *last != name) {
+            self.outputs.reads.push((self.effects.len(), name));
+        }
+    }
+
+    /// Notes a command of a script, whose keys have no prefix yet.
+    pub(crate) fn note_script_call(&mut self, args: &[Bytes]) {
+        if self.is_monitored {
+            self.outputs.script_calls.push(args);
         }
     }
 
@@ -299,6 +331,7 @@ impl Workspace {
         self.apply(Effect::Key(name.clone(), KeyChange::Delete));
         self.notify(Event::EXPIRED, &name);
         self.expired_keys += 1;
+        self.outputs.has_expired_data = true;
     }
 
     /// Deletes a key to free its memory. The event of one that has expired already says so.

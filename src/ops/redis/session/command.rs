@@ -78,6 +78,8 @@ pub(super) enum Keys {
     CountedFirst,
     /// A destination, and then the same as `Counted`.
     FirstAndCounted,
+    /// The first argument, and the destination of an option such as STORE. The function returns the index of that, if there is one.
+    FirstAndStore(fn(&[Bytes]) -> Option<usize>),
 }
 
 /// A command's category and handler.
@@ -128,6 +130,7 @@ pub(super) enum Control {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "each is the command of that name")]
 pub enum Local {
+    Acl,
     Auth,
     Client,
     Command,
@@ -136,6 +139,7 @@ pub enum Local {
     Hello,
     Info,
     Latency,
+    Monitor,
     Ping,
     Psubscribe,
     Punsubscribe,
@@ -147,7 +151,9 @@ pub enum Local {
     Select,
     Sentinel,
     Slowlog,
+    Ssubscribe,
     Subscribe,
+    Sunsubscribe,
     Time,
     Unsubscribe,
     Wait,
@@ -277,7 +283,7 @@ impl<B: RedisBackend> Command<B> {
     pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
             Keys::None | Keys::Counted | Keys::CountedFirst | Keys::Streams => (0, 0, 0),
-            Keys::First | Keys::FirstAndCounted => (1, 1, 1),
+            Keys::First | Keys::FirstAndCounted | Keys::FirstAndStore(_) => (1, 1, 1),
             Keys::AllButFirst => (2, -1, 1),
             Keys::All => (1, -1, 1),
             Keys::AllButLast => (1, -2, 1),
@@ -289,7 +295,10 @@ impl<B: RedisBackend> Command<B> {
 
     /// The flags reported by `COMMAND INFO`.
     pub(crate) fn info_flags(&self) -> &'static [&'static str] {
-        let has_movable_keys = matches!(self.keys, Keys::Counted | Keys::CountedFirst | Keys::FirstAndCounted | Keys::Streams);
+        let has_movable_keys = matches!(
+            self.keys,
+            Keys::Counted | Keys::CountedFirst | Keys::FirstAndCounted | Keys::FirstAndStore(_) | Keys::Streams
+        );
         match self.handler {
             Handler::Write(_) if has_movable_keys => &["write", "movablekeys"],
             Handler::Read(_) if has_movable_keys => &["readonly", "movablekeys"],
@@ -346,7 +355,9 @@ impl<B: RedisBackend> Command<B> {
             Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => {
                 Err(Response::error(unsupported::SCRIPT).recommending_serial())
             }
-            Handler::Write(_) if matches!(self.group, Group::SortedSets) => sorted_sets::require_upgrade(db.backend.as_ref()),
+            Handler::Write(_) if matches!(self.group, Group::SortedSets | Group::Geo) => {
+                sorted_sets::require_upgrade(db.backend.as_ref())
+            }
             _ => Ok(()),
         }
     }
@@ -412,6 +423,10 @@ impl<B: RedisBackend> Command<B> {
             Keys::Pairs => (1..args.len()).step_by(2),
             Keys::CountedFirst => (2..2 + counted(&args[1..])).step_by(1),
             Keys::Counted => (3..3 + declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
+            Keys::FirstAndStore(destination) => match destination(args) {
+                Some(index) => (1..index + 1).step_by(index - 1),
+                None => (1..2).step_by(1),
+            },
             Keys::FirstAndCounted => (2..3 + counted(&args[2..])).step_by(1),
         };
 

@@ -16,7 +16,7 @@ On the sharded port, a command with † needs keys that share a `{hash tag}`, or
 | Group | Both ports | Only the sharded port | Only the serial port |
 |---|---|---|---|
 ";
-const GROUPS: [(Group, &str); 15] = [
+const GROUPS: [(Group, &str); 16] = [
     (Group::Generic, "Keys"),
     (Group::Strings, "Strings"),
     (Group::Bitmaps, "Bitmaps"),
@@ -24,6 +24,7 @@ const GROUPS: [(Group, &str); 15] = [
     (Group::Hashes, "Hashes"),
     (Group::Sets, "Sets"),
     (Group::SortedSets, "Sorted sets"),
+    (Group::Geo, "Geospatial indexes"),
     (Group::Lists, "Lists"),
     (Group::Streams, "Streams"),
     (Group::Json, "JSON"),

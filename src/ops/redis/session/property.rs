@@ -11,6 +11,7 @@ pub(super) enum Group {
     Bitmaps,
     Connection,
     Generic,
+    Geo,
     Hashes,
     HyperLogLogs,
     Json,
@@ -44,6 +45,8 @@ pub(super) enum Flag {
     ReadOnlyScript,
     /// Takes the SHA-1 of a cached script instead of its source.
     ScriptByDigest,
+    /// Runs or manages the functions of libraries, instead of cached scripts.
+    Function,
     /// Is one transaction for any number of keys, and so needs no block to be linearizable.
     OneTransaction,
     /// Takes several steps that must be atomic on any key, and so runs as a block even on its own.
@@ -103,7 +106,7 @@ impl Group {
             Group::Hashes => Class::Hash,
             Group::Lists => Class::List,
             Group::Sets => Class::Set,
-            Group::SortedSets => Class::SortedSet,
+            Group::SortedSets | Group::Geo => Class::SortedSet,
             Group::Streams => Class::Stream,
             _ => Class::Generic,
         }
@@ -114,6 +117,7 @@ impl Group {
             Group::Bitmaps => "bitmap",
             Group::Connection => "connection",
             Group::Generic => "generic",
+            Group::Geo => "geo",
             Group::Hashes => "hash",
             Group::HyperLogLogs => "hyperloglog",
             Group::Json => "json",

@@ -5,23 +5,23 @@
 
 use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
 use super::command::Keys::{
-    self, All, AllButFirst, AllButLast, Counted, CountedFirst, First, FirstAndCounted, FirstTwo, Pairs, Second,
+    self, All, AllButFirst, AllButLast, Counted, CountedFirst, First, FirstAndCounted, FirstAndStore, FirstTwo, Pairs, Second,
 };
 use super::command::{Args, Command, Control, Local};
 use super::property::Flag::{
-    self, AllDatabases, AlwaysBlock, Blocking, Introspection, LargeValue, NoAuth, NoBlock, NotQueued, OneTransaction, Publishes,
-    ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
+    self, AllDatabases, AlwaysBlock, Blocking, Function, Introspection, LargeValue, NoAuth, NoBlock, NotQueued, OneTransaction,
+    Publishes, ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
 };
 use super::property::Group::{
-    self, Bitmaps, Connection, Generic, Hashes, HyperLogLogs, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets, Streams,
-    Strings, Transactions,
+    self, Bitmaps, Connection, Generic, Geo, Hashes, HyperLogLogs, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets,
+    Streams, Strings, Transactions,
 };
 use super::property::{Members, PlainForm, TypeGuard};
 use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::{
-    algebra, atomic, bitfield, bits, channels, counters, expiry, flush, hashes, hyperloglog, json, keys, lists, payloads, random,
-    rename, scan, sets, sorted_sets as zsets, streams, strings,
+    algebra, atomic, bitfield, bits, channels, counters, expiry, field_expiry, flush, geo, hashes, hyperloglog, json, keys, lists,
+    payloads, random, rename, scan, sets, sorted_sets as zsets, streams, strings,
 };
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::workspace::Workspace;
@@ -164,7 +164,8 @@ impl<B> Command<B> {
 impl<B: RedisBackend> Command<B> {
     /// Sorted by name for binary search.
     pub(super) const ALL: &'static [Command<B>] = &[
-        refuse("acl", unsupported::SERVER),
+        local("acl", Server, -2, Local::Acl, "Returns the name of the connection's token (ACL WHOAMI only).")
+            .subcommands(&["whoami"]),
         command("append", Strings, 3, First, Write(operation!(atomic::append)), "Appends to a value."),
         refuse("asking", unsupported::CLUSTER),
         local("auth", Connection, -2, Local::Auth, "Authenticates with a token.").flags(&[NoAuth, NoBlock]),
@@ -197,11 +198,32 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[SerialOnly, Blocking]),
         local("client", Server, -2, Local::Client, "Inspects and configures client connections.")
             .flags(&[Introspection])
-            .subcommands(&["getname", "getredir", "id", "info", "kill", "list", "no-evict", "no-touch", "setinfo", "setname"]),
+            .subcommands(&[
+                "caching",
+                "getname",
+                "getredir",
+                "id",
+                "info",
+                "kill",
+                "list",
+                "no-evict",
+                "no-touch",
+                "reply",
+                "setinfo",
+                "setname",
+                "tracking",
+                "trackinginfo",
+                "unblock",
+            ]),
         refuse("cluster", unsupported::CLUSTER),
-        local("command", Server, -1, Local::Command, "Describes the supported commands.")
-            .flags(&[Introspection])
-            .subcommands(&["count", "docs", "info", "list"]),
+        local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]).subcommands(&[
+            "count",
+            "docs",
+            "getkeys",
+            "getkeysandflags",
+            "info",
+            "list",
+        ]),
         local("config", Server, -2, Local::Config, "Returns some Redis options, or sets notify-keyspace-events.")
             .flags(&[Introspection])
             .subcommands(&["get"]),
@@ -249,8 +271,12 @@ impl<B: RedisBackend> Command<B> {
             "Returns a key's expiry as a Unix time in seconds.",
         ),
         refuse("failover", unsupported::SERVER),
-        refuse("fcall", unsupported::FUNCTION),
-        refuse("fcall_ro", unsupported::FUNCTION),
+        command("fcall", Scripting, -3, Counted, Script, "Runs a function of a library atomically.").flags(&[SerialOnly, Function]),
+        command("fcall_ro", Scripting, -3, Counted, Script, "Runs a function that only reads.").flags(&[
+            SerialOnly,
+            Function,
+            ReadOnlyScript,
+        ]),
         command(
             "flushall",
             Server,
@@ -268,15 +294,38 @@ impl<B: RedisBackend> Command<B> {
             Flush(run!(flush::flushdb)),
             "Deletes the database's keys outside S3 buckets, not atomically; needs --resp-allow flush.",
         ),
-        refuse("function", unsupported::FUNCTION),
-        refuse("geoadd", unsupported::GEO),
-        refuse("geodist", unsupported::GEO),
-        refuse("geohash", unsupported::GEO),
-        refuse("geopos", unsupported::GEO),
-        refuse("georadius", unsupported::GEO),
-        refuse("georadiusbymember", unsupported::GEO),
-        refuse("geosearch", unsupported::GEO),
-        refuse("geosearchstore", unsupported::GEO),
+        command("function", Scripting, -2, Keys::None, Script, "Manages the libraries of functions.")
+            .flags(&[SerialOnly, Function])
+            .subcommands(&["delete", "dump", "flush", "kill", "list", "load", "restore", "stats"]),
+        command("geoadd", Geo, -5, First, Write(operation!(geo::geoadd)), "Adds places to a sorted set.").event("zadd"),
+        command("geodist", Geo, -4, First, Read(run!(geo::geodist)), "Returns the distance between two places."),
+        command("geohash", Geo, -2, First, Read(run!(geo::geohash)), "Returns the geohashes of places."),
+        command("geopos", Geo, -2, First, Read(run!(geo::geopos)), "Returns the coordinates of places."),
+        command(
+            "georadius",
+            Geo,
+            -6,
+            FirstAndStore(geo::radius_destination),
+            Write(run!(geo::georadius)),
+            "GEOSEARCH around a point.",
+        )
+        .flags(&[AlwaysBlock])
+        .event("georadiusstore"),
+        command("georadius_ro", Geo, -6, First, Read(run!(geo::georadius_ro)), "GEORADIUS without STORE."),
+        command(
+            "georadiusbymember",
+            Geo,
+            -5,
+            FirstAndStore(geo::member_radius_destination),
+            Write(run!(geo::georadiusbymember)),
+            "GEOSEARCH around a place.",
+        )
+        .flags(&[AlwaysBlock])
+        .event("georadiusstore"),
+        command("georadiusbymember_ro", Geo, -5, First, Read(run!(geo::georadiusbymember_ro)), "GEORADIUSBYMEMBER without STORE."),
+        command("geosearch", Geo, -7, First, Read(run!(geo::geosearch)), "Returns the places in an area."),
+        command("geosearchstore", Geo, -8, FirstTwo, Write(run!(geo::geosearchstore)), "Stores the places in an area.")
+            .flags(&[AlwaysBlock]),
         command("get", Strings, 2, First, Read(run!(strings::get)), "Returns the value of a key.")
             .plain(PlainForm::Get(ReadAs::Text)),
         command("getbit", Bitmaps, 3, First, Read(run!(bits::getbit)), "Returns one bit of a string."),
@@ -292,14 +341,24 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[NoAuth, NoBlock]),
         command("hexists", Hashes, 3, First, Read(run!(hashes::hexists)), "Tests whether a hash has a field.")
             .members(Members::First),
-        refuse_in("hexpire", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hexpireat", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hexpiretime", Hashes, unsupported::FIELD_EXPIRY),
+        serial("hexpire", Hashes, -6, First, Write(on_workspace!(field_expiry::hexpire)), "Sets TTLs of fields in seconds."),
+        serial("hexpireat", Hashes, -6, First, Write(on_workspace!(field_expiry::hexpireat)), "Makes fields expire at a time.")
+            .event("hexpire"),
+        serial("hexpiretime", Hashes, -5, First, Read(on_workspace!(field_expiry::hexpiretime)), "Returns expiries of fields."),
         command("hget", Hashes, 3, First, Read(run!(hashes::hget)), "Returns the value of a field.").members(Members::First),
         command("hgetall", Hashes, 2, First, Read(read!(ReadAs::Hash)), "Returns the fields and values of a hash.")
             .plain(PlainForm::Get(ReadAs::Hash)),
-        refuse_in("hgetdel", Hashes, unsupported::HASH),
-        refuse_in("hgetex", Hashes, unsupported::HASH),
+        serial(
+            "hgetdel",
+            Hashes,
+            -5,
+            First,
+            Write(on_workspace!(field_expiry::hgetdel)),
+            "Deletes fields and returns their values.",
+        )
+        .event("hdel"),
+        serial("hgetex", Hashes, -5, First, Write(on_workspace!(field_expiry::hgetex)), "Returns fields and changes their TTLs.")
+            .event("hexpire"),
         command("hincrby", Hashes, 4, First, Write(operation!(hashes::hincrby)), "Increments a field atomically.")
             .members(Members::First)
             .type_guard(TypeGuard::Always),
@@ -314,24 +373,26 @@ impl<B: RedisBackend> Command<B> {
             .members(Members::Pairs)
             .type_guard(TypeGuard::Always)
             .event("hset"),
-        refuse_in("hpersist", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hpexpire", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hpexpireat", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hpexpiretime", Hashes, unsupported::FIELD_EXPIRY),
-        refuse_in("hpttl", Hashes, unsupported::FIELD_EXPIRY),
+        serial("hpersist", Hashes, -5, First, Write(on_workspace!(field_expiry::hpersist)), "Removes the TTLs of fields."),
+        serial("hpexpire", Hashes, -6, First, Write(on_workspace!(field_expiry::hpexpire)), "HEXPIRE in milliseconds.")
+            .event("hexpire"),
+        serial("hpexpireat", Hashes, -6, First, Write(on_workspace!(field_expiry::hpexpireat)), "HEXPIREAT in milliseconds.")
+            .event("hexpire"),
+        serial("hpexpiretime", Hashes, -5, First, Read(on_workspace!(field_expiry::hpexpiretime)), "HEXPIRETIME in milliseconds."),
+        serial("hpttl", Hashes, -5, First, Read(on_workspace!(field_expiry::hpttl)), "HTTL in milliseconds."),
         command("hrandfield", Hashes, -2, First, Read(run!(random::hrandfield)), "Returns random fields of a hash."),
         command("hscan", Hashes, -3, First, Read(run!(hashes::hscan)), "Iterates over the fields and values of a hash."),
         command("hset", Hashes, -4, First, Write(operation!(hashes::hset)), "Sets fields of a hash, and counts the new ones.")
             .plain(PlainForm::Update(hashes::hset))
             .members(Members::Pairs)
             .type_guard(TypeGuard::Always),
-        refuse_in("hsetex", Hashes, unsupported::HASH),
+        serial("hsetex", Hashes, -6, First, Write(on_workspace!(field_expiry::hsetex)), "Sets fields with a TTL.").event("hset"),
         command("hsetnx", Hashes, 4, First, Write(operation!(hashes::hsetnx)), "Sets a field if it does not exist.")
             .members(Members::First)
             .event("hset"),
         command("hstrlen", Hashes, 3, First, Read(run!(hashes::hstrlen)), "Returns the length of a field's value in bytes.")
             .members(Members::First),
-        refuse_in("httl", Hashes, unsupported::FIELD_EXPIRY),
+        serial("httl", Hashes, -5, First, Read(on_workspace!(field_expiry::httl)), "Returns TTLs of fields in seconds."),
         command("hvals", Hashes, 2, First, Read(read!(ReadAs::FieldValues)), "Returns the values of a hash.")
             .plain(PlainForm::Get(ReadAs::FieldValues)),
         command("incr", Strings, 2, First, Write(operation!(counters::incr)), "Increments a number by one.")
@@ -399,7 +460,7 @@ impl<B: RedisBackend> Command<B> {
         ),
         refuse("migrate", unsupported::MIGRATE),
         refuse("module", unsupported::SERVER),
-        refuse("monitor", unsupported::MONITOR),
+        local("monitor", Server, 1, Local::Monitor, "Shows the commands of all peers' clients to an admin.").flags(&[NoBlock]),
         refuse("move", unsupported::MOVE),
         command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically.")
             .type_guard(TypeGuard::Always)
@@ -457,7 +518,7 @@ impl<B: RedisBackend> Command<B> {
         command("publish", PubSub, 3, Keys::None, Channel(run!(channels::publish)), "Sends a message to a channel.")
             .flags(&[Publishes, LargeValue]),
         command("pubsub", PubSub, -2, Keys::None, Channel(run!(channels::pubsub)), "Lists or counts the cluster's subscriptions.")
-            .subcommands(&["channels", "numpat", "numsub"]),
+            .subcommands(&["channels", "numpat", "numsub", "shardchannels", "shardnumsub"]),
         local("punsubscribe", PubSub, -1, Local::Punsubscribe, "Ends subscriptions to patterns.")
             .flags(&[NoBlock, WhileSubscribed]),
         local("quit", Connection, -1, Local::Quit, "Closes the connection.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
@@ -537,19 +598,21 @@ impl<B: RedisBackend> Command<B> {
         refuse("sort", unsupported::SORT),
         refuse("sort_ro", unsupported::SORT),
         command("spop", Sets, -2, First, Write(run!(sets::spop)), "Removes and returns random members."),
-        refuse("spublish", unsupported::CHANNEL),
+        command("spublish", PubSub, 3, Keys::None, Channel(run!(channels::spublish)), "Sends a message to a shard channel.")
+            .flags(&[Publishes, LargeValue]),
         command("srandmember", Sets, -2, First, Read(run!(random::srandmember)), "Returns random members of a set."),
         command("srem", Sets, -3, First, Write(operation!(sets::srem)), "Removes members from a set.")
             .plain(PlainForm::Update(sets::srem))
             .members(Members::All),
         command("sscan", Sets, -3, First, Read(run!(sets::sscan)), "Iterates over the members of a set."),
-        refuse("ssubscribe", unsupported::CHANNEL),
+        local("ssubscribe", PubSub, -2, Local::Ssubscribe, "Subscribes to shard channels.").flags(&[NoBlock, WhileSubscribed]),
         command("strlen", Strings, 2, First, Read(run!(strings::strlen)), "Returns the length of a value in bytes."),
         local("subscribe", PubSub, -2, Local::Subscribe, "Subscribes to channels.").flags(&[NoBlock, WhileSubscribed]),
         command("substr", Strings, 4, First, Read(run!(strings::getrange)), "Alias of GETRANGE."),
         command("sunion", Sets, -2, All, Read(run!(algebra::sunion)), "Returns the union of sets."),
         command("sunionstore", Sets, -3, All, Write(run!(algebra::sunionstore)), "Stores the union of sets.").flags(&[AlwaysBlock]),
-        refuse("sunsubscribe", unsupported::CHANNEL),
+        local("sunsubscribe", PubSub, -1, Local::Sunsubscribe, "Ends subscriptions to shard channels.")
+            .flags(&[NoBlock, WhileSubscribed]),
         refuse("swapdb", unsupported::DATABASE),
         refuse("sync", unsupported::SERVER),
         local("time", Server, 1, Local::Time, "Returns this peer's wall-clock time."),

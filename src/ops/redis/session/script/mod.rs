@@ -10,6 +10,7 @@ mod bit;
 pub mod brackets;
 mod cache;
 mod detached;
+pub(super) mod functions;
 mod host;
 mod json;
 pub mod json_tokens;

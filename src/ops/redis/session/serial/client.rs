@@ -69,6 +69,11 @@ impl SerialClient {
         self.run(db, Program::Script(args, script), may_write)
     }
 
+    pub fn run_function<B: RedisBackend>(&self, db: Rc<Database<B>>, args: Args) -> CommandFuture {
+        let may_write = Command::<B>::of(&args).may_write();
+        self.run(db, Program::Function(args), may_write)
+    }
+
     /// Runs a block. The result is an array of replies, or a null one if a watch has tripped.
     pub fn run_block<B: RedisBackend>(&self, db: Rc<Database<B>>, commands: Vec<Args>, watches: Vec<Arc<Watch>>) -> CommandFuture {
         let may_write = commands.iter().any(|args| Command::<B>::of(args).may_write());

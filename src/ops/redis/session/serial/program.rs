@@ -29,6 +29,7 @@ impl Runner<'_> {
         let response = match program {
             Program::Command(args) => bounded(self.run_command(&meter, args, None).and_then(Abort::screen)?)?,
             Program::Script(args, script) => self.run_command(&meter, args, Some(script.clone())).map_err(report)?,
+            Program::Function(args) => self.run_command(&meter, args, None).map_err(report)?,
             Program::Block(commands, watches) => {
                 let mut workspace = self.workspace.borrow_mut();
                 // The expiry of a watched key counts as a change.

@@ -13,6 +13,7 @@ use crate::ops::redis::commands::flush::check_options;
 use crate::ops::redis::reply_budget::ReplyCharge;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::{Args, Command, Handler};
+use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::script::{Detached, Script};
 use crate::serial::{HoldId, Notifications};
 use std::collections::BTreeSet;
@@ -95,6 +96,8 @@ pub(super) enum Program {
     Command(Args),
     /// The script has been looked up, since the cache may evict it.
     Script(Args, Arc<Script>),
+    /// FCALL. Its function is looked up in the batch, once the libraries are known to be current.
+    Function(Args),
     Block(Vec<Args>, Vec<Arc<Watch>>),
     Watch(Arc<Watch>),
     /// Returns the database's setting, and changes it if there is another.
@@ -111,7 +114,16 @@ impl Program {
         match self {
             Program::Command(args) => is_keyed_read(args),
             Program::Block(commands, watches) => watches.is_empty() && commands.iter().all(is_keyed_read),
-            Program::Script(..) | Program::Watch(_) | Program::Configure(_) => false,
+            Program::Script(..) | Program::Function(_) | Program::Watch(_) | Program::Configure(_) => false,
+        }
+    }
+
+    pub fn calls_function(&self) -> bool {
+        let is_call = |args: &Args| Command::<Detached>::of(args).has(Flag::Function);
+        match self {
+            Program::Function(_) => true,
+            Program::Block(commands, _) => commands.iter().any(is_call),
+            _ => false,
         }
     }
 
@@ -120,7 +132,7 @@ impl Program {
         let commands = match self {
             Program::Command(args) => std::slice::from_ref(args),
             Program::Block(commands, _) => commands,
-            Program::Script(..) | Program::Watch(_) | Program::Configure(_) => &[],
+            Program::Script(..) | Program::Function(_) | Program::Watch(_) | Program::Configure(_) => &[],
         };
         commands.iter().flat_map(|args| Command::<Detached>::of(args).keys(args)).map(key_name)
     }
@@ -162,7 +174,7 @@ impl Request {
 
     /// True for a block or script.
     pub fn is_compound(&self) -> bool {
-        matches!(self.program, Program::Block(..) | Program::Script(..))
+        matches!(self.program, Program::Block(..) | Program::Script(..) | Program::Function(_))
     }
 
     pub fn is_flush(&self) -> bool {

@@ -22,6 +22,7 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::lock::Locked;
 use crate::ops::redis::response::Response;
+use crate::ops::redis::session::script::functions;
 use crate::serial::{Effect, Fragments, Head, Replay};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -133,6 +134,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         loop {
+            if self.queue.iter().any(|request| request.program.calls_function()) {
+                let shared = self.shared.clone();
+                Box::pin(self.await_peer(functions::refresh(&shared, self.journal.backend))).await;
+            }
+
             self.dismiss_abandoned();
             let batch = self.run_batch(self.batch_time()?, scope).await;
             let has_replies = !batch.results.queued.is_empty() || !batch.results.served.is_empty();
