@@ -983,4 +983,26 @@ rules! {
     TranslationSkipped("translation_skipped", "link", Gate),
     /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.
     ColdKeyHoldsRounds("cold_key_holds_rounds", "peer", Gate),
+    /// A key is tracked only after all effects of its batch, so a later write of that batch is missed.
+    TrackedAfterBatch("tracked_after_batch", "ops", Gate),
+    /// An invalidation is sent before an earlier reply, and not again.
+    InvalidationPassesReply("invalidation_passes_reply", "ops", Gate),
+    /// A reload or flush invalidates no tracked key.
+    ReloadKeepsTrackedKeys("reload_keeps_tracked_keys", "ops", Gate),
+    /// Other peers' entries invalidate no tracked key.
+    TrackingMissesOtherPeers("tracking_misses_other_peers", "ops", Gate),
+    /// A peer sends no peeks while clients track, so a lost notice delays an invalidation.
+    TrackersNeedNotice("trackers_need_notice", "ops", Gate),
+    /// A peer that cannot confirm its copy for a second does not tell its tracking clients to drop everything.
+    CutOffTrackerUntold("cut_off_tracker_untold", "ops", Gate),
+    /// A full table of tracked keys drops one without invalidating it.
+    DroppedTrackedKeyUntold("dropped_tracked_key_untold", "ops", Gate),
+    /// An invalidation waits for as long as an earlier command blocks.
+    InvalidationAwaitsBlockedCommand("invalidation_awaits_blocked_command", "ops", Gate),
+    /// A read drops expired fields without writing that to the journal, so a slower clock revives them.
+    FieldExpiryUnlogged("field_expiry_unlogged", "ops", Gate),
+    /// A snapshot leaves out the TTLs of hash fields.
+    SnapshotDropsFieldTtls("snapshot_drops_field_ttls", "serial", Gate),
+    /// A batch with FCALL does not refresh the libraries, so a function that another peer has replaced runs in its old version.
+    StaleLibraries("stale_libraries", "ops", Gate),
 }
