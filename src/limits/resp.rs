@@ -32,6 +32,8 @@ pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const RESP_OVERDRAFT_STALL_MS: u64 = 2_000;
 /// Maximum length of a glob pattern, in bytes. Fits the longest key with every byte escaped.
 pub(crate) const RESP_PATTERN_BYTES_MAX: usize = 4 * super::KEY_BYTES_MAX;
+/// The table of LCS has a bit for each pair of bytes. This many take 16 MiB and a few milliseconds. Redis has as many by default.
+pub(crate) const RESP_LCS_CELLS_MAX: usize = 1 << 27;
 /// Bytes of values that one command of a MULTI block may read, counting repeated keys and paths each time. It runs without yielding.
 pub(crate) const RESP_STAGED_READ_BYTES_MAX: usize = RESP_RESPONSE_BYTES_MAX;
 /// Bytes of replies from CLIENT, COMMAND, CONFIG and INFO in one MULTI block. Each is far larger than its command, and they run
@@ -158,6 +160,10 @@ pub(crate) const SERIAL_HOLD_MS: u64 = 2 * super::REQUEST_DEADLINE_MS;
 
 /// A key of a serial database (bytes). The journal repeats it in each change.
 pub(crate) const SERIAL_KEY_BYTES_MAX: usize = 16 << 10;
+
+/// The values that one SORT may compare, and those that it may return. Each takes about 100 bytes, and holds up the database for
+/// about a microsecond.
+pub(crate) const SERIAL_SORT_VALUES_MAX: usize = 500_000;
 
 /// The time that a worker has to record a popped job. Its pop stays unconfirmed, and a stopping peer keeps serving it.
 pub(crate) const SERIAL_HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);

@@ -185,6 +185,10 @@ pub(super) fn wrong_type() -> Response {
     OperationError::WrongType.into()
 }
 
+pub(super) fn reserved_key() -> Response {
+    Response::error("the prefix of this key is reserved")
+}
+
 /// The error for a response that is too large to buffer.
 pub(super) fn response_too_large(advice: &str) -> Response {
     Response::error(format!("the response exceeds {} bytes: {advice}", RESP_RESPONSE_BYTES_MAX))

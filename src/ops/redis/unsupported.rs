@@ -1,23 +1,17 @@
 //! Error messages for unsupported commands, with reasons and alternatives.
 
-/// Lists, streams and blocking pops on the sharded port.
-pub(super) const SERIAL_ONLY: &str =
-    "not supported on this port: lists, streams and blocking pops need the serial port (--resp-serial)";
+/// The commands that only the serial port has, on the sharded port.
+pub(super) const SERIAL_ONLY: &str = "not supported on this port: lists, streams, blocking pops, SORT, TTLs of hash fields and \
+     functions need the serial port (--resp-serial)";
 /// The commands of RedisJSON on the serial port.
 pub(super) const JSON_IN_SERIAL: &str = "serial databases have no JSON documents: use the port of --resp";
 /// FLUSHALL in a block or script on the serial port.
 pub(super) const FLUSHALL_IN_BLOCK: &str = "a block or script stays in one database: use FLUSHDB, or send FLUSHALL on its own";
-/// DIGEST, and the options IFDEQ and IFDNE.
-pub(super) const DIGEST: &str = "digests are not supported: compare the value itself with IFEQ or IFNE";
-/// MSETEX.
-pub(super) const MSETEX: &str = "MSETEX is not supported: use MSET, MSETNX, or one SET with an expiry for each key";
 /// The script commands, unless they are allowed.
 pub(super) const SCRIPT: &str =
     "scripts are disabled: start the peer with --resp-allow scripts, or use the serial port (--resp-serial)";
 /// INFO, COMMAND and PUBSUB in a script.
 pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
-/// SORT.
-pub(super) const SORT: &str = "SORT is not supported: use a sorted set, or sort in the client";
 /// The other commands of RedisJSON.
 pub(super) const JSON: &str = "not supported for documents: use JSON.GET, JSON.SET and JSON.DEL, with WATCH if needed";
 /// FLUSHALL and FLUSHDB, unless they are allowed.
@@ -30,12 +24,12 @@ pub(super) const SELECT_IN_BLOCK: &str = "a block or script stays in one databas
 /// Server administration.
 pub(super) const SERVER: &str =
     "not supported: every peer keeps its own log at all times. See `henge status` and docs/operate/deploy.md on how to run one";
+/// Valkey's COMMANDLOG.
+pub(super) const COMMANDLOG: &str = "COMMANDLOG is not supported: use SLOWLOG, which has this peer's slow commands";
 /// The protocol of Redis Cluster.
 pub(super) const CLUSTER: &str =
     "This instance has cluster support disabled: connect to any peer as to a single Redis, it finds the keys";
 /// MOVE.
 pub(super) const MOVE: &str = "keys cannot move between databases: DUMP the key, and RESTORE it in the other one";
-/// LCS.
-pub(super) const LCS: &str = "LCS is not supported: GET both values, and compare them in the client";
 /// MIGRATE.
 pub(super) const MIGRATE: &str = "MIGRATE is not supported: use DUMP and RESTORE, or `henge export --format resp`";

@@ -1,15 +1,15 @@
 //! String commands that read and write atomically, such as SET NX and APPEND.
 
-use super::string_options::{GetexOptions, exchange};
+use super::string_options::{GetexOptions, MsetexOptions, exchange};
 use super::strings::{distinct_pairs, get};
 use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Expiry};
+use crate::ops::redis::arguments::parse_at_least;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::strings::create;
-use crate::ops::redis::response::{CommandResult, Response, wrong_arity};
-use crate::ops::redis::unsupported;
+use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_arity};
 use bytes::Bytes;
 
 fn delete_if(comparison: Condition) -> Operation {
@@ -25,6 +25,33 @@ pub(crate) fn setnx(args: &[Bytes]) -> Result<Operation, Response> {
 pub(crate) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let pairs = distinct_pairs(db, &args[1..], "msetnx")?;
     db.create_all(pairs).await
+}
+
+/// `MSETEX count key value … [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`: replies 1 if it has set the keys.
+pub(crate) async fn msetex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let pairs = counted_pairs(args)?;
+    let options = MsetexOptions::parse(&args[2 + pairs.len()..])?;
+    let pairs = distinct_pairs(db, pairs, "msetex")?;
+
+    if let Some(must_exist) = options.must_exist {
+        for key in pairs.keys() {
+            if db.exists(key).await? != must_exist {
+                return Ok(Response::Integer(0));
+            }
+        }
+    }
+    for (key, value) in pairs {
+        db.run(key, Operation::Put(value.clone(), options.expiry)).await?;
+    }
+    Ok(Response::Integer(1))
+}
+
+/// The alternating keys and values of MSETEX.
+pub(crate) fn counted_pairs(args: &[Bytes]) -> Result<&[Bytes], Response> {
+    const INVALID: &str = "invalid numkeys value or out of range";
+    let count = parse_at_least(1, &args[1], INVALID)?;
+    i32::try_from(count).map_err(|_| Response::invalid(INVALID))?;
+    args[2..].get(..2 * count).ok_or_else(syntax_error)
 }
 
 /// `GETSET key value`.
@@ -59,7 +86,7 @@ pub(crate) fn delifeq(args: &[Bytes]) -> Result<Operation, Response> {
     Ok(delete_if(Condition::Equals(args[2].clone())))
 }
 
-/// `DELEX key [IFEQ value | IFNE value]`.
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`.
 pub(crate) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let result = match &args[1..] {
         [key] => db.run(key, Conditional::new([Condition::Present], Action::Delete, Returns::Flag).into()).await,
@@ -73,14 +100,17 @@ pub(crate) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 }
 
 async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, option: &[u8], value: &Bytes) -> CommandResult {
-    match &option.to_ascii_uppercase()[..] {
-        b"IFEQ" => db.run(key, delete_if(Condition::Equals(value.clone()))).await,
-        b"IFNE" => db.run(key, delete_if(Condition::Differs(value.clone()))).await,
-        b"IFDEQ" | b"IFDNE" => Err(Response::error(unsupported::DIGEST)),
+    let comparison = match &option.to_ascii_uppercase()[..] {
+        b"IFEQ" => Condition::Equals(value.clone()),
+        b"IFNE" => Condition::Differs(value.clone()),
+        b"IFDEQ" => Condition::Equals(db.string_for_digest(key, value)?),
+        b"IFDNE" => Condition::Differs(db.string_for_digest(key, value)?),
         _ => {
             // Redis reports an unknown option only if the key holds a string.
             let found = db.get_string(key).await?;
-            found.map_or(Ok(Response::Integer(0)), |_| Err(Response::invalid("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")))
+            let invalid = Response::invalid("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+            return found.map_or(Ok(Response::Integer(0)), |_| Err(invalid));
         }
-    }
+    };
+    db.run(key, delete_if(comparison)).await
 }

@@ -79,12 +79,8 @@ fn masked(string: &[u8], bits: Range<u64>, flip: u8) -> impl Iterator<Item = (u6
     })
 }
 
-/// `BITCOUNT key [start end [BYTE | BIT]]`.
+/// `BITCOUNT key [start [end [BYTE | BIT]]]`.
 pub(crate) async fn bitcount(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    if args.len() == 3 {
-        return Err(syntax_error());
-    }
-
     let span = Span::parse(&args[2..])?;
     let stored = db.read_string(&args[1]).await?.unwrap_or_default();
     Ok(Response::Integer(masked(&stored, span.bits_of(&stored), 0).map(|(_, byte)| i64::from(byte.count_ones())).sum()))
@@ -108,29 +104,87 @@ pub(crate) async fn bitpos(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
     }))
 }
 
-/// `BITOP AND | OR | XOR | NOT destination key …`: returns the length of the result. Shorter strings are padded with zeros.
-pub(crate) async fn bitop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let operator = args[1].to_ascii_uppercase();
-    let combine: fn(u8, u8) -> u8 = match &operator[..] {
-        b"AND" => |left, right| left & right,
-        b"OR" => |left, right| left | right,
-        b"XOR" => |left, right| left ^ right,
-        b"NOT" if args.len() == 4 => |_, right| !right,
-        b"NOT" => return Err(Response::invalid("BITOP NOT must be called with a single source key.")),
-        _ => return Err(syntax_error()),
-    };
+/// The operator of BITOP.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operator {
+    And,
+    Or,
+    Xor,
+    Not,
+    /// The bits of the first string that no other has.
+    Diff,
+    /// The bits of the other strings that the first lacks.
+    Diff1,
+    /// The bits of the first string that another has too.
+    AndOr,
+    /// The bits that exactly one string has.
+    One,
+}
 
-    let mut result = Vec::new();
-    for (index, key) in args[3..].iter().enumerate() {
-        let operand = db.read_string(key).await?.unwrap_or_default();
-        let padding = if index == 0 && operator == b"AND" { 0xff } else { 0 };
-        result.resize(result.len().max(operand.len()), padding);
+/// The result of BITOP for the strings so far.
+struct Combination {
+    operator: Operator,
+    result: Vec<u8>,
+    /// The first string for DIFF1 and ANDOR, and the union of all strings for ONE.
+    memory: Vec<u8>,
+}
 
-        for (byte, other) in result.iter_mut().zip(operand.iter().chain(std::iter::repeat(&0))) {
-            *byte = combine(*byte, *other);
-        }
+impl Combination {
+    fn parse(name: &[u8], sources: usize) -> Result<Combination, Response> {
+        let name = name.to_ascii_uppercase();
+        let operator = match &name[..] {
+            b"NOT" if sources > 1 => return Err(Response::invalid("BITOP NOT must be called with a single source key.")),
+            b"DIFF" | b"DIFF1" | b"ANDOR" if sources < 2 => {
+                let name = name.escape_ascii();
+                return Err(Response::invalid(format!("BITOP {name} must be called with at least two source keys.")));
+            }
+            b"AND" => Operator::And,
+            b"OR" => Operator::Or,
+            b"XOR" => Operator::Xor,
+            b"NOT" => Operator::Not,
+            b"DIFF" => Operator::Diff,
+            b"DIFF1" => Operator::Diff1,
+            b"ANDOR" => Operator::AndOr,
+            b"ONE" => Operator::One,
+            _ => return Err(syntax_error()),
+        };
+        Ok(Combination { operator, result: Vec::new(), memory: Vec::new() })
     }
 
+    fn add(&mut self, operand: &[u8], is_first: bool) {
+        let length = self.result.len().max(operand.len());
+        self.result.resize(length, 0);
+        let has_memory = matches!(self.operator, Operator::Diff1 | Operator::AndOr | Operator::One);
+        self.memory.resize(if has_memory { length } else { 0 }, 0);
+
+        for (index, (result, &byte)) in self.result.iter_mut().zip(operand.iter().chain(std::iter::repeat(&0))).enumerate() {
+            match self.operator {
+                Operator::And | Operator::Diff if is_first => *result = byte,
+                Operator::Diff1 | Operator::AndOr if is_first => self.memory[index] = byte,
+                Operator::And => *result &= byte,
+                Operator::Or => *result |= byte,
+                Operator::Xor => *result ^= byte,
+                Operator::Not => *result = !byte,
+                Operator::Diff => *result &= !byte,
+                Operator::Diff1 => *result |= byte & !self.memory[index],
+                Operator::AndOr => *result |= byte & self.memory[index],
+                Operator::One => {
+                    *result = (*result & !byte) | (byte & !self.memory[index]);
+                    self.memory[index] |= byte;
+                }
+            }
+        }
+    }
+}
+
+/// `BITOP operator destination key …`: returns the length of the result. Shorter strings are padded with zeros.
+pub(crate) async fn bitop(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let mut combination = Combination::parse(&args[1], args.len() - 3)?;
+    for (index, key) in args[3..].iter().enumerate() {
+        combination.add(&db.read_string(key).await?.unwrap_or_default(), index == 0);
+    }
+
+    let result = combination.result;
     let length = result.len();
     if length == 0 {
         db.run(&args[2], Operation::Delete).await?;

@@ -29,7 +29,7 @@ impl Options {
             match &option.to_ascii_uppercase()[..] {
                 b"MATCH" => options.pattern = Some(Pattern::new(argument()?)?),
                 b"COUNT" => options.count = parse_count(argument()?)?,
-                b"NOVALUES" => options.omits_values = true,
+                b"NOVALUES" | b"NOSCORES" => options.omits_values = true,
                 _ => return Err(syntax_error()),
             }
         }

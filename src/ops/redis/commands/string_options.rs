@@ -1,11 +1,10 @@
-//! The options of SET and GETEX. As in Redis, an option may be repeated, and only its last argument counts.
+//! The options of SET, MSETEX and GETEX. As in Redis, an option may be repeated, and only its last argument counts.
 
 use super::expiry::parse_expiry;
 use crate::message::operation::{Action, Conditional, Operation, Returns};
 use crate::message::{Condition, Expiry};
 use crate::ops::redis::response::{Response, syntax_error};
 use crate::ops::redis::text::TEXT_BYTES_MAX;
-use crate::ops::redis::unsupported;
 use bytes::Bytes;
 
 /// The options of SET.
@@ -18,7 +17,11 @@ pub(super) struct SetOptions {
 }
 
 impl SetOptions {
-    pub(super) fn parse(mut args: &[Bytes]) -> Result<SetOptions, Response> {
+    /// `string_for_digest` returns the argument of the IFEQ that has the same outcome as IFDEQ with a digest.
+    pub(super) fn parse(
+        mut args: &[Bytes],
+        string_for_digest: &dyn Fn(&[u8]) -> Result<Bytes, Response>,
+    ) -> Result<SetOptions, Response> {
         let mut condition = Exclusive(None);
         let mut expiry = Exclusive(None);
         let mut returns_previous = false;
@@ -29,9 +32,8 @@ impl SetOptions {
                 b"GET" => returns_previous = true,
                 b"NX" => condition.choose(option, Condition::Absent)?,
                 b"XX" => condition.choose(option, Condition::Present)?,
-                b"IFEQ" => condition.choose(option, Condition::Equals(argument()?.clone()))?,
-                b"IFNE" => condition.choose(option, Condition::Differs(argument()?.clone()))?,
-                b"IFDEQ" | b"IFDNE" => return Err(Response::error(unsupported::DIGEST)),
+                b"IFEQ" | b"IFDEQ" => condition.choose(option, Condition::Equals(argument()?.clone()))?,
+                b"IFNE" | b"IFDNE" => condition.choose(option, Condition::Differs(argument()?.clone()))?,
                 b"KEEPTTL" => expiry.choose(option, Ok(Expiry::Keep))?,
                 unit @ (b"EX" | b"PX" | b"EXAT" | b"PXAT") => expiry.choose(option, parse_expiry(unit, argument()?, "set"))?,
                 _ => return Err(syntax_error()),
@@ -39,6 +41,11 @@ impl SetOptions {
         }
 
         let expiry = expiry.chosen().unwrap_or(Ok(Expiry::Never))?;
+        if let Some((option, Condition::Equals(argument) | Condition::Differs(argument))) = &mut condition.0
+            && (option.eq_ignore_ascii_case(b"IFDEQ") || option.eq_ignore_ascii_case(b"IFDNE"))
+        {
+            *argument = string_for_digest(argument)?;
+        }
         Ok(SetOptions { condition: condition.chosen(), returns_previous, expiry })
     }
 
@@ -61,6 +68,32 @@ pub(super) fn exchange(condition: Option<Condition>, action: Action) -> Operatio
     // A value that is too large to return must not be changed.
     let conditions = [Condition::NoObjectAbove(TEXT_BYTES_MAX)].into_iter().chain(condition);
     Conditional::new(conditions, action, Returns::Previous).on_string().into()
+}
+
+/// The options of MSETEX.
+pub(super) struct MsetexOptions {
+    /// True for XX, and false for NX.
+    pub(super) must_exist: Option<bool>,
+    pub(super) expiry: Expiry,
+}
+
+impl MsetexOptions {
+    pub(super) fn parse(mut args: &[Bytes]) -> Result<MsetexOptions, Response> {
+        let mut must_exist = Exclusive(None);
+        let mut expiry = Exclusive(None);
+        while let Some(option) = args.split_off_first() {
+            match &option.to_ascii_uppercase()[..] {
+                b"NX" => must_exist.choose(option, false)?,
+                b"XX" => must_exist.choose(option, true)?,
+                b"KEEPTTL" => expiry.choose(option, Ok(Expiry::Keep))?,
+                unit @ (b"EX" | b"PX" | b"EXAT" | b"PXAT") => {
+                    expiry.choose(option, parse_expiry(unit, args.split_off_first().ok_or_else(syntax_error)?, "msetex"))?;
+                }
+                _ => return Err(syntax_error()),
+            }
+        }
+        Ok(MsetexOptions { must_exist: must_exist.chosen(), expiry: expiry.chosen().unwrap_or(Ok(Expiry::Never))? })
+    }
 }
 
 /// The options of GETEX.
@@ -107,7 +140,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &'static str) -> Result<SetOptions, Response> {
-        SetOptions::parse(&text.split_whitespace().map(Bytes::from).collect::<Vec<_>>())
+        SetOptions::parse(&text.split_whitespace().map(Bytes::from).collect::<Vec<_>>(), &|_| Ok("stored".into()))
     }
 
     #[test]
@@ -117,6 +150,7 @@ mod tests {
             ("EX x ex 10", None, false, Expiry::After(10_000)),
             ("nx PX 10 NX", Some(Condition::Absent), false, Expiry::After(10)),
             ("KeepTTL get XX", Some(Condition::Present), true, Expiry::Keep),
+            ("ifdne 0", Some(Condition::Differs("stored".into())), false, Expiry::Never),
             ("IFEQ a ifeq get", Some(Condition::Equals("get".into())), false, Expiry::Never),
         ] {
             assert_eq!(parse(text), Ok(SetOptions { condition, returns_previous, expiry }), "{text}");
@@ -125,10 +159,21 @@ mod tests {
 
     #[test]
     fn conflicting_or_invalid_set_options_are_rejected() {
-        for text in ["EX 1 PX 1", "EX", "EX 0 what", "PERSIST", "NX XX", "IFEQ", "IFEQ a NX", "XX IFNE a", "IFEQ a IFNE b"] {
+        for text in [
+            "EX 1 PX 1",
+            "EX",
+            "EX 0 what",
+            "PERSIST",
+            "NX XX",
+            "IFEQ",
+            "IFEQ a NX",
+            "XX IFNE a",
+            "IFEQ a IFNE b",
+            "IFEQ a IFDEQ b",
+        ] {
             assert_eq!(parse(text), Err(syntax_error()), "{text}");
         }
-        for text in ["EX 0", "EX -1", "PX x", "EX 9223372036854775807", "IFDEQ 0"] {
+        for text in ["EX 0", "EX -1", "PX x", "EX 9223372036854775807"] {
             assert!(parse(text).is_err_and(|error| error != syntax_error()), "{text}");
         }
     }

@@ -11,6 +11,7 @@ use crate::message::values::BriefReply;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::digests::{digest_of, needs_serial_port};
 use crate::ops::redis::execution::failures::Failures;
 use crate::ops::redis::response::{CommandResult, Response, response_too_large, wrong_arity};
 use crate::ops::redis::text::{Text, TextLookup};
@@ -97,9 +98,22 @@ impl Values {
     }
 }
 
-/// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
-pub(crate) fn set(args: &[Bytes]) -> Result<Operation, Response> {
-    Ok(SetOptions::parse(&args[3..])?.into_operation(args[2].clone()))
+/// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms |
+/// KEEPTTL]`.
+pub(crate) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let operation =
+        SetOptions::parse(&args[3..], &|digest| db.string_for_digest(&args[1], digest))?.into_operation(args[2].clone());
+    db.run(&args[1], operation).await
+}
+
+/// The operation of a SET that needs no read before it.
+pub(crate) fn set_without_digest(args: &[Bytes]) -> Result<Operation, Response> {
+    Ok(SetOptions::parse(&args[3..], &|_| Err(needs_serial_port()))?.into_operation(args[2].clone()))
+}
+
+/// `DIGEST key`.
+pub(crate) async fn digest(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(db.read_string(&args[1]).await?.map_or(Response::Null, |string| Response::Bulk(digest_of(&string).into())))
 }
 
 /// `SETEX key seconds value`.

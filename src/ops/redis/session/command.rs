@@ -7,7 +7,7 @@ use crate::message::RequestError;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::pop_arguments::popped_keys;
-use crate::ops::redis::commands::{sorted_sets, streams};
+use crate::ops::redis::commands::{atomic, sorted_sets, streams};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::events::Event;
 use crate::ops::redis::execution::workspace::Workspace;
@@ -76,6 +76,8 @@ pub(super) enum Keys {
     Counted,
     /// The first argument is the number of keys that follow it.
     CountedFirst,
+    /// The first argument is the number of pairs of keys and values that follow it.
+    CountedPairs,
     /// A destination, and then the same as `Counted`.
     FirstAndCounted,
     /// The first argument, and the destination of an option such as STORE. The function returns the index of that, if there is one.
@@ -212,6 +214,11 @@ impl<B: RedisBackend> Command<B> {
         self.flags.contains(&flag)
     }
 
+    /// False for SORT, whose patterns may reach any key.
+    pub(super) fn reads_only_named_keys(&self) -> bool {
+        !self.has(Flag::FormsKeys)
+    }
+
     pub(super) fn needs_authentication(&self) -> bool {
         !self.has(Flag::NoAuth)
     }
@@ -282,7 +289,7 @@ impl<B: RedisBackend> Command<B> {
     /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
     pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
-            Keys::None | Keys::Counted | Keys::CountedFirst | Keys::Streams => (0, 0, 0),
+            Keys::None | Keys::Counted | Keys::CountedFirst | Keys::CountedPairs | Keys::Streams => (0, 0, 0),
             Keys::First | Keys::FirstAndCounted | Keys::FirstAndStore(_) => (1, 1, 1),
             Keys::AllButFirst => (2, -1, 1),
             Keys::All => (1, -1, 1),
@@ -297,7 +304,12 @@ impl<B: RedisBackend> Command<B> {
     pub(crate) fn info_flags(&self) -> &'static [&'static str] {
         let has_movable_keys = matches!(
             self.keys,
-            Keys::Counted | Keys::CountedFirst | Keys::FirstAndCounted | Keys::FirstAndStore(_) | Keys::Streams
+            Keys::Counted
+                | Keys::CountedFirst
+                | Keys::CountedPairs
+                | Keys::FirstAndCounted
+                | Keys::FirstAndStore(_)
+                | Keys::Streams
         );
         match self.handler {
             Handler::Write(_) if has_movable_keys => &["write", "movablekeys"],
@@ -422,6 +434,7 @@ impl<B: RedisBackend> Command<B> {
             Keys::Streams => streams::read_keys(args).step_by(1),
             Keys::Pairs => (1..args.len()).step_by(2),
             Keys::CountedFirst => (2..2 + counted(&args[1..])).step_by(1),
+            Keys::CountedPairs => (2..2 + atomic::counted_pairs(args).map_or(0, <[Bytes]>::len)).step_by(2),
             Keys::Counted => (3..3 + declared_keys(args).map_or(0, <[Bytes]>::len)).step_by(1),
             Keys::FirstAndStore(destination) => match destination(args) {
                 Some(index) => (1..index + 1).step_by(index - 1),

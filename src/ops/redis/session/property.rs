@@ -59,6 +59,8 @@ pub(super) enum Flag {
     SerialOnly,
     /// Takes a value that may be larger than an ordinary one, although it is not a command on strings.
     LargeValue,
+    /// May read keys besides those in its arguments.
+    FormsKeys,
     /// May wait for one of its keys.
     Blocking,
 }

@@ -5,7 +5,7 @@ use crate::limits::{KEY_BYTES_MAX, SERIAL_KEY_BYTES_MAX};
 use crate::message::{DatabaseId, is_reserved_name};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::response::Response;
+use crate::ops::redis::response::{Response, reserved_key};
 use bytes::Bytes;
 
 /// The argument of SELECT.
@@ -34,7 +34,7 @@ pub(super) fn qualify_keys(
 
 fn qualify(database: DatabaseId, is_serial: bool, name: &[u8]) -> Result<Bytes, Response> {
     if is_reserved_name(name) {
-        return Err(Response::error("the prefix of this key is reserved"));
+        return Err(reserved_key());
     }
 
     let key = database.key(name);

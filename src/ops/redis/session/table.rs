@@ -5,12 +5,13 @@
 
 use super::command::Handler::{self, Channel, Flush, Read, Scan, Script, Transaction, Write};
 use super::command::Keys::{
-    self, All, AllButFirst, AllButLast, Counted, CountedFirst, First, FirstAndCounted, FirstAndStore, FirstTwo, Pairs, Second,
+    self, All, AllButFirst, AllButLast, Counted, CountedFirst, CountedPairs, First, FirstAndCounted, FirstAndStore, FirstTwo,
+    Pairs, Second,
 };
 use super::command::{Args, Command, Control, Local};
 use super::property::Flag::{
-    self, AllDatabases, AlwaysBlock, Blocking, Function, Introspection, LargeValue, NoAuth, NoBlock, NotQueued, OneTransaction,
-    Publishes, ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
+    self, AllDatabases, AlwaysBlock, Blocking, FormsKeys, Function, Introspection, LargeValue, NoAuth, NoBlock, NotQueued,
+    OneTransaction, Publishes, ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
 };
 use super::property::Group::{
     self, Bitmaps, Connection, Generic, Geo, Hashes, HyperLogLogs, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets,
@@ -21,9 +22,10 @@ use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::{
     algebra, atomic, bitfield, bits, channels, counters, expiry, field_expiry, flush, geo, hashes, hyperloglog, json, keys, lists,
-    payloads, random, rename, scan, sets, sorted_sets as zsets, streams, strings,
+    object, payloads, random, rename, scan, sets, sort, sorted_sets as zsets, streams, strings, subsequence, version,
 };
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::formed_keys::FormedKeys;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandFuture, CommandResult, ReadAs, Response};
 use crate::ops::redis::unsupported;
@@ -58,6 +60,13 @@ macro_rules! on_workspace {
     };
 }
 
+/// Like `on_workspace!`, for a command that forms the names of further keys.
+macro_rules! forming_keys {
+    ($handler:path) => {
+        |db, args| run_forming_keys(db, args, $handler)
+    };
+}
+
 /// Takes a function pointer, so that all such commands share one type of future, which is compiled once for each backend.
 fn run_operation<B: RedisBackend>(
     db: Rc<Database<B>>,
@@ -77,6 +86,16 @@ fn run_on_workspace<B: RedisBackend>(
     handler: fn(&mut Workspace, &[Bytes]) -> CommandResult,
 ) -> CommandFuture {
     Box::pin(async move { handler(&mut db.workspace().expect("only the serial port admits the command"), &args) })
+}
+
+fn run_forming_keys<B: RedisBackend>(
+    db: Rc<Database<B>>,
+    args: Args,
+    handler: fn(&mut Workspace, &FormedKeys, &[Bytes]) -> CommandResult,
+) -> CommandFuture {
+    Box::pin(
+        async move { handler(&mut db.workspace().expect("only the serial port admits the command"), &FormedKeys::of(&db), &args) },
+    )
 }
 
 const fn command<B>(
@@ -216,6 +235,7 @@ impl<B: RedisBackend> Command<B> {
                 "unblock",
             ]),
         refuse("cluster", unsupported::CLUSTER),
+        refuse("clusterscan", unsupported::CLUSTER),
         local("command", Server, -1, Local::Command, "Describes the supported commands.").flags(&[Introspection]).subcommands(&[
             "count",
             "docs",
@@ -224,6 +244,7 @@ impl<B: RedisBackend> Command<B> {
             "info",
             "list",
         ]),
+        refuse("commandlog", unsupported::COMMANDLOG),
         local("config", Server, -2, Local::Config, "Returns some Redis options, or sets notify-keyspace-events.")
             .flags(&[Introspection])
             .subcommands(&["get"]),
@@ -243,9 +264,9 @@ impl<B: RedisBackend> Command<B> {
         command("del", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
             .plain(PlainForm::Update(keys::del_one))
             .type_guard(TypeGuard::Always),
-        command("delex", Strings, -2, First, Write(run!(atomic::delex)), "Deletes a key atomically; supports IFEQ and IFNE."),
+        command("delex", Strings, -2, First, Write(run!(atomic::delex)), "Deletes a key, with an optional condition."),
         command("delifeq", Strings, 3, First, Write(operation!(atomic::delifeq)), "Deletes a key if it has the given value."),
-        refuse("digest", unsupported::DIGEST),
+        command("digest", Strings, 2, First, Read(run!(strings::digest)), "Returns the XXH3 hash of a string."),
         command("discard", Transactions, 1, Keys::None, Transaction(Control::Discard), "Drops a block.").flags(&[NotQueued]),
         command("dump", Generic, 2, First, Read(run!(payloads::dump)), "Returns a value in the format of Redis."),
         local("echo", Server, 2, Local::Echo, "Returns its argument."),
@@ -433,12 +454,13 @@ impl<B: RedisBackend> Command<B> {
             "latest",
             "reset",
         ]),
-        refuse("lcs", unsupported::LCS),
+        command("lcs", Strings, -3, FirstTwo, Read(run!(subsequence::lcs)), "Finds the longest common subsequence of two strings."),
         serial("lindex", Lists, 3, First, Read(on_workspace!(lists::lindex)), "Returns the element at an index."),
         serial("linsert", Lists, 5, First, Write(on_workspace!(lists::linsert)), "Inserts an element beside another."),
         serial("llen", Lists, 2, First, Read(on_workspace!(lists::llen)), "Returns the length of a list."),
         serial("lmove", Lists, 5, FirstTwo, Write(on_workspace!(lists::lmove)), "Moves an element between the ends of lists."),
         serial("lmpop", Lists, -4, CountedFirst, Write(on_workspace!(lists::lmpop)), "Pops from the first list that exists."),
+        command("lolwut", Server, -1, Keys::None, Read(|_, _| Box::pin(async { Ok(version::lolwut()) })), "Returns the version."),
         serial("lpop", Lists, -2, First, Write(on_workspace!(lists::lpop)), "Removes and returns the first elements."),
         serial("lpos", Lists, -3, First, Read(on_workspace!(lists::lpos)), "Returns the indexes of an element."),
         serial("lpush", Lists, -3, First, Write(on_workspace!(lists::lpush)), "Prepends elements."),
@@ -465,7 +487,9 @@ impl<B: RedisBackend> Command<B> {
         command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically.")
             .type_guard(TypeGuard::Always)
             .event("set"),
-        refuse("msetex", unsupported::MSETEX),
+        command("msetex", Strings, -4, CountedPairs, Write(run!(atomic::msetex)), "Sets several keys atomically, with an expiry.")
+            .flags(&[AlwaysBlock])
+            .event("set"),
         command(
             "msetnx",
             Strings,
@@ -478,7 +502,8 @@ impl<B: RedisBackend> Command<B> {
         .event("set"),
         command("multi", Transactions, 1, Keys::None, Transaction(Control::Multi), "Starts a block of commands.")
             .flags(&[NotQueued]),
-        refuse("object", unsupported::SERVER),
+        command("object", Generic, -2, Second, Read(run!(object::object)), "Describes the value of a key.")
+            .subcommands(&["encoding", "freq", "idletime", "refcount"]),
         command("persist", Generic, 2, First, Write(operation!(expiry::persist)), "Removes a key's expiry.")
             .plain(PlainForm::Update(expiry::persist)),
         command("pexpire", Generic, -3, First, Write(operation!(expiry::pexpire)), "Sets a key's TTL in milliseconds.")
@@ -504,9 +529,11 @@ impl<B: RedisBackend> Command<B> {
         command("pfadd", HyperLogLogs, -2, First, Write(run!(hyperloglog::pfadd)), "Adds elements to a HyperLogLog.")
             .flags(&[AlwaysBlock]),
         command("pfcount", HyperLogLogs, -2, All, Read(run!(hyperloglog::pfcount)), "Estimates the number of distinct elements."),
+        refuse("pfdebug", unsupported::SERVER),
         command("pfmerge", HyperLogLogs, -2, All, Write(run!(hyperloglog::pfmerge)), "Merges HyperLogLogs into the first.")
             .flags(&[AlwaysBlock])
             .event("pfadd"),
+        refuse("pfselftest", unsupported::SERVER),
         local("ping", Server, -1, Local::Ping, "Tests the connection.").flags(&[WhileSubscribed]),
         command("psetex", Strings, 4, First, Write(operation!(strings::psetex)), "Sets a value with a TTL in milliseconds.")
             .plain(PlainForm::Update(strings::psetex))
@@ -528,6 +555,7 @@ impl<B: RedisBackend> Command<B> {
         command("rename", Generic, 3, All, Write(run!(rename::rename)), "Renames a key within its hash tag.").flags(&[AlwaysBlock]),
         command("renamenx", Generic, 3, All, Write(run!(rename::renamenx)), "Renames a key, unless the new name exists.")
             .flags(&[AlwaysBlock]),
+        refuse("replconf", unsupported::SERVER),
         refuse("replicaof", unsupported::SERVER),
         local("reset", Connection, 1, Local::Reset, "Resets the connection state.").flags(&[NoAuth, NotQueued, WhileSubscribed]),
         command("restore", Generic, -4, First, Write(run!(payloads::restore)), "Creates a key from the reply of DUMP.")
@@ -555,8 +583,8 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[AlwaysBlock]),
         local("select", Server, 2, Local::Select, "Selects a database, from 0 to 15."),
         local("sentinel", Server, -2, Local::Sentinel, "Names this peer as the master, if it is ready.").flags(&[NoBlock]),
-        command("set", Strings, -3, First, Write(operation!(strings::set)), "Sets a value, with an optional condition and expiry.")
-            .plain(PlainForm::Update(strings::set))
+        command("set", Strings, -3, First, Write(run!(strings::set)), "Sets a value, with an optional condition and expiry.")
+            .plain(PlainForm::Update(strings::set_without_digest))
             .type_guard(TypeGuard::UnlessSetReads),
         command("setbit", Bitmaps, 4, First, Write(run!(bits::setbit)), "Sets or clears one bit of a string.")
             .flags(&[AlwaysBlock]),
@@ -595,8 +623,10 @@ impl<B: RedisBackend> Command<B> {
             .flags(&[AlwaysBlock])
             .members(Members::Moved)
             .event("srem"),
-        refuse("sort", unsupported::SORT),
-        refuse("sort_ro", unsupported::SORT),
+        command("sort", Generic, -2, FirstAndStore(sort::destination), Write(forming_keys!(sort::sort)), "Sorts a collection.")
+            .flags(&[SerialOnly, FormsKeys]),
+        command("sort_ro", Generic, -2, First, Read(forming_keys!(sort::sort_ro)), "SORT without STORE.")
+            .flags(&[SerialOnly, FormsKeys]),
         command("spop", Sets, -2, First, Write(run!(sets::spop)), "Removes and returns random members."),
         command("spublish", PubSub, 3, Keys::None, Channel(run!(channels::spublish)), "Sends a message to a shard channel.")
             .flags(&[Publishes, LargeValue]),
@@ -617,6 +647,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("sync", unsupported::SERVER),
         local("time", Server, 1, Local::Time, "Returns this peer's wall-clock time."),
         command("touch", Generic, -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
+        refuse("trimslots", unsupported::CLUSTER),
         command("ttl", Generic, 2, First, Read(run!(expiry::ttl)), "Returns a key's remaining TTL in seconds."),
         command("type", Generic, 2, First, Read(run!(keys::kind)), "Returns the type of a key's value."),
         command("unlink", Generic, -2, All, Write(run!(keys::del)), "Deletes keys, not atomically.")
@@ -629,10 +660,12 @@ impl<B: RedisBackend> Command<B> {
         command("watch", Transactions, -2, All, Transaction(Control::Watch), "Makes the next EXEC depend on keys being unchanged.")
             .flags(&[NotQueued]),
         serial("xack", Streams, -4, First, Write(on_workspace!(streams::xack)), "Acknowledges entries for a group."),
+        serial("xackdel", Streams, -6, First, Write(on_workspace!(streams::xackdel)), "Acknowledges and deletes entries."),
         serial("xadd", Streams, -5, First, Write(on_workspace!(streams::xadd)), "Appends an entry to a stream."),
         serial("xautoclaim", Streams, -6, First, Write(on_workspace!(streams::xautoclaim)), "Takes over idle pending entries."),
         serial("xclaim", Streams, -6, First, Write(on_workspace!(streams::xclaim)), "Takes over pending entries by id."),
         serial("xdel", Streams, -3, First, Write(on_workspace!(streams::xdel)), "Deletes entries by id."),
+        serial("xdelex", Streams, -5, First, Write(on_workspace!(streams::xdelex)), "XDEL with regard to consumer groups."),
         serial("xgroup", Streams, -2, Second, Write(on_workspace!(streams::xgroup)), "Manages groups and their consumers.")
             .subcommands(&["create", "createconsumer", "delconsumer", "destroy", "setid"]),
         serial("xinfo", Streams, -2, Second, Read(on_workspace!(streams::xinfo)), "Describes a stream or its groups.")

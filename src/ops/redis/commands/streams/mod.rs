@@ -1,4 +1,4 @@
-//! Streams and consumer groups, which exist only in serial databases. Their replies are those of Redis 7.0.
+//! Streams and consumer groups, which exist only in serial databases.
 
 mod claim;
 mod groups;
@@ -6,12 +6,14 @@ mod ids;
 mod info;
 mod lag;
 mod read;
+mod references;
 mod write;
 
 pub(crate) use claim::{xautoclaim, xclaim};
 pub(crate) use groups::{xack, xgroup, xpending};
 pub(crate) use info::xinfo;
 pub(crate) use read::{has_block_option, read_keys, xlen, xrange, xread, xreadgroup, xrevrange};
+pub(crate) use references::{xackdel, xdelex};
 pub(crate) use write::{xadd, xdel, xsetid, xtrim};
 
 use crate::limits::{KEY_BYTES_MAX, RESP_RESPONSE_BYTES_MAX};

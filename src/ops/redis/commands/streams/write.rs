@@ -1,6 +1,7 @@
 //! The commands that add and delete entries.
 
 use super::ids::{NewId, parse_id};
+use super::references::{References, acknowledgements, is_pending, last_read_by_all};
 use super::{change, existing, id_reply};
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
 use crate::ops::redis::execution::workspace::Workspace;
@@ -26,6 +27,7 @@ struct Options {
     is_approximate: bool,
     limit: Option<usize>,
     needs_stream: bool,
+    references: Option<References>,
 }
 
 enum Threshold {
@@ -59,6 +61,10 @@ impl Options {
                     options.needs_stream = true;
                     rest
                 }
+                (name, rest) if options.references.is_none() && References::parse(name).is_some() => {
+                    options.references = References::parse(name);
+                    rest
+                }
                 _ => break,
             };
         }
@@ -71,11 +77,38 @@ impl Options {
 
     /// Returns the number of entries removed.
     fn trim(&self, workspace: &mut Workspace, key: &Bytes) -> Result<usize, Response> {
-        let count = workspace.get(key, Value::as_stream)?.map_or(0, |stream| self.excess(stream));
-        if count > 0 {
-            change(workspace, key, StreamChange::Trim(count));
+        let Some(stream) = workspace.get(key, Value::as_stream)? else { return Ok(0) };
+        let mut count = self.excess(stream);
+        if count == 0 {
+            return Ok(0);
+        }
+
+        let changes = match self.references.unwrap_or_default() {
+            References::Keep => vec![StreamChange::Trim(count)],
+            References::Delete => {
+                // The ids that an earlier deletion has left pending are not those of trimmed entries.
+                let mut changes = acknowledgements(stream, stream.first_id(), stream.entries.at(count - 1).0);
+                changes.retain(|change| matches!(change, StreamChange::RemovePending { id, .. } if stream.entries.contains(id)));
+                changes.push(StreamChange::Trim(count));
+                changes
+            }
+            References::Respect => {
+                let ids = self.unreferenced(stream, count);
+                count = ids.len();
+                removals(stream, &ids)
+            }
+        };
+        for removal in changes {
+            change(workspace, key, removal);
         }
         Ok(count)
+    }
+
+    /// The oldest entries that all groups have acknowledged, up to `count` and within the threshold.
+    fn unreferenced(&self, stream: &Stream, count: usize) -> Vec<StreamId> {
+        let last_read = last_read_by_all(stream);
+        let is_kept = |id: &StreamId| *id > last_read || matches!(self.threshold, Some(Threshold::FirstId(first)) if *id >= first);
+        stream.entries.keys().take_while(|id| !is_kept(id)).filter(|id| !is_pending(stream, *id)).take(count).collect()
     }
 
     fn excess(&self, stream: &Stream) -> usize {
@@ -93,8 +126,17 @@ impl Options {
             0 => excess,
             limit => excess.min(limit),
         };
-        if count == entries.len() { count } else { whole_nodes(stream, count) }
+        // Redis removes single entries if it has to look at their references.
+        let looks_at_entries = self.references.unwrap_or_default() != References::Keep;
+        if count == entries.len() || looks_at_entries { count } else { whole_nodes(stream, count) }
     }
+}
+
+/// The changes that remove these entries, which are in ascending order.
+fn removals(stream: &Stream, ids: &[StreamId]) -> Vec<StreamChange> {
+    let oldest = stream.entries.keys().zip(ids).take_while(|(entry, id)| entry == *id).count();
+    let trim = (oldest > 0).then_some(StreamChange::Trim(oldest));
+    trim.into_iter().chain(ids[oldest..].iter().copied().map(StreamChange::Remove)).collect()
 }
 
 /// The number of entries in the nodes that lie within the first `count`. Requires: the stream has more than those.
@@ -121,7 +163,7 @@ fn parse_size(option: &str, arg: &[u8]) -> Result<usize, Response> {
     usize::try_from(parse_integer(arg)?).map_err(|_| Response::invalid(format!("The {option} argument must be >= 0.")))
 }
 
-/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value …`.
+/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value …`.
 pub fn xadd(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut fields = &args[2..];
     let options = Options::take(&mut fields)?;
@@ -145,7 +187,7 @@ pub fn xadd(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     Ok(id_reply(id))
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`.
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`.
 pub fn xtrim(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::take(&mut rest)?;
