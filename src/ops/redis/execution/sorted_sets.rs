@@ -13,12 +13,17 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::unexpected_reply;
 use crate::serial::{self, End, KeyChange};
-use crate::vclock::sorted::{RankQuery, Ranked, Ranking, Score, Scored, Span};
+use crate::vclock::sorted::{Boundary, RankQuery, Ranked, Ranking, Score, Scored, Span};
 use crate::vclock::{MemberQuery, MemberReport};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 pub(crate) const SCORES: Collection<Score> = Collection { parse: scores_of, view: serial::Value::as_scores };
+
+/// Computes a result from the number of some members, and from as many of them as it needs.
+type Scan<'a, T> = &'a dyn Fn(usize, &mut dyn Iterator<Item = Scored>) -> Result<T, Response>;
 
 impl<B: RedisBackend> Database<B> {
     /// Runs a query of the order of a sorted set. A missing key is an empty set.
@@ -38,6 +43,50 @@ impl<B: RedisBackend> Database<B> {
             queried = locked.peek_members(key, MemberQuery::Ranks(Box::new(query.clone()))).await?;
         }
         ranked_in(queried, &query)
+    }
+
+    /// Scans the members in disjoint ranges of scores, one range after another. A missing key is an empty set.
+    pub(crate) async fn scan_scores<T>(
+        &self,
+        key: &Bytes,
+        ranges: &[RangeInclusive<Score>],
+        scan: Scan<'_, T>,
+    ) -> Result<T, Response> {
+        if let Some(mut workspace) = self.workspace() {
+            return workspace.scan_scores(key, ranges, scan);
+        }
+
+        // A sharded set is no larger than a document, so the members can be read at once.
+        let members = Box::pin(self.read_score_ranges(key, ranges)).await?;
+        scan(members.len(), &mut members.into_iter())
+    }
+
+    async fn read_score_ranges(&self, key: &Bytes, ranges: &[RangeInclusive<Score>]) -> Result<Vec<Scored>, Response> {
+        // Each query of a copy or of a linearizable key would read and sort the whole set.
+        if !self.reads_plainly(key) {
+            return Ok(members_in(&SCORES.all(self, key).await?, ranges));
+        }
+
+        // The lock pauses writes, so that a member cannot move from a range that is read later to one that is read earlier.
+        let mut locked = self.lock([key.clone()], LockMode::Shared).await;
+        locked.count_commands(0);
+        locked.set_read_quorum(self.quorums.r);
+        let queries = ranges.iter().map(|range| locked.peek_members(key, MemberQuery::Ranks(Box::new(query_of(range)))));
+        let replies = join_all(queries).await;
+        self.count_lookup(!matches!(replies.first(), Some(Ok(Queried::Whole(None)))));
+
+        let mut members = Vec::new();
+        for (reply, range) in replies.into_iter().zip(ranges) {
+            match reply? {
+                Queried::Whole(found) => return Ok(members_in(&scores_of(found)?, ranges)),
+                queried => members.extend(ranked_in(queried, &query_of(range))?.members),
+            }
+        }
+
+        // Under faults, a write can bypass the lock.
+        let mut names = BTreeSet::new();
+        members.retain(|member| names.insert(member.name.clone()));
+        Ok(members)
     }
 
     /// Removes and returns the lowest members in order, or with `is_reversed` the highest.
@@ -80,6 +129,17 @@ impl Workspace {
         Ok(members)
     }
 
+    fn scan_scores<T>(&mut self, key: &Bytes, ranges: &[RangeInclusive<Score>], scan: Scan<'_, T>) -> Result<T, Response> {
+        let Some(set) = self.get(key, serial::Value::as_sorted_set)? else { return scan(0, &mut std::iter::empty()) };
+        let ranks = Vec::from_iter(ranges.iter().map(|range| {
+            let ranked = RankQuery { limit: 0, ..query_of(range) }.evaluate(&set.ranking, |_| None);
+            ranked.rank as usize..(ranked.rank + ranked.count) as usize
+        }));
+
+        let total = ranks.iter().map(ExactSizeIterator::len).sum();
+        scan(total, &mut ranks.into_iter().filter(|ranks| !ranks.is_empty()).flat_map(|ranks| set.ranking.range(ranks)))
+    }
+
     fn read_ranks(&mut self, key: &Bytes, query: &RankQuery) -> Result<Ranked, Response> {
         let set = self.get(key, serial::Value::as_sorted_set)?;
         Ok(set.map(|set| query.evaluate(&set.ranking, |name| set.scores.get(name))).unwrap_or_default())
@@ -88,6 +148,22 @@ impl Workspace {
 
 fn first_members(count: usize, is_reversed: bool) -> RankQuery {
     RankQuery { is_reversed, limit: count.try_into().unwrap_or(u32::MAX), ..RankQuery::of(Span::ALL) }
+}
+
+fn query_of(range: &RangeInclusive<Score>) -> RankQuery {
+    RankQuery::of(Span::Between(Boundary::BeforeScore(*range.start()), Boundary::AfterScore(*range.end())))
+}
+
+/// The members in each range of scores, in order.
+fn members_in(scores: &Entries<Score>, ranges: &[RangeInclusive<Score>]) -> Vec<Scored> {
+    let mut members = Vec::new();
+    for range in ranges {
+        let start = members.len();
+        let inside = scores.iter().filter(|(_, score)| range.contains(score));
+        members.extend(inside.map(|(name, score)| Scored { score: *score, name: name.clone() }));
+        members[start..].sort();
+    }
+    members
 }
 
 fn scores_of(found: Option<Found>) -> Result<Entries<Score>, Response> {
