@@ -4,6 +4,7 @@ use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
 use crate::message::journal_key::JournalKey;
+use crate::message::library_key::is_library_key;
 use crate::message::reserved_channels::is_notification_channel;
 use crate::message::{DatabaseId, KeyStep, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
@@ -104,6 +105,10 @@ impl Grant {
             if self.prefixes.is_empty() {
                 return true;
             }
+            // A function runs with the rights of any caller, so no prefix covers its library.
+            if is_library_key(key) {
+                return false;
+            }
             // A journal has the changes of all keys of its database.
             let whole = JournalKey::database(key).map(DatabaseId::whole);
             self.prefixes.iter().any(|prefix| prefix_covers(prefix, whole.as_deref().unwrap_or(key)))
@@ -114,7 +119,8 @@ impl Grant {
 
         match action {
             Action::Status => true,
-            Action::Read(key) | Action::Scan(key) => covers(key),
+            Action::Read(key) => covers(key) || is_library_key(key),
+            Action::Scan(prefix) => covers(prefix),
             Action::Locate(start) => covers(start) || self.prefixes.iter().any(|prefix| prefix_covers(start, prefix)),
             Action::Write(key) => {
                 self.rights >= Rights::Write && covers(key) && governed_by(key).is_none_or(|other| covers(&other))
@@ -219,6 +225,9 @@ impl fmt::Display for Action<'_> {
                 write!(f, "read any key in database {}", DatabaseId::of(prefix))
             }
             Action::Locate(prefix) => write!(f, "read any key that starts with {}", Quoted(prefix)),
+            Action::Write(key) if is_library_key(key) => {
+                f.write_str("change function libraries, which needs write rights on all keys")
+            }
             Action::Write(key) => match governed_by(key) {
                 Some(other) => {
                     write!(f, "write {}, which belongs to S3 and also needs write rights on {}", Quoted(key), Quoted(&other))
@@ -263,6 +272,21 @@ mod tests {
         assert_eq!(text(vec![database(0).whole()]), "write rights on database 0");
         assert_eq!(text(vec![database(1).whole(), database(2).whole()]), "write rights on databases 1, 2");
         assert_eq!(text(vec![database(1).key(b"a:")]), r#"write rights on keys that start with "a:" in database 1"#);
+    }
+
+    #[cfg(feature = "server")]
+    #[test]
+    fn any_grant_reads_libraries_and_only_one_for_all_keys_writes_them() {
+        use crate::message::library_key::LibraryKey;
+
+        for key in [LibraryKey::Version, LibraryKey::Sources].map(LibraryKey::to_bytes) {
+            for prefixes in [vec![key.clone()], vec![key.slice(..1)], DatabaseId::all().map(DatabaseId::whole).collect()] {
+                let grant = Grant { rights: Rights::Write, prefixes };
+                assert!(grant.allows(Action::Read(&key)) && !grant.allows(Action::Write(&key)), "{grant}");
+            }
+            assert!(!Grant::of(Rights::Read).allows(Action::Write(&key)));
+            assert!(Grant::of(Rights::Write).allows(Action::Write(&key)));
+        }
     }
 
     #[test]

@@ -20,6 +20,7 @@ pub(crate) mod heartbeat;
 mod journal_append;
 pub(crate) mod journal_key;
 pub(crate) mod key_group;
+pub(crate) mod library_key;
 pub(crate) mod lock;
 mod manifest;
 pub(crate) mod operation;

@@ -11,6 +11,8 @@ mod attempts;
 mod backend;
 #[cfg(feature = "server")]
 pub(crate) mod journal;
+#[cfg(feature = "server")]
+pub(crate) mod libraries;
 pub(crate) mod patch;
 mod read;
 #[cfg(feature = "server")]

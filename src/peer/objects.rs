@@ -9,9 +9,10 @@ use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::journal_key::{JournalKey, PROTOCOL_SERIAL};
 use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
+use crate::message::library_key::{self, PROTOCOL_LIBRARIES, is_library_key};
 use crate::message::{
     Body, FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError,
-    StepWrite, Why, check_no_manifest, check_unreserved,
+    StepWrite, Why, check_no_manifest, check_unreserved, is_reserved_name,
 };
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{KeyWalk, Store};
@@ -144,12 +145,17 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
 fn check_request(request: &PlainRequest) -> Result<(), RequestError> {
     match request {
         PlainRequest::Write(write) => check_unreserved(&write.key, write.body()),
-        PlainRequest::Read(read) if JournalKey::database(&read.key).is_some() => Ok(()),
-        PlainRequest::Read(PlainRead { key, .. }) | PlainRequest::Why(Why { key, .. }) => check_unreserved(key, None),
+        PlainRequest::Read(PlainRead { key, .. }) if is_reserved_name(key) => check_reserved_read(key),
+        PlainRequest::Read(_) => Ok(()),
+        PlainRequest::Why(Why { key, .. }) => check_unreserved(key, None),
         PlainRequest::Scan { .. } | PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => {
             Ok(())
         }
     }
+}
+
+fn check_reserved_read(key: &[u8]) -> Result<(), RequestError> {
+    if JournalKey::database(key).is_some() || is_library_key(key) { Ok(()) } else { check_unreserved(key, None) }
 }
 
 fn check_step(cluster: &Cluster, step: &KeyStep) -> Result<(), RequestError> {
@@ -161,10 +167,17 @@ fn check_step(cluster: &Cluster, step: &KeyStep) -> Result<(), RequestError> {
         _ => {}
     }
 
-    // The frontend of the serial databases, a backup and a restore reach journals as clients, with rights on the whole database.
-    let is_upgraded = || cluster.topology().is_none_or(|topology| topology.config().protocol >= PROTOCOL_SERIAL);
-    let is_journal = JournalKey::database(&step.key).is_some() && is_upgraded();
-    check_unreserved(if is_journal { &[] } else { &step.key }, step.body())
+    let is_open = is_reserved_name(&step.key) && is_open_to_clients(cluster, &step.key)?;
+    check_unreserved(if is_open { &[] } else { &step.key }, step.body())
+}
+
+/// The frontend of the serial databases, a backup and a restore reach journals and libraries as clients, with the rights of a token.
+fn is_open_to_clients(cluster: &Cluster, key: &[u8]) -> Result<bool, RequestError> {
+    let requires = |protocol| cluster.topology().is_none_or(|topology| topology.config().protocol >= protocol);
+    if is_library_key(key) {
+        return if requires(PROTOCOL_LIBRARIES) { Ok(true) } else { Err(library_key::needs_upgrade()) };
+    }
+    Ok(JournalKey::database(key).is_some() && requires(PROTOCOL_SERIAL))
 }
 
 /// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.

@@ -1,5 +1,6 @@
 //! Encodes a value in the plainest form that Redis reads.
 
+use super::opcode;
 use super::packed::END;
 use super::stream::UNKNOWN_COUNT;
 use super::value::code;
@@ -65,6 +66,16 @@ pub(super) fn encode(value: &Value) -> Result<Vec<u8>, AmbiguousLength> {
         }
     }
     Ok(output.0)
+}
+
+/// The libraries as they are in a snapshot.
+pub(super) fn encode_libraries(sources: &[Bytes]) -> Vec<u8> {
+    let mut output = Output(Vec::new());
+    for source in sources {
+        output.0.put_u8(opcode::FUNCTIONS);
+        output.string(source);
+    }
+    output.0
 }
 
 fn check_lengths(stream: &Stream) -> Result<(), AmbiguousLength> {

@@ -1,12 +1,15 @@
-//! The payload of DUMP and RESTORE.
+//! The payloads of DUMP and FUNCTION DUMP.
 //!
 //! ```text
 //! type, value | a property, from KeyDB only | version of the format, in 2 bytes | CRC-64 of all before
+//! { FUNCTIONS, source of a library }        | version of the format, in 2 bytes | CRC-64 of all before
 //! ```
 
 use super::input::Input;
 use super::{Contents, Dialect, Error, Unsupported, opcode, output, value};
+use crate::ops::libraries::LIBRARIES_BYTES_MAX;
 use crate::serial::Value;
+use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
 
 /// A server refuses a later version than its own, so each payload has the earliest that is possible.
@@ -15,24 +18,53 @@ const VERSION_OF_REDIS_7: u16 = 10;
 const VERSION_OF_VALKEY_9: u16 = 80;
 
 pub(crate) fn encode(value: &Value) -> Result<Vec<u8>, output::AmbiguousLength> {
-    let mut payload = output::encode(value)?;
     let version = if let Value::Stream(_) = value { VERSION_OF_REDIS_7 } else { VERSION_OF_REDIS_5 };
-    payload.extend(version.to_le_bytes());
-    payload.extend(checksum(CrcAlgorithm::Crc64Redis, &payload).to_le_bytes());
-    Ok(payload)
+    Ok(seal(output::encode(value)?, version))
 }
 
-/// A value that would take more than `value_bytes_max` of memory is too large.
-pub(crate) fn decode(payload: &[u8], value_bytes_max: u64) -> Result<Contents, Unsupported> {
+pub(crate) fn encode_libraries(sources: &[Bytes]) -> Vec<u8> {
+    seal(output::encode_libraries(sources), VERSION_OF_REDIS_7)
+}
+
+fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+    payload.extend(version.to_le_bytes());
+    payload.extend(checksum(CrcAlgorithm::Crc64Redis, &payload).to_le_bytes());
+    payload
+}
+
+/// Verifies the checksum, and returns the body and the version.
+fn unseal(payload: &[u8]) -> Result<(&[u8], u16), Unsupported> {
     let (covered, stated) = payload.split_last_chunk().ok_or(Unsupported::Checksum)?;
     if checksum(CrcAlgorithm::Crc64Redis, covered) != u64::from_le_bytes(*stated) {
         return Err(Unsupported::Checksum);
     }
-    let ([code, encoded @ ..], version) = covered.split_last_chunk().ok_or(Unsupported::Checksum)? else {
-        return Err(Unsupported::Damaged);
-    };
+    let (body, version) = covered.split_last_chunk().ok_or(Unsupported::Checksum)?;
+    Ok((body, u16::from_le_bytes(*version)))
+}
 
-    let dialect = if u16::from_le_bytes(*version) >= VERSION_OF_VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
+/// The source of each library. Sources that could not be stored together are too large.
+pub(crate) fn decode_libraries(payload: &[u8]) -> Result<Vec<Bytes>, Unsupported> {
+    // The budget also counts compressed bytes, and the memory of each string.
+    let mut input = Input::new(unseal(payload)?.0, 2 * LIBRARIES_BYTES_MAX as u64);
+    let mut sources = Vec::new();
+
+    while let Ok(code) = input.byte() {
+        if code != opcode::FUNCTIONS {
+            return Err(Unsupported::Type(code));
+        }
+        sources.push(input.string().map_err(|_| Unsupported::Damaged)?);
+        if input.is_over_budget() {
+            return Err(Unsupported::TooLarge);
+        }
+    }
+    Ok(sources)
+}
+
+/// A value that would take more than `value_bytes_max` of memory is too large.
+pub(crate) fn decode(payload: &[u8], value_bytes_max: u64) -> Result<Contents, Unsupported> {
+    let ([code, encoded @ ..], version) = unseal(payload)? else { return Err(Unsupported::Damaged) };
+
+    let dialect = if version >= VERSION_OF_VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
     let mut input = Input::new(encoded, value_bytes_max);
     let contents = value::read(&mut input, *code, dialect).map_err(|_| Unsupported::Damaged)?.ok_or(Unsupported::Type(*code))??;
 
@@ -52,9 +84,13 @@ fn skip_property(input: &mut Input<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// For the fuzzer: decodes a payload that lacks its checksum, and returns whether its value survives DUMP and RESTORE.
+/// For the fuzzer: decodes a payload that lacks its checksum, and returns whether its value or its libraries survive a dump.
 pub fn survives_dump(unsigned_payload: &[u8], value_bytes_max: u64) -> Option<bool> {
     let payload = [unsigned_payload, &checksum(CrcAlgorithm::Crc64Redis, unsigned_payload).to_le_bytes()].concat();
+    if let Ok(sources) = decode_libraries(&payload) {
+        return Some(decode_libraries(&encode_libraries(&sources)) == Ok(sources));
+    }
+
     let item = decode(&payload, value_bytes_max).ok()?.into_item(None).ok()?;
     Some(decode(&encode(&item.value).ok()?, u64::MAX).and_then(|contents| contents.into_item(None)) == Ok(item))
 }
