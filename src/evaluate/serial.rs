@@ -167,8 +167,16 @@ impl<'a> Key<'a> {
         Ok(typed(self.item, Value::as_hash)?.and_then(|hash| hash.get(name)))
     }
 
+    /// Keeps the field's expiry.
     fn set_field(&mut self, name: &Bytes, value: Bytes, outcome: Outcome) -> Outcome {
-        self.write(KeyChange::SetFields(vec![(name.clone(), value)]), outcome)
+        self.changes.push(KeyChange::SetFields(vec![(name.clone(), value)]));
+        if let Some(hash) = self.item.and_then(|item| item.value.as_hash())
+            && hash.earliest_expiry_ms().is_some()
+            && let Some((_, expiry_ms @ Some(_))) = hash.get_expiring(name)
+        {
+            self.changes.push(KeyChange::ExpireFields(vec![(name.clone(), expiry_ms)]));
+        }
+        outcome
     }
 
     fn add_float_to_field(&mut self, Field { name, value }: &Field) -> OperationResult {

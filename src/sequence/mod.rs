@@ -68,12 +68,16 @@ impl<T> Sequence<T> {
         self.tree.summary().earliest_expiry_ms <= time_ms
     }
 
+    pub fn earliest_expiry_ms(&self) -> Option<u64> {
+        Some(self.tree.summary().earliest_expiry_ms).filter(|expiry_ms| *expiry_ms < u64::MAX)
+    }
+
     /// The records of the first items that have an expiry up to this time.
     pub fn expired(&self, time_ms: u64, count_max: usize) -> Vec<Reader<'_>> {
         self.tree.expired(time_ms, count_max)
     }
 
-    /// A clone that is only to be read. Requires: each record of a `T` begins with the encoding of a `U`.
+    /// A clone with another type of items. Requires: each record of a `T` begins with the encoding of a `U`.
     pub fn view_as<U>(&self) -> Sequence<U> {
         Sequence::of(self.tree.clone())
     }
@@ -180,7 +184,11 @@ impl<T: Packed> Sequence<T> {
 
     /// Requires: the new item has the old one's place in the order, if there is one.
     pub fn overwrite(&mut self, place: Place, item: &T) {
-        let mut writer = Writer::of(item);
+        self.overwrite_packed(place, Writer::of(item));
+    }
+
+    /// Like [`Sequence::overwrite`]. Requires: the writer has one record, which can be read as a `T`.
+    pub fn overwrite_packed(&mut self, place: Place, mut writer: Writer) {
         self.tree.edit(place.leaf_start, Growth::Inside, T::sort_prefix, &mut |leaf| leaf.overwrite(place.boundary, &mut writer));
     }
 

@@ -114,7 +114,7 @@ impl Writer {
         Writer { bytes: Vec::with_capacity(INLINE_BYTES_MAX), externals: Vec::new(), len: 0 }
     }
 
-    pub(super) fn of(item: &impl Packed) -> Writer {
+    pub fn of(item: &impl Packed) -> Writer {
         let mut writer = Writer::new();
         writer.push(item);
         writer

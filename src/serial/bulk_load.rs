@@ -46,7 +46,7 @@ impl BulkLoad<'_> {
                 item.expiry_ms = *expiry_ms;
                 return Ok(());
             }
-            if change.may_create() {
+            if change.may_create() || matches!(change, KeyChange::ExpireFields(_)) {
                 return item.value.apply(change, detached);
             }
         }

@@ -44,6 +44,7 @@ pub(crate) enum KeyChange {
         offset: usize,
         bytes: Bytes,
     },
+    /// Also removes the expiries of those fields.
     SetFields(Vec<(Bytes, Bytes)>),
     AddMembers(Vec<Bytes>),
     SetScores(Vec<Scored>),
@@ -66,6 +67,14 @@ pub(crate) enum KeyChange {
         hold: Option<HoldId>,
     },
     Stream(StreamChange),
+    /// Sets the Unix times in milliseconds at which existing fields of a hash are to be removed.
+    ExpireFields(Vec<(Bytes, Option<u64>)>),
+    /// Removes the first `count` of the fields that expire by this time, or all if there are fewer. It names none of them, since a
+    /// read must be able to record the expiry of millions.
+    RemoveExpiredFields {
+        time_ms: u64,
+        count: usize,
+    },
 }
 
 /// An effect was computed for another state than the one that it is applied to.
@@ -118,6 +127,7 @@ impl Effect {
         let outline = match change {
             KeyChange::Put(_) | KeyChange::Patch { .. } => KeyChange::Put(Bytes::new()),
             KeyChange::SetFields(_) => KeyChange::SetFields(Vec::new()),
+            KeyChange::ExpireFields(_) => KeyChange::ExpireFields(Vec::new()),
             KeyChange::AddMembers(_) => KeyChange::AddMembers(Vec::new()),
             KeyChange::SetScores(_) => KeyChange::SetScores(Vec::new()),
             KeyChange::Insert { .. } => KeyChange::Insert { index: 0, elements: Vec::new() },
@@ -125,6 +135,22 @@ impl Effect {
             other => other,
         };
         Effect::Key(key, outline)
+    }
+
+    /// True if the releases that read only format 1 of the journal do not know the effect.
+    pub fn needs_format_2(&self) -> bool {
+        matches!(self, Effect::Key(_, KeyChange::ExpireFields(_) | KeyChange::RemoveExpiredFields { .. }))
+    }
+
+    /// False if the effect can enlarge a dataset only by expiries. Those of a small hash count as data, since they are inside the
+    /// record of its key.
+    pub fn may_add_data(&self) -> bool {
+        use KeyChange::{Delete, Expire, ExpireFields, RemoveExpiredFields, RemoveMembers};
+        match self {
+            Effect::Key(_, Delete | Expire(_) | ExpireFields(_) | RemoveExpiredFields { .. } | RemoveMembers(_)) => false,
+            Effect::Key(..) | Effect::Hold(..) => true,
+            Effect::Flush | Effect::Release(_) | Effect::SetNotifications(_) | Effect::Notify { .. } => false,
+        }
     }
 
     /// True if it adds to a list or stream, as a producer does.
@@ -149,7 +175,8 @@ impl KeyChange {
     fn bytes(&self) -> usize {
         match self {
             KeyChange::Delete | KeyChange::Expire(_) | KeyChange::Remove { .. } => 0,
-            KeyChange::Pop { .. } => 2 * OVERHEAD_BYTES,
+            KeyChange::Pop { .. } | KeyChange::RemoveExpiredFields { .. } => 2 * OVERHEAD_BYTES,
+            KeyChange::ExpireFields(fields) => total_bytes(fields.iter().map(|(name, _)| name)),
             KeyChange::Rename(bytes) | KeyChange::Put(bytes) | KeyChange::Patch { bytes, .. } => bytes.len(),
             KeyChange::SetFields(fields) => total_bytes(fields.iter().flat_map(|(name, value)| [name, value])),
             KeyChange::AddMembers(all) | KeyChange::RemoveMembers(all) | KeyChange::Insert { elements: all, .. } => {

@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use twox_hash::XxHash3_64;
 
-/// The first byte of every encoded value.
-pub(super) const VERSION: u8 = 1;
+/// The first byte of an encoded value is the oldest format that can express it, so that earlier releases read all they can.
+const FORMAT_1: u8 = 1;
+/// Adds the expiries of fields.
+const FORMAT_2: u8 = 2;
 /// An entry costs a key and a read, however short it is.
 const ENTRY_WEIGHT_MIN: u64 = 1 << 10;
 
@@ -22,7 +24,7 @@ pub(super) const LAST: u8 = 2;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FormatError {
-    #[error("it has format {0}, and this release reads format {VERSION}")]
+    #[error("it has format {0}, and this release reads formats {FORMAT_1} and {FORMAT_2}")]
     Version(u8),
     #[error("a record is incomplete")]
     Incomplete,
@@ -104,6 +106,11 @@ impl Catalog {
 impl Record {
     /// A fragment that begins a record, and has none of its data.
     pub const EMPTY_START: Bytes = Bytes::from_static(&[FIRST]);
+
+    /// The first byte of the record's encoding.
+    pub(super) fn format(&self) -> u8 {
+        if self.effects.iter().any(Effect::needs_format_2) { FORMAT_2 } else { FORMAT_1 }
+    }
 }
 
 /// True if this is the first fragment of its record.
@@ -117,7 +124,7 @@ pub(crate) fn ends_record(fragment: &[u8]) -> bool {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    msgpack::encode_after(vec![VERSION], value).into()
+    msgpack::encode_after(vec![FORMAT_1], value).into()
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatError> {
@@ -132,7 +139,7 @@ pub(super) fn take_value<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, Fo
 
 pub(super) fn body_of(encoded: &[u8]) -> Result<&[u8], FormatError> {
     match encoded {
-        [VERSION, body @ ..] => Ok(body),
+        [FORMAT_1 | FORMAT_2, body @ ..] => Ok(body),
         [other, ..] => Err(FormatError::Version(*other)),
         [] => Err(FormatError::Incomplete),
     }

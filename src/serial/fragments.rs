@@ -3,7 +3,7 @@
 //! A value may have megabytes, and is already in memory for its request and its dataset. So it is copied one fragment at a time.
 
 use super::effect::Effect;
-use super::format::{FIRST, LAST, Record, VERSION};
+use super::format::{FIRST, LAST, Record};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -38,7 +38,7 @@ impl Record {
         }
 
         let mut buffer = Vec::with_capacity(bytes_max.min(estimate + estimate / 8 + 64));
-        buffer.push(VERSION);
+        buffer.push(self.format());
         let mut encoder = Encoder { pieces: VecDeque::new(), buffer, long_strings, piece_bytes: bytes_max };
         rmp_serde::encode::write(&mut encoder, self).expect("serializing to memory cannot fail");
         encoder.end_piece();

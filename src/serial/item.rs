@@ -6,6 +6,10 @@ use super::value::{Kind, Value};
 use crate::sequence::{Packed, Reader, Sequence, Writer, detached};
 use bytes::Bytes;
 
+/// Added to the kind in the record of a hash whose fields have expiries. The record's expiry is then the earliest of all, so that
+/// the sweep finds the hash, and that of the key itself follows the kind.
+const HAS_EXPIRING_FIELDS: u64 = 8;
+
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Item {
     pub value: Value,
@@ -17,6 +21,7 @@ pub(crate) struct Item {
 #[derive(Clone, Copy)]
 pub(crate) struct ItemHeader {
     pub kind: Kind,
+    pub has_expiring_fields: bool,
     /// Unix milliseconds.
     pub expiry_ms: Option<u64>,
 }
@@ -38,15 +43,44 @@ impl Item {
     }
 
     pub fn header(&self) -> ItemHeader {
-        ItemHeader { kind: self.value.kind(), expiry_ms: self.expiry_ms }
+        ItemHeader { kind: self.value.kind(), has_expiring_fields: self.field_expiry_ms().is_some(), expiry_ms: self.expiry_ms }
     }
 
+    /// The earliest expiry of a field.
+    #[inline]
+    fn field_expiry_ms(&self) -> Option<u64> {
+        self.value.as_hash()?.earliest_expiry_ms()
+    }
+
+    /// True if the key has expired, or all of its fields have.
+    #[inline]
     pub fn has_expired(&self, wall_ms: u64) -> bool {
-        self.header().has_expired(wall_ms)
+        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
+            || self.value.as_hash().is_some_and(|fields| fields.have_all_expired(wall_ms))
+    }
+
+    /// True if the key has expired, or any of its fields has.
+    #[inline]
+    pub fn has_expired_data(&self, wall_ms: u64) -> bool {
+        Packed::expiry_ms(self).is_some_and(|expiry_ms| expiry_ms <= wall_ms)
+    }
+
+    /// The item without the fields that have expired by this time; `None` if nothing is left of it.
+    pub fn at(&self, wall_ms: u64) -> Option<Item> {
+        if self.has_expired(wall_ms) {
+            return None;
+        }
+
+        let mut item = self.clone();
+        if let Value::Hash(fields) = &mut item.value {
+            fields.remove_expired(wall_ms, usize::MAX);
+        }
+        Some(item)
     }
 }
 
 impl ItemHeader {
+    /// True if the key's own expiry has passed. A hash also ends with the last of its fields.
     pub fn has_expired(self, wall_ms: u64) -> bool {
         self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
     }
@@ -54,11 +88,19 @@ impl ItemHeader {
 
 impl Packed for ItemHeader {
     fn pack(&self, writer: &mut Writer) {
-        writer.number(self.kind as u64);
+        if self.has_expiring_fields {
+            writer.number(self.kind as u64 + HAS_EXPIRING_FIELDS);
+            self.expiry_ms.pack(writer);
+        } else {
+            writer.number(self.kind as u64);
+        }
     }
 
     fn unpack(reader: &mut Reader<'_>) -> ItemHeader {
-        ItemHeader { kind: Kind::ALL[reader.number() as usize], expiry_ms: reader.expiry_ms() }
+        match Kind::ALL.get(reader.number() as usize) {
+            Some(&kind) => ItemHeader { kind, has_expiring_fields: false, expiry_ms: reader.expiry_ms() },
+            None => ItemHeader { kind: Kind::Hash, has_expiring_fields: true, expiry_ms: reader.read() },
+        }
     }
 }
 
@@ -76,7 +118,7 @@ impl Packed for Item {
     }
 
     fn unpack(reader: &mut Reader<'_>) -> Item {
-        let ItemHeader { kind, expiry_ms } = reader.read();
+        let ItemHeader { kind, expiry_ms, .. } = reader.read();
         let value = match kind {
             Kind::String => Value::String(reader.read()),
             Kind::Hash => Value::Hash(reader.read()),
@@ -88,8 +130,10 @@ impl Packed for Item {
         Item { value, expiry_ms }
     }
 
+    #[inline]
     fn expiry_ms(&self) -> Option<u64> {
-        self.expiry_ms
+        let Some(field_ms) = self.field_expiry_ms() else { return self.expiry_ms };
+        Some(self.expiry_ms.map_or(field_ms, |key_ms| key_ms.min(field_ms)))
     }
 }
 

@@ -10,7 +10,7 @@ use std::ops::Range;
 /// The keys of a database, or the members of a hash, set or sorted set.
 ///
 /// No read depends on the order within a single leaf, so the ranking of a small sorted set can stand in for its members.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Members<V: MemberValue>(pub(super) Sequence<Member<V>>);
 
 #[derive(PartialEq, Debug)]
@@ -43,7 +43,7 @@ impl<V: MemberValue> Members<V> {
         self.0.len()
     }
 
-    fn find(&self, name: &[u8]) -> Option<(Place, Reader<'_>)> {
+    pub(super) fn find(&self, name: &[u8]) -> Option<(Place, Reader<'_>)> {
         let position = member_position(name);
         self.0.find(Some(position), &|record| compare(record, position, name).is_le(), |mut record| {
             // Names tend to differ at their ends.
@@ -66,6 +66,11 @@ impl<V: MemberValue> Members<V> {
 
     pub fn iter(&self) -> Iter<'_, (Bytes, V)> {
         self.range(0..self.len())
+    }
+
+    /// The expiry of each member's record.
+    pub(super) fn expiries(&self) -> impl Iterator<Item = Option<u64>> {
+        self.0.records(0..self.len()).map(|record| record.expiry_ms())
     }
 
     /// The members of a page, and its last position. Members with the same position share a page.
@@ -214,6 +219,13 @@ impl<V: MemberValue> Packed for Members<V> {
 
     fn unpack(reader: &mut Reader<'_>) -> Members<V> {
         Members(reader.read())
+    }
+}
+
+/// The expiry of a hash's field is not part of its value, and so is compared separately.
+impl<V: MemberValue + PartialEq> PartialEq for Members<V> {
+    fn eq(&self, other: &Members<V>) -> bool {
+        self.0 == other.0 && self.expiries().eq(other.expiries())
     }
 }
 

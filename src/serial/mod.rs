@@ -7,6 +7,7 @@
 mod bulk_load;
 mod dataset;
 mod effect;
+mod field_expiry;
 mod format;
 mod fragments;
 mod hold;

@@ -1,8 +1,10 @@
 //! A snapshot is the sequence of effects that builds a dataset.
 
+use super::field_expiry::Expiring;
 use super::members::Member;
 use super::stream::{Fields, StreamChange, StreamId};
 use super::{Dataset, Effect, FormatError, Fragments, Hold, HoldId, Item, KeyChange, List, Notifications, Record, Replay, Value};
+use crate::broken::mutant;
 use crate::sequence::Sequence;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
@@ -29,7 +31,11 @@ pub(crate) struct Changes {
 /// The part of a value for which there have been no changes yet.
 enum Contents {
     String(Option<Bytes>),
-    Hash(Sequence<Member<Bytes>>),
+    Hash {
+        /// Those of the fields in the last change.
+        expiries: Vec<(Bytes, Option<u64>)>,
+        fields: Sequence<Member<Expiring>>,
+    },
     Set(Sequence<Member<()>>),
     SortedSet(Sequence<Scored>),
     List {
@@ -136,7 +142,7 @@ impl Changes {
     fn of(Item { value, expiry_ms }: Item) -> Changes {
         let contents = match value {
             Value::String(bytes) => Contents::String(Some(bytes)),
-            Value::Hash(fields) => Contents::Hash(fields.0),
+            Value::Hash(fields) => Contents::Hash { expiries: Vec::new(), fields: fields.into_expiring() },
             Value::Set(members) => Contents::Set(members.0),
             Value::SortedSet(set) => Contents::SortedSet(set.ranking.into_members()),
             Value::List(elements) => Contents::List { next_index: 0, elements },
@@ -161,8 +167,13 @@ impl Contents {
     fn take_change(&mut self) -> Option<KeyChange> {
         Some(match self {
             Contents::String(bytes) => KeyChange::Put(bytes.take()?),
-            Contents::Hash(fields) => {
-                KeyChange::SetFields(fields.take_run()?.into_iter().map(|field| (field.name, field.value)).collect())
+            Contents::Hash { expiries, .. } if !expiries.is_empty() => KeyChange::ExpireFields(std::mem::take(expiries)),
+            Contents::Hash { expiries, fields } => {
+                let run = fields.take_run()?;
+                let expiring = run.iter().filter(|field| field.value.expiry_ms.is_some());
+                expiries.extend(expiring.map(|field| (field.name.clone(), field.value.expiry_ms)));
+                mutant!(SnapshotDropsFieldTtls, expiries.clear());
+                KeyChange::SetFields(run.into_iter().map(|field| (field.name, field.value.value)).collect())
             }
             Contents::Set(members) => KeyChange::AddMembers(members.take_run()?.into_iter().map(|member| member.name).collect()),
             Contents::SortedSet(members) => KeyChange::SetScores(members.take_run()?),
@@ -188,7 +199,7 @@ impl Contents {
         match self {
             // The next part begins to encode it in any case.
             Contents::String(_) => 0,
-            Contents::Hash(fields) => fields.unshared_bytes(),
+            Contents::Hash { fields, .. } => fields.unshared_bytes(),
             Contents::Set(members) => members.unshared_bytes(),
             Contents::SortedSet(members) => members.unshared_bytes(),
             Contents::List { elements, .. } => elements.unshared_bytes(),

@@ -136,6 +136,12 @@ impl Value {
             (Value::Hash(hash), KeyChange::SetFields(fields)) => {
                 hash.insert_all(&mut fields.iter().map(|(name, value)| (stored(name), stored(value))));
             }
+            (Value::Hash(hash), KeyChange::ExpireFields(fields)) => {
+                for (name, expiry_ms) in fields {
+                    hash.set_expiry(name, *expiry_ms)?;
+                }
+            }
+            (Value::Hash(hash), KeyChange::RemoveExpiredFields { time_ms, count }) => hash.remove_expired(*time_ms, *count),
             (Value::Set(set), KeyChange::AddMembers(names)) => set.insert_all(&mut names.iter().map(|name| (stored(name), ()))),
             (Value::SortedSet(set), KeyChange::SetScores(members)) => {
                 set.insert_all(members.iter().map(|member| Scored { name: stored(&member.name), ..*member }).collect());

@@ -127,7 +127,7 @@ fn a_journal_of_format_1_is_read() {
     assert_stored("catalog", Catalog { snapshot: snapshot.clone(), upload: Some(7), written_parts: None });
     assert_stored("next-catalog", Catalog { snapshot, upload: Some(7), written_parts: Some(6) });
     assert_stored("floor", Floor { entry: 1, part: 2 });
-    assert!(matches!(decode::<Head>(&[2]), Err(FormatError::Version(2))));
+    assert!(matches!(decode::<Head>(&[3]), Err(FormatError::Version(3))));
 
     assert_eq!(replay.push(&fixture("next-entry")).unwrap(), pops());
     let held = replay.dataset.holds().get(&HoldId { position: 1, number: 4 }).map(|hold| hold.popped);

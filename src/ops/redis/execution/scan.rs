@@ -96,7 +96,7 @@ impl<B: RedisBackend> Database<B> {
     /// The number of keys. The sharded port counts up to `RESP_COUNTED_KEYS_MAX`, and beyond that adds up the partitions' sizes.
     pub(crate) async fn count_keys(&self) -> Result<usize, Response> {
         if let Some(mut workspace) = self.workspace() {
-            workspace.sweep();
+            workspace.sweep_with(usize::MAX);
             let all = workspace.dataset().headers(0..workspace.dataset().keys().len());
             let may_read = |name: &[u8]| self.backend.may(Action::Read(&self.selected.key(name)));
             return Ok(if may_read(b"") { all.len() } else { all.filter(|(name, _)| may_read(name)).count() });

@@ -11,12 +11,14 @@ use crate::message::operation::{Operation, OperationError};
 use crate::ops::redis::monitor::ScriptCalls;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::sequence::Size;
-use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, ItemHeader, KeyChange, Popped, Record, Value};
+use crate::serial::{Class, Dataset, Effect, End, Hold, HoldId, Item, ItemHeader, KeyChange, Members, Popped, Record, Value};
 use crate::vclock::{CheckedTime, PageRequest};
 use bytes::Bytes;
 
 /// The expired keys that one batch deletes without being asked for them.
 const SWEPT_KEYS_MAX: usize = 1_000;
+/// The expired fields that one batch removes without being asked for them.
+const SWEPT_FIELDS_MAX: usize = 4_000;
 /// The reads that one batch notes for eviction. A script may make millions.
 const HITS_MAX: usize = 4_096;
 /// The copy of a smaller hold costs less than the clone of the dataset that would avoid it.
@@ -145,14 +147,31 @@ impl Workspace {
         (Record { time_ms: self.time_ms(), effects: std::mem::take(&mut self.effects) }, self.dataset.clone())
     }
 
-    /// Deletes the key first if it has expired. Even a read then commits, or a peer with a slower clock would show the key again.
+    /// First deletes the key, or those of its fields, that have expired. Even a read then commits, or a peer with a slower clock
+    /// would show them again.
     pub(crate) fn item(&mut self, key: &Bytes) -> Option<&Item> {
         let time_ms = self.time_ms();
-        if self.look_up(key_name(key))?.has_expired(time_ms) {
-            self.expire(key.slice_ref(key_name(key)));
-            mutant!(ExpiryUnlogged, self.effects.pop());
+        if self.look_up(key_name(key))?.has_expired_data(time_ms) {
+            self.expire_on_access(key.slice_ref(key_name(key)));
         }
         self.look_up(key_name(key))
+    }
+
+    #[cold]
+    fn expire_on_access(&mut self, name: Bytes) {
+        if self.has_key_expired(&name) {
+            self.expire(name);
+            mutant!(ExpiryUnlogged, self.effects.pop());
+        } else {
+            self.expire_fields(&name, usize::MAX);
+            mutant!(FieldExpiryUnlogged, self.effects.pop());
+        }
+    }
+
+    /// True if the key's own expiry has passed.
+    fn has_key_expired(&mut self, name: &[u8]) -> bool {
+        let time_ms = self.time_ms();
+        self.look_up(name).is_some_and(|item| item.header().has_expired(time_ms))
     }
 
     fn look_up(&mut self, name: &[u8]) -> Option<&Item> {
@@ -175,7 +194,7 @@ impl Workspace {
         }
 
         let time_ms = self.time_ms();
-        let Some(header) = self.look_up(key_name(key)).map(Item::header).filter(|header| !header.has_expired(time_ms)) else {
+        let Some(header) = self.look_up(key_name(key)).filter(|item| !item.has_expired(time_ms)).map(Item::header) else {
             self.outputs.lookups.misses += 1;
             return;
         };
@@ -213,7 +232,7 @@ impl Workspace {
         for (name, header) in keys.filter(|(name, _)| name.starts_with(prefix)) {
             if header.has_expired(self.time_ms()) {
                 self.expire(name);
-            } else {
+            } else if !header.has_expiring_fields || self.item(&name).is_some() {
                 names.push(name);
             }
         }
@@ -334,11 +353,29 @@ impl Workspace {
         self.outputs.has_expired_data = true;
     }
 
+    /// Removes up to this many expired fields of a hash, and returns their number.
+    fn expire_fields(&mut self, name: &Bytes, count: usize) -> usize {
+        let fields_before = self.count_fields(name);
+        self.apply(Effect::Key(name.clone(), KeyChange::RemoveExpiredFields { time_ms: self.time_ms(), count }));
+        self.outputs.has_expired_data = true;
+
+        let fields_left = self.count_fields(name);
+        self.notify(Event::FIELDS_EXPIRED, name);
+        if fields_left == 0 {
+            self.notify(Event::DELETED, name);
+        }
+        fields_before - fields_left
+    }
+
+    fn count_fields(&mut self, name: &[u8]) -> usize {
+        self.look_up(name).and_then(|item| item.value.as_hash()).map_or(0, Members::len)
+    }
+
     /// Deletes a key to free its memory. The event of one that has expired already says so.
     pub(crate) fn evict(&mut self, name: Bytes) {
         let time_ms = self.time_ms();
         if self.dataset.has_expired_keys(time_ms) && self.look_up(&name).is_some_and(|item| item.has_expired(time_ms)) {
-            return self.expire(name);
+            return self.expire_on_access(name);
         }
         self.apply(Effect::Key(name.clone(), KeyChange::Delete));
         self.notify(Event::EVICTED, &name);
@@ -380,10 +417,19 @@ impl Workspace {
         }
     }
 
-    /// Deletes some of the expired keys.
+    /// Deletes some of the expired keys and fields.
     pub(crate) fn sweep(&mut self) {
+        self.sweep_with(SWEPT_FIELDS_MAX);
+    }
+
+    /// Like [`Workspace::sweep`], with another limit for the fields.
+    pub(super) fn sweep_with(&mut self, mut fields_max: usize) {
         for key in self.dataset.expired_keys(self.time_ms(), SWEPT_KEYS_MAX) {
-            self.expire(key);
+            if self.has_key_expired(&key) {
+                self.expire(key);
+            } else if fields_max > 0 {
+                fields_max -= self.expire_fields(&key, fields_max);
+            }
         }
     }
 

@@ -116,7 +116,7 @@ impl DatabaseView {
         if !self.user.may(Action::Read(&self.database.key(name))) {
             return None;
         }
-        self.dataset.get(name).filter(|item| !item.has_expired(self.time.unix_ms()))
+        self.dataset.get(name)?.at(self.time.unix_ms())
     }
 
     /// Requires: the item has not expired.
