@@ -17,19 +17,21 @@ pub(super) const REDIS_TTL_MS_MAX: u64 = i64::MAX.unsigned_abs() - (1 << 42);
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
     let time = u64::try_from(parse_integer(time)?).ok().filter(|time| *time > 0);
     let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
-    let ms =
-        time.and_then(|time| time.checked_mul(factor)).filter(|ms| i64::try_from(*ms).is_ok()).ok_or_else(|| invalid(command))?;
+    let ms = time
+        .and_then(|time| time.checked_mul(factor))
+        .filter(|ms| i64::try_from(*ms).is_ok())
+        .ok_or_else(|| invalid_time(command))?;
 
     if unit.ends_with(b"AT") {
         Ok(Expiry::At(ms))
     } else if ms <= REDIS_TTL_MS_MAX {
         Ok(Expiry::After(ms))
     } else {
-        Err(invalid(command))
+        Err(invalid_time(command))
     }
 }
 
-fn invalid(command: &str) -> Response {
+pub(super) fn invalid_time(command: &str) -> Response {
     Response::invalid(format!("invalid expire time in '{command}' command"))
 }
 
@@ -57,7 +59,7 @@ fn expire_after(args: &[Bytes], unit_ms: i64, command: &str) -> Result<Operation
     let options = ExpireOptions::parse(&args[3..])?;
     Ok(match parse_ms(&args[2], unit_ms, command)? {
         0 => options.in_the_past(),
-        ttl_ms if ttl_ms > REDIS_TTL_MS_MAX => return Err(invalid(command)),
+        ttl_ms if ttl_ms > REDIS_TTL_MS_MAX => return Err(invalid_time(command)),
         ttl_ms if options.is_empty() => Operation::ExpireAfter(ttl_ms),
         ttl_ms => options.conditional(Expiry::After(ttl_ms)),
     })
@@ -74,13 +76,13 @@ fn expire_at(args: &[Bytes], unit_ms: i64, command: &str, wall_ms: u64) -> Resul
 
 /// A negative time becomes 0.
 fn parse_ms(time: &[u8], unit_ms: i64, command: &str) -> Result<u64, Response> {
-    let ms = parse_integer(time)?.checked_mul(unit_ms).ok_or_else(|| invalid(command))?;
+    let ms = parse_integer(time)?.checked_mul(unit_ms).ok_or_else(|| invalid_time(command))?;
     Ok(ms.max(0).unsigned_abs())
 }
 
 /// The options of the EXPIRE commands.
 #[derive(PartialEq, Default)]
-struct ExpireOptions {
+pub(super) struct ExpireOptions {
     nx: bool,
     xx: bool,
     gt: bool,
@@ -88,7 +90,7 @@ struct ExpireOptions {
 }
 
 impl ExpireOptions {
-    fn parse(args: &[Bytes]) -> Result<ExpireOptions, Response> {
+    pub fn parse(args: &[Bytes]) -> Result<ExpireOptions, Response> {
         let mut options = ExpireOptions::default();
         for option in args {
             match &option.to_ascii_uppercase()[..] {
@@ -107,6 +109,16 @@ impl ExpireOptions {
             return Err(Response::invalid("GT and LT options at the same time are not compatible"));
         }
         Ok(options)
+    }
+
+    /// True if a field's expiry may change from one Unix time to another. No expiry counts as the latest.
+    pub fn allow(&self, current_ms: Option<u64>, new_ms: u64) -> bool {
+        match current_ms {
+            None => !self.xx && !self.gt,
+            Some(current_ms) if self.gt => new_ms > current_ms,
+            Some(current_ms) if self.lt => new_ms < current_ms,
+            Some(_) => !self.nx,
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -164,7 +176,7 @@ fn check_clock(db: &Database<impl RedisBackend>) -> Result<(), Response> {
 }
 
 /// The nearest whole number of seconds.
-fn to_seconds(ms: u64) -> u64 {
+pub(super) fn to_seconds(ms: u64) -> u64 {
     ms.saturating_add(500) / 1_000
 }
 

@@ -13,7 +13,7 @@ pub(crate) struct Event {
 impl Event {
     pub(super) const NEW: Event = Event { class: Class::New, name: "new" };
     pub(super) const EXPIRED: Event = Event { class: Class::Expired, name: "expired" };
-    pub(super) const FIELDS_EXPIRED: Event = Event { class: Class::Expired, name: "hexpired" };
+    pub(crate) const FIELDS_EXPIRED: Event = Event { class: Class::Expired, name: "hexpired" };
     pub(super) const EVICTED: Event = Event { class: Class::Evicted, name: "evicted" };
     pub(super) const DELETED: Event = Event::generic("del");
     pub(super) const RENAMED_TO: Event = Event::generic("rename_to");
