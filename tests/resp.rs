@@ -17,6 +17,7 @@ mod eviction;
 mod expiry;
 mod expiry_cost;
 mod fairness;
+mod field_expiry;
 #[cfg(target_os = "linux")]
 mod full_memory;
 mod hashes;

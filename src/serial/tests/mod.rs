@@ -138,6 +138,33 @@ fn a_journal_of_format_1_is_read() {
 }
 
 #[test]
+fn a_journal_of_format_2_is_read_and_only_the_expiries_of_fields_need_it() {
+    let entry = Bytes::from_static(include_bytes!("../../../tests/fixtures/journal-2/entry"));
+    let effects = [
+        KeyChange::SetFields(words("a b c d").into_iter().map(|name| (name, "v".into())).collect()),
+        KeyChange::ExpireFields(vec![("a".into(), Some(5)), ("b".into(), Some(9)), ("c".into(), Some(5))]),
+        KeyChange::ExpireFields(vec![("c".into(), None)]),
+        KeyChange::RemoveExpiredFields { time_ms: 7, count: 100 },
+    ];
+    let record = Record { time_ms: 7, effects: effects.map(|it| change("hash", it)).into() };
+    assert_eq!(record.fragments(usize::MAX).into_only().unwrap(), entry);
+
+    let mut replay = Replay::default();
+    assert_eq!(replay.push(&entry).unwrap(), record.effects);
+    let item = replay.dataset.get(b"hash").unwrap();
+    let expiry_of = |name: &Bytes| item.value.as_hash().unwrap().get_expiring(name).map(|(_, expiry_ms)| expiry_ms);
+    assert_eq!(Vec::from_iter(words("a b c d").iter().map(expiry_of)), [None, Some(Some(9)), Some(None), Some(None)]);
+    assert_eq!(Item::build(item.changes(), None).unwrap(), item);
+
+    let formats = |dataset: &Dataset| (dataset.needs_format_2(), dataset.to_parts(1_000).next().unwrap()[1]);
+    assert_eq!(formats(&replay.dataset), (true, 2));
+    replay.dataset.apply(&change("hash", KeyChange::ExpireFields(vec![("b".into(), None)]))).unwrap();
+    assert_ne!(replay.dataset.get(b"hash").unwrap(), item);
+    assert_eq!(formats(&replay.dataset), (false, 1));
+    assert_eq!(formats(&dataset_of(&every_effect())), (false, 1));
+}
+
+#[test]
 fn a_snapshot_has_the_contents_and_the_size_of_its_dataset() {
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let effects = [every_effect(), pops(), notifications()].concat();

@@ -15,6 +15,9 @@ use std::fmt::Debug;
 const NOW_MS: u64 = 1_800_000_000_000;
 const SCORES: [f64; 9] = [f64::NEG_INFINITY, f64::MIN, -2.5, -5e-324, -0.0, 0.0, 5e-324, f64::MAX, f64::INFINITY];
 
+/// The value and the expiry of each field.
+type PlainHash = BTreeMap<Bytes, (Bytes, Option<u64>)>;
+
 #[derive(Clone, Default)]
 struct Model {
     keys: BTreeMap<Bytes, (Plain, Option<u64>)>,
@@ -24,7 +27,7 @@ struct Model {
 #[derive(Clone, PartialEq, Debug)]
 enum Plain {
     String(Vec<u8>),
-    Hash(BTreeMap<Bytes, Bytes>),
+    Hash(PlainHash),
     Set(BTreeSet<Bytes>),
     SortedSet(BTreeMap<Bytes, Score>),
     List(Vec<Bytes>),
@@ -106,7 +109,7 @@ impl Plain {
         };
         match value {
             Value::String(string) => Plain::String(string.to_vec()),
-            Value::Hash(fields) => Plain::Hash(fields.iter().collect()),
+            Value::Hash(fields) => Plain::Hash(fields.expiring_fields().map(|(name, value, ms)| (name, (value, ms))).collect()),
             Value::Set(members) => Plain::Set(members.iter().map(|(name, ())| name).collect()),
             Value::SortedSet(set) => Plain::SortedSet(set.scores.iter().collect()),
             Value::List(list) => Plain::List(list.iter().collect()),
@@ -127,6 +130,11 @@ impl Plain {
             Plain::SortedSet(scores) => Some(scores.len()),
             Plain::List(list) => Some(list.len()),
         }
+    }
+
+    fn earliest_field_expiry_ms(&self) -> Option<u64> {
+        let Plain::Hash(hash) = self else { return None };
+        hash.values().filter_map(|(_, expiry_ms)| *expiry_ms).min()
     }
 
     /// `None` unless the value is a list or a sorted set.
@@ -166,13 +174,34 @@ fn remove_members(count: usize, take: impl FnMut() -> Option<Bytes>) -> KeyChang
     KeyChange::RemoveMembers(std::iter::from_fn(take).take(count).collect())
 }
 
+fn change_field_expiries(rng: &mut ChaCha8Rng, hash: &mut PlainHash, count: usize) -> KeyChange {
+    if rng.random_bool(0.3) {
+        let expired = hash.iter().filter(|(_, (_, expiry_ms))| expiry_ms.is_some_and(|expiry_ms| expiry_ms <= NOW_MS));
+        let ordered = BTreeSet::from_iter(expired.map(|(name, _)| (member_position(name), name.clone())));
+        for (_, name) in ordered.iter().take(count) {
+            hash.remove(name);
+        }
+        return KeyChange::RemoveExpiredFields { time_ms: NOW_MS, count };
+    }
+
+    let mut expiries = Vec::new();
+    for _ in 0..count {
+        let name = pick(rng, hash.keys()).unwrap();
+        let expiry_ms = rng.random_bool(0.8).then(|| rng.random_range(NOW_MS - 5..NOW_MS + 5));
+        hash.get_mut(&name).unwrap().1 = expiry_ms;
+        expiries.push((name, expiry_ms));
+    }
+    KeyChange::ExpireFields(expiries)
+}
+
 fn change_value(rng: &mut ChaCha8Rng, value: &mut Plain, grows: bool) -> KeyChange {
     let count = any_count(rng);
     match value {
         Plain::String(string) => change_string(rng, string),
+        Plain::Hash(hash) if !hash.is_empty() && rng.random_bool(0.4) => change_field_expiries(rng, hash, count),
         Plain::Hash(hash) if grows => {
             let fields = Vec::from_iter((0..count).map(|_| (any_word(rng), any_word(rng))));
-            hash.extend(fields.iter().cloned());
+            hash.extend(fields.iter().map(|(name, value)| (name.clone(), (value.clone(), None))));
             KeyChange::SetFields(fields)
         }
         Plain::Set(set) if grows => {
@@ -422,12 +451,21 @@ fn assert_dataset(dataset: &Dataset, model: &Model) {
         let item = dataset.get(&key).unwrap();
         assert_eq!((header.kind, header.expiry_ms), (item.value.kind(), item.expiry_ms));
         assert_indexes(&item.value);
+
+        let mut live = model.keys[&key].0.clone();
+        assert_eq!(header.has_expiring_fields, live.earliest_field_expiry_ms().is_some());
+        if let Plain::Hash(hash) = &mut live {
+            hash.retain(|_, (_, expiry_ms)| expiry_ms.is_none_or(|expiry_ms| expiry_ms > NOW_MS));
+        }
+        let exists = !header.has_expired(NOW_MS) && live.elements() != Some(0);
+        assert_eq!(item.at(NOW_MS).map(|item| Plain::of(&item.value)), exists.then_some(live));
     }
     assert_eq!(Vec::from_iter(dataset.holds().iter()), Vec::from_iter(model.holds.clone()));
 
-    let mut expiries =
-        BTreeMap::from_iter(model.keys.iter().filter_map(|(key, (_, expiry_ms))| Some((key.clone(), (*expiry_ms)?))));
-    assert_eq!(dataset.expiring_keys(), expiries.len());
+    assert_eq!(dataset.expiring_keys(), model.keys.values().filter(|(_, expiry_ms)| expiry_ms.is_some()).count());
+    let earliest =
+        |(value, expiry_ms): &(Plain, Option<u64>)| expiry_ms.iter().copied().chain(value.earliest_field_expiry_ms()).min();
+    let mut expiries = BTreeMap::from_iter(model.keys.iter().filter_map(|(key, item)| Some((key.clone(), earliest(item)?))));
     expiries.retain(|_, expiry_ms| *expiry_ms <= NOW_MS);
     assert_eq!(dataset.has_expired_keys(NOW_MS), !expiries.is_empty());
 
@@ -461,7 +499,10 @@ fn compare_with_model(seed: u64, kinds: &[Kind], keys: usize, key_change_share: 
         dataset.apply(&effect).unwrap();
         if let Effect::Key(key, change) = &effect {
             assert_key(&dataset, &model, key);
-            assert!(!adds_no_data(change) || dataset.size().data_bytes <= old_bytes, "seed {seed}, step {step}: {change:?}");
+            // The expiries of fields count as data once their hash is small enough to move into its key's record.
+            let has_expiring_fields = dataset.get(key).is_some_and(|item| item.header().has_expiring_fields);
+            let may_grow = !adds_no_data(change) || (has_expiring_fields && !effect.may_add_data());
+            assert!(may_grow || dataset.size().data_bytes <= old_bytes, "seed {seed}, step {step}: {change:?}");
         }
         if step % 200 == 0 {
             clones.push((dataset.clone(), model.clone()));
@@ -486,6 +527,12 @@ fn large_values_equal_their_model_also_in_clones_and_snapshots() {
 #[test]
 fn many_keys_equal_their_model_also_in_clones_and_snapshots() {
     compare_with_model(2, &Kind::ALL, 120, 0.35);
+}
+
+#[test]
+fn hashes_with_expiring_fields_equal_their_model_also_in_clones_and_snapshots() {
+    compare_with_model(4, &[Kind::Hash], 2, 0.02);
+    compare_with_model(5, &[Kind::Hash], 80, 0.2);
 }
 
 #[test]

@@ -25,6 +25,7 @@ pub(super) fn targets() -> Vec<Target> {
 
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![include_bytes!("../../../../tests/fixtures/journal-1/entry").to_vec(), PUSH_AND_POP.to_vec()];
+    seeds.push(include_bytes!("../../../../tests/fixtures/journal-2/entry").to_vec());
 
     // A leaf has up to 64 records and 2 KiB. It has no name above 128 bytes, and no value above 512.
     let shapes: [&[usize]; 3] = [&[3; 140], &[90; 24], &[128, 129, 512, 513]];
@@ -36,7 +37,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// A record for each type, which stores these distinct encoded strings. Most then remove some of them.
-fn records_of(strings: &[Vec<u8>]) -> [Vec<u8>; 6] {
+fn records_of(strings: &[Vec<u8>]) -> [Vec<u8>; 7] {
     let all = || strings.iter().cloned();
     let key = binary("k");
     let change = |name: &str, contents: Vec<u8>| effect(&key, variant(name, contents));
@@ -48,10 +49,13 @@ fn records_of(strings: &[Vec<u8>]) -> [Vec<u8>; 6] {
 
     let puts = all().map(|string| effect(&string, variant("Put", string.clone())));
     let fields = all().map(|string| array([string.clone(), string]));
+    let expiries = all().zip(0..).map(|(name, time_ms): (_, u64)| array([name, number(time_ms % 7)]));
+    let expire = [change("ExpireFields", array(expiries)), change("RemoveExpiredFields", array([number(4), number(half as u64)]))];
     let scores = all().zip(0..).map(|(name, score): (_, u32)| array([number(f64::from(score % 7).to_bits()), name]));
     [
         record(puts.chain([effect(&strings[0], text("Delete")), effect(&strings[1], variant("Expire", number(9)))])),
-        record([change("SetFields", array(fields)), remove.clone()]),
+        record([change("SetFields", array(fields.clone())), remove.clone()]),
+        record([change("SetFields", array(fields))].into_iter().chain(expire)),
         record([change("AddMembers", array(all())), remove]),
         record([change("SetScores", array(scores)), pop.clone()]),
         record([change("Insert", array([number(0), array(all())])), pop]),

@@ -541,6 +541,22 @@ mod tests {
     }
 
     #[test]
+    fn a_sweep_removes_some_expired_fields_and_a_read_all_others_with_one_effect() {
+        let key = Bytes::from("hash");
+        let names = Vec::from_iter((0..2 * SWEPT_FIELDS_MAX).map(|number| Bytes::from(number.to_string())));
+        let mut workspace = Workspace::new(Dataset::default(), CheckedTime::of_only_clock(10));
+        workspace.change(&key, KeyChange::SetFields(names.iter().map(|name| (name.clone(), Bytes::new())).collect()));
+        workspace.change(&key, KeyChange::ExpireFields(names[1..].iter().map(|name| (name.clone(), Some(10))).collect()));
+        workspace.finish();
+
+        workspace.sweep();
+        assert_eq!(workspace.count_fields(&key), SWEPT_FIELDS_MAX);
+        assert_eq!(workspace.get(&key, Value::as_hash).unwrap().unwrap().len(), 1);
+        assert_eq!(workspace.effects().len(), 2);
+        assert!(!workspace.dataset().has_expired_keys(u64::MAX - 1));
+    }
+
+    #[test]
     fn a_page_deletes_the_expired_keys_that_it_would_list() {
         let mut workspace = Workspace::new(Dataset::default(), CheckedTime::of_only_clock(10));
         for (name, expiry_ms) in [("job:live", 11), ("job:expired", 10), ("other", 10)] {
@@ -551,5 +567,10 @@ mod tests {
 
         assert_eq!(workspace.page(PageRequest { from: 0, members: 9 }, b"job:"), (vec!["job:live".into()], u64::MAX));
         assert_eq!(workspace.effects(), [Effect::Key("job:expired".into(), KeyChange::Delete)]);
+
+        workspace.change(&"hash".into(), KeyChange::SetFields(vec![("f".into(), "v".into())]));
+        workspace.change(&"hash".into(), KeyChange::ExpireFields(vec![("f".into(), Some(10))]));
+        assert_eq!(workspace.page(PageRequest { from: 0, members: 9 }, b"hash"), (Vec::new(), u64::MAX));
+        assert_eq!(workspace.dataset().get(b"hash"), None);
     }
 }
