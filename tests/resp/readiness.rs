@@ -77,9 +77,9 @@ async fn a_job_returns_if_its_worker_cannot_record_it_for_lack_of_a_majority() {
     }
 
     // Job a is recorded through a second connection, as by Celery, and b through its own. The failure outlasts their handover.
-    // The read keeps the record from being proposed, after which it would wait for the majority.
+    // The read keeps the record from being proposed, after which it would wait for the majority. It has no keys, and so takes a round.
     let mut reader = connect(&cluster, 0).await;
-    reader.send(b"LLEN jobs\r\n").await;
+    reader.send(b"DBSIZE\r\n").await;
     cluster.peers[0].until_idle().await;
     recorder.send(b"HSET unacked 1 a 2 b\r\n").await;
     assert_eq!(recorder.next().await, None);
