@@ -317,6 +317,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.returned_pops += batch.results.returned_pops;
         self.expired_keys += batch.results.expired_keys;
         self.holds.prune(&self.copy);
+        if !batch.results.queued.is_empty() {
+            // Otherwise a cache in another database would make room for the request's data a second time.
+            self.evictor.end_wait();
+        }
         self.report_usage();
     }
 

@@ -90,6 +90,11 @@ impl Evictor {
         self.wait = None;
     }
 
+    /// Notes that the request that has waited for memory has run.
+    pub fn end_wait(&mut self) {
+        self.wait = None;
+    }
+
     pub fn awaited_total(&self) -> Option<usize> {
         self.wait.map(|wait| wait.total_bytes)
     }
