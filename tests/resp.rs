@@ -38,6 +38,7 @@ mod load_selection;
 mod load_survey;
 mod metered;
 mod modes;
+mod monitor;
 mod multi;
 mod near_limit;
 mod newer_servers;
@@ -72,6 +73,8 @@ mod snapshots;
 mod sorted_sets;
 mod spread;
 mod threads;
+mod tracking;
+mod valkey;
 mod web_application;
 mod wrong_type;
 

@@ -1,10 +1,11 @@
-//! `CLIENT LIST` and `CLIENT KILL`. At the serial port they cover all linked peers, and at the sharded port only this one.
+//! The commands that reach other connections. CLIENT LIST and KILL cover all linked peers at the serial port, and only this one at
+//! the sharded port.
 
 use super::client_info::ClientInfo;
 use super::frontend::Shared;
 use crate::auth::Action;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
-use crate::ops::redis::{Answer, Clients, KeyAccess, Question, Response, Step, parse_integer, syntax_error};
+use crate::ops::redis::{Answer, ClientHandle, Clients, KeyAccess, Question, Response, Step, parse_integer, syntax_error};
 use crate::server::LocalClient;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -153,6 +154,31 @@ pub(super) fn kill(
         }
     };
     Ok(Step::Async(Box::pin(run), KeyAccess::All { writes: true }))
+}
+
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`.
+pub(super) fn unblock(shared: &Shared, me: &ClientInfo, args: &[Bytes]) -> Result<Step, Response> {
+    let (id, reply) = match args {
+        [id] => (id, Response::NullArray),
+        [id, reason] if reason.eq_ignore_ascii_case(b"TIMEOUT") => (id, Response::NullArray),
+        [id, reason] if reason.eq_ignore_ascii_case(b"ERROR") => {
+            (id, Response::verbatim_error("UNBLOCKED client unblocked via CLIENT UNBLOCK"))
+        }
+        [_, _] => return Err(Response::error("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        _ => return Err(syntax_error()),
+    };
+
+    let Some(client) = find_sibling(shared, me, parse_integer(id)?) else { return Ok(Step::Response(Response::Integer(0))) };
+    let run = async move { Ok(Response::Integer(client.unblock(reply).await.into())) };
+    Ok(Step::Async(Box::pin(run), KeyAccess::All { writes: false }))
+}
+
+/// This peer's connection with an id, if it is at the serial port and has the caller's token.
+pub(super) fn find_sibling(shared: &Shared, me: &ClientInfo, id: i64) -> Option<ClientHandle> {
+    let user = me.details().user.clone();
+    let client = shared.clients().get(&id)?.clone();
+    let has_same_token = client.details().user == user;
+    client.handle.clone().filter(|_| has_same_token)
 }
 
 impl Clients for Shared {

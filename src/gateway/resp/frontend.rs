@@ -3,6 +3,7 @@
 use super::client_info::ClientInfo;
 use super::command_stats::CommandStats;
 use super::error_stats::ErrorStats;
+use super::monitor::Monitors;
 use super::script_host::ScriptLanes;
 use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
@@ -30,6 +31,8 @@ pub(super) struct Shared {
     /// Present on the serial port.
     pub(super) serial: Option<Arc<redis::SerialDatabases>>,
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
+    /// The connections that have sent MONITOR.
+    pub(super) monitors: Monitors,
     pub(super) stats: Stats,
     pub(super) command_stats: CommandStats,
     pub(super) monitor: Arc<Monitor>,
@@ -115,6 +118,7 @@ impl Shared {
             sentinel,
             serial,
             clients: Mutex::default(),
+            monitors: Monitors::default(),
             stats: Stats::default(),
             command_stats: CommandStats::new(),
             monitor: client.monitor().clone(),
@@ -137,6 +141,11 @@ impl Shared {
     /// Connected clients by id.
     pub(super) fn clients(&self) -> MutexGuard<'_, BTreeMap<i64, Arc<ClientInfo>>> {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The advertised Redis version, from which clients tell the features. Their caches need 7.4, and only the serial port has those.
+    pub(super) fn redis_version(&self) -> &'static str {
+        if self.serial.is_some() { "7.4.0" } else { "7.0.0" }
     }
 
     /// Allocates a client id.

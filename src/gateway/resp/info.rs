@@ -2,7 +2,6 @@
 
 use super::frontend::{PerThread, Shared};
 use super::server_info::{eviction_policy, stopping};
-use super::session::REDIS_VERSION;
 use crate::gateway::json::quorum_text;
 use crate::message::{DatabaseId, MemberStatus, Reply, Request};
 use crate::ops::redis::{Args, CommandResult, Quorums, Response};
@@ -113,7 +112,7 @@ fn describe_process(
     let used_bytes = serial.map_or(usage.resident_bytes, |serial| serial.memory_bytes() as u64);
 
     report.section("Server");
-    report.line("redis_version", REDIS_VERSION);
+    report.line("redis_version", shared.redis_version());
     report.line("redis_mode", mode);
     report.line("arch_bits", usize::BITS);
     report.line("henge_version", &member.version);
@@ -128,6 +127,7 @@ fn describe_process(
     report.line("maxclients", shared.connections_max);
     report.line("blocked_clients", serial.iter().flat_map(|it| it.databases()).map(|it| it.blocked_clients).sum::<usize>());
     report.line("pubsub_clients", shared.clients().values().filter(|client| client.is_subscriber()).count());
+    report.line("tracking_clients", shared.clients().values().filter(|client| client.details().redirect >= 0).count());
     report.line("scan_cursors", shared.commands.reads.cursors().len());
 
     report.section("Memory");

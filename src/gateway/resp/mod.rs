@@ -1,7 +1,8 @@
 //! The Redis frontend (RESP 2 and 3). docs/use/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern
-//! the connection or the server are in `session`, `clients`, `info`, `server_info`, `slow_log`, `subscriptions` and `sentinel`.
+//! the connection or the server are in `session`, `clients`, `info`, `server_info`, `slow_log`, `subscriptions`, `monitor` and
+//! `sentinel`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
@@ -21,6 +22,8 @@ mod inline;
 mod input;
 mod inquiries;
 mod large_reads;
+mod monitor;
+mod reply_mode;
 mod script_host;
 mod script_pool;
 mod sentinel;
@@ -119,6 +122,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
         let shared = Shared::new(address, connections_max, &client, &policy, sentinel, databases.clone());
         let global = shared.commands.clone();
         let inquiries = inquiries::serve(shared.clone(), client.clone(), policy.clone());
+        let feed = monitor::serve(shared.clone(), client.clone());
         let serial_policy = policy.clone();
         let monitor = shared.sentinel.monitor.clone().run(client.clone(), public_address);
 
@@ -149,6 +153,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
                 () = serving => {}
                 never = monitor => match never {},
                 never = inquiries => match never {},
+                never = feed => match never {},
             }
         })
     })

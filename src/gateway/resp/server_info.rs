@@ -146,7 +146,7 @@ async fn get_options(
     Ok(Response::Map(found))
 }
 
-/// `COMMAND [COUNT | LIST | INFO [name …] | DOCS [name …]]`.
+/// `COMMAND [COUNT | LIST | INFO [name …] | DOCS [name …] | GETKEYS command … | GETKEYSANDFLAGS command …]`.
 pub(super) fn commands(args: &Args, is_serial: bool) -> CommandResult {
     let find_supported = |name: &Bytes| Command::find(name).filter(|command| command.refusal(is_serial).is_none());
     let Some(subcommand) = args.get(1) else {
@@ -159,12 +159,40 @@ pub(super) fn commands(args: &Args, is_serial: bool) -> CommandResult {
         (b"INFO", names) => {
             Ok(Response::Array(names.iter().map(|name| find_supported(name).map_or(Response::Null, command_info)).collect()))
         }
+        (b"GETKEYS", command @ [_, ..]) => list_keys(command, is_serial, |_, key| key),
+        (b"GETKEYSANDFLAGS", command @ [_, ..]) => list_keys(command, is_serial, key_with_flags),
         (b"DOCS", []) => Ok(Response::Map(Command::supported(is_serial).map(command_docs).collect())),
         (b"DOCS", names) => Ok(Response::Map(names.iter().filter_map(find_supported).map(command_docs).collect())),
-        _ => {
-            Err(Response::error(format!("unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS", subcommand.escape_ascii())))
-        }
+        _ => Err(Response::error(format!(
+            "unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS, GETKEYS",
+            subcommand.escape_ascii()
+        ))),
     }
+}
+
+/// Describes each key of the command in `args`.
+fn list_keys(args: &[Bytes], is_serial: bool, describe: fn(&Command, Response) -> Response) -> CommandResult {
+    let command = Command::find(&args[0]).filter(|command| command.refusal(is_serial).is_none());
+    let command = command.ok_or_else(|| Response::invalid("Invalid command specified"))?;
+    let flags = command.info_flags();
+    if command.key_positions().0 == 0 && !flags.contains(&"movablekeys") {
+        return Err(Response::invalid("The command has no key arguments"));
+    }
+
+    let args = Args::from(args);
+    let keys = command.named_keys(&args).ok_or_else(|| Response::invalid("Invalid number of arguments specified for command"))?;
+    let keys = Vec::from_iter(keys.map(|key| describe(command, Response::Bulk(Bytes::copy_from_slice(key)))));
+    // Only a script may have no keys.
+    if keys.is_empty() && !flags.contains(&"noscript") {
+        return Err(Response::invalid("Invalid arguments specified for command"));
+    }
+    Ok(Response::Array(keys))
+}
+
+/// The flags say which right the key needs. That is the same for all keys of a command.
+fn key_with_flags(command: &Command, key: Response) -> Response {
+    let flags: &[&str] = if command.info_flags().contains(&"readonly") { &["RO", "access"] } else { &["RW", "access", "update"] };
+    Response::Array(vec![key, Response::Set(flags.iter().map(|flag| Response::Simple(flag)).collect())])
 }
 
 /// `COMMAND LIST [FILTERBY PATTERN pattern | FILTERBY MODULE name]`.

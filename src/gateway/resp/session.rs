@@ -4,6 +4,7 @@ use super::client_info::ClientInfo;
 use super::encoding::Protocol;
 use super::frontend::PerThread;
 use super::large_reads::LargeReads;
+use super::reply_mode::ReplyMode;
 use super::sentinel::{Arrival, SentinelSession};
 use super::subscriptions::{Kind, Subscriptions};
 use super::{clients, info, server_info, slow_log};
@@ -32,6 +33,7 @@ pub(super) struct Session {
     /// Copied to `info` once per batch of commands, which saves a lock for each.
     last_command: Cell<&'static str>,
     pub(super) protocol: Protocol,
+    pub(super) reply_mode: ReplyMode,
     is_authenticated: bool,
     /// True once the client has killed its own connection, which closes after the reply.
     pub(super) is_leaving: bool,
@@ -60,6 +62,10 @@ impl Connection for Session {
         !self.subscriptions.is_empty() && self.protocol == Protocol::Two
     }
 
+    fn address(&self) -> &str {
+        &self.info.address
+    }
+
     fn has_spare_budget(&self) -> bool {
         self.thread.shared.has_spare_budget()
     }
@@ -71,7 +77,7 @@ impl Connection for Session {
 
     fn run(&mut self, command: Local, args: Args) -> Step {
         let result = match command {
-            Local::Acl | Local::Monitor | Local::Ssubscribe | Local::Sunsubscribe => Err(syntax_error()),
+            Local::Acl => self.acl(&args),
             Local::Auth => self.auth(&args),
             Local::Client if args[1].eq_ignore_ascii_case(b"KILL") => {
                 return clients::kill(&self.thread.shared, &self.info, self.commands.backend(), &args[2..], &mut self.is_leaving)
@@ -80,6 +86,9 @@ impl Connection for Session {
             Local::Client if args[1].eq_ignore_ascii_case(b"LIST") => {
                 self.record_activity();
                 return clients::list(&self.thread.shared, self.local_client(), &args[2..]).unwrap_or_else(Step::Response);
+            }
+            Local::Client if args[1].eq_ignore_ascii_case(b"UNBLOCK") => {
+                return clients::unblock(&self.thread.shared, &self.info, &args[2..]).unwrap_or_else(Step::Response);
             }
             Local::Client => {
                 let result = self.client(&args);
@@ -104,6 +113,7 @@ impl Connection for Session {
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
             Local::Latency => server_info::latency(&args),
+            Local::Monitor => return self.subscriptions.start_monitor(self.commands.backend()).unwrap_or_else(Step::Response),
             Local::Ping if self.is_subscriber_only() => server_info::subscriber_ping(&args),
             Local::Ping if self.is_probing() && !self.thread.shared.sentinel.monitor.was_ready() => {
                 let ping = server_info::checked_ping(self.thread.clone(), self.commands.quorums(), args);
@@ -129,7 +139,9 @@ impl Connection for Session {
                 return self.sentinel.command(&args, &library).unwrap_or_else(Step::Response);
             }
             Local::Slowlog => slow_log::slowlog(self.local_client(), &args),
+            Local::Ssubscribe => return self.subscribe(Kind::Shard, &args),
             Local::Subscribe => return self.subscribe(Kind::Channel, &args),
+            Local::Sunsubscribe => return self.unsubscribe(Kind::Shard, &args),
             Local::Time => Ok(server_info::time()),
             Local::Unsubscribe => return self.unsubscribe(Kind::Channel, &args),
             Local::Waitaof => {
@@ -145,33 +157,35 @@ impl Connection for Session {
 
 impl Session {
     pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, arrival: Arrival, large_reads: Arc<LargeReads>) -> Session {
-        let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), arrival.local.to_string()));
+        let id = thread.shared.next_client_id();
+        let mut commands = redis::Session::new(thread.authenticator.unrestricted().clone(), thread.commands.clone());
+        if let Some(databases) = &thread.shared.serial {
+            commands.set_serial_databases(databases.clone());
+            // The memory limit covers all databases, also those that no client selects.
+            if id == thread.shared.first_client_id {
+                databases.refresh();
+            }
+        }
+
+        let info = Arc::new(ClientInfo::new(id, address.to_string(), arrival.local.to_string(), commands.handle()));
         thread.shared.clients().insert(info.id, info.clone());
 
         let mut session = Session {
             thread: thread.clone(),
-            commands: redis::Session::new(thread.authenticator.unrestricted().clone(), thread.commands.clone()),
+            commands,
             sentinel: SentinelSession::new(thread.clone(), arrival),
             subscriptions: Subscriptions::new(thread.shared.clone()),
             last_command: Cell::new("NULL"),
             expulsion: Box::pin(info.clone().killed()),
             info,
             protocol: Protocol::Two,
+            reply_mode: ReplyMode::On,
             is_authenticated: false,
             is_leaving: false,
             token: Rc::default(),
             large_reads,
             since: Instant::now(),
         };
-
-        if let Some(databases) = &thread.shared.serial {
-            session.commands.set_serial_databases(databases.clone());
-            // The memory limit covers all databases, also those that no client selects.
-            if session.info.id == thread.shared.first_client_id {
-                databases.refresh();
-            }
-        }
-
         session.act_as(thread.authenticator.anonymous());
         session
     }
@@ -217,6 +231,7 @@ impl Session {
                     () = hung_up => {}
                 }
             });
+            self.subscriptions.review_monitor(&client);
             self.commands.set_backend(client.with_read_gate(self.large_reads.clone()));
         }
     }
@@ -234,6 +249,9 @@ impl Session {
         details.database = self.commands.selected();
         details.channels = self.subscriptions.count(Kind::Channel);
         details.patterns = self.subscriptions.count(Kind::Pattern);
+        details.shard_channels = self.subscriptions.count(Kind::Shard);
+        details.is_monitor = self.subscriptions.has_monitor();
+        details.redirect = self.commands.tracking_redirect();
     }
 
     /// True if the current PING asks whether this peer can serve. A subscriber only tests its connection, and a block fails whole.
@@ -324,7 +342,7 @@ impl Session {
         let number = if protocol == Protocol::Three { 3 } else { 2 };
         Ok(Response::Map(vec![
             (Response::bulk("server"), Response::bulk("redis")),
-            (Response::bulk("version"), Response::bulk(REDIS_VERSION)),
+            (Response::bulk("version"), Response::bulk(self.thread.shared.redis_version())),
             (Response::bulk("proto"), Response::Integer(number)),
             (Response::bulk("id"), Response::Integer(self.info.id)),
             (Response::bulk("mode"), Response::bulk(self.sentinel.mode())),
@@ -343,6 +361,8 @@ impl Session {
         self.set_protocol(Protocol::Two);
         self.act_as(self.thread.authenticator.anonymous());
         self.commands.multi = Default::default();
+        self.commands.stop_tracking();
+        self.reply_mode = ReplyMode::On;
         self.commands.reset_quorums();
         self.commands.select(b"0")?;
         self.sentinel.reset();
@@ -350,6 +370,14 @@ impl Session {
         self.since = Instant::now();
         self.info.details().name.clear();
         Ok(Response::Simple("RESET"))
+    }
+
+    /// `ACL WHOAMI`.
+    fn acl(&self, args: &Args) -> CommandResult {
+        if args.len() == 2 && args[1].eq_ignore_ascii_case(b"WHOAMI") {
+            return Ok(Response::Bulk(self.info.details().user_name().to_string().into()));
+        }
+        Err(Response::error("only ACL WHOAMI is supported: to manage users, see `henge token --help`"))
     }
 
     /// `CLIENT …`.
@@ -380,15 +408,25 @@ impl Session {
             }
             (b"INFO", []) => Ok(Response::Text(info.line())),
             (b"NO-EVICT" | b"NO-TOUCH", [switch]) if is_switch(switch) => Ok(Response::OK),
-            (b"REPLY", [mode]) if mode.eq_ignore_ascii_case(b"ON") => Ok(Response::OK),
-            (b"TRACKING", [switch, ..]) if switch.eq_ignore_ascii_case(b"OFF") => Ok(Response::OK),
-            (b"GETREDIR", []) => Ok(Response::Integer(-1)),
-            (b"REPLY" | b"TRACKING" | b"CACHING" | b"PAUSE" | b"UNPAUSE" | b"UNBLOCK", _) => Err(Response::error(format!(
-                "CLIENT {} is not supported: no peer sees all writes or controls other peers' clients",
+            // No capability changes what a peer sends.
+            (b"CAPA", [_, ..]) => Ok(Response::OK),
+            (b"REPLY", [_]) if self.last_command.get() == "exec" => {
+                Err(Response::error("Command not allowed inside a transaction"))
+            }
+            (b"REPLY", [mode]) => self.reply_mode.set(mode),
+            (b"TRACKING", options @ [_, ..]) => {
+                self.commands.track(options, |id| clients::find_sibling(&self.thread.shared, info, id))
+            }
+            (b"CACHING", [choice]) => self.commands.choose_caching(choice),
+            (b"GETREDIR", []) => Ok(Response::Integer(self.commands.tracking_redirect())),
+            (b"TRACKINGINFO", []) => Ok(self.commands.tracking_info()),
+            (b"PAUSE" | b"UNPAUSE", _) => Err(Response::error(format!(
+                "CLIENT {} is not supported: a peer can be stopped without pausing its clients",
                 subcommand.escape_ascii()
             ))),
             _ => Err(Response::error(format!(
-                "unknown subcommand or wrong number of arguments for '{}'. Try CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST, KILL",
+                "unknown subcommand or wrong number of arguments for '{}'. Try CLIENT ID, GETNAME, SETNAME, SETINFO, INFO, LIST, \
+                 KILL, TRACKING",
                 args[1].escape_ascii()
             ))),
         }
@@ -400,9 +438,6 @@ impl Drop for Session {
         self.thread.shared.clients().remove(&self.info.id);
     }
 }
-
-/// The advertised Redis version, which clients use for feature detection.
-pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 fn is_switch(arg: &[u8]) -> bool {
     arg.eq_ignore_ascii_case(b"ON") || arg.eq_ignore_ascii_case(b"OFF")

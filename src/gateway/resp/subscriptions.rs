@@ -4,6 +4,7 @@
 //! pending they stay in the mailbox, which that command drains before its own confirmation.
 
 use super::frontend::Shared;
+use super::monitor::{self, Monitor};
 use super::sentinel;
 use crate::auth::Action;
 use crate::limits::{CHANNEL_BYTES_MAX, CHANNEL_PATTERN_BYTES_MAX, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIPTIONS_BYTES_MAX};
@@ -11,7 +12,7 @@ use crate::message::channel::{ChannelCall, Narrowed, Published, Topic};
 use crate::message::is_reserved_name;
 use crate::message::reserved_channels::{is_keyspace_topic, notified_key};
 use crate::ops::redis::glob::Pattern;
-use crate::ops::redis::{ErrorCode, KeyAccess, Response, SWITCH_MASTER, Step};
+use crate::ops::redis::{ErrorCode, KeyAccess, Response, SWITCH_MASTER, Step, shard_channel, shard_name};
 use crate::server::{Dropped, LocalClient, Subscriber};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -27,12 +28,16 @@ const PORTION_BYTES: usize = 64 << 10;
 const SMALL_PORTION_BYTES: usize = 4 << 10;
 /// The most that a connection buffers for its messages: the rest of one portion, the next, and the message that ends that.
 pub(super) const MESSAGE_BUFFER_BYTES_MAX: usize = 2 * (PORTION_BYTES + SHARED_PAYLOAD_BYTES_MIN);
+/// The channel on which a RESP 2 client gets the invalidations of CLIENT TRACKING.
+pub(super) const INVALIDATION_CHANNEL: &str = "__redis__:invalidate";
 
 /// The kind of topic that a command's arguments name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Channel,
     Pattern,
+    /// A shard channel.
+    Shard,
 }
 
 pub(super) struct Subscriptions {
@@ -40,12 +45,14 @@ pub(super) struct Subscriptions {
     /// As of the last command that was dispatched.
     topics: BTreeSet<Topic>,
     patterns: usize,
+    shard_channels: usize,
     /// The patterns that go beyond the token's rights, each with the topics that the core has in its place.
     narrowed: BTreeMap<Topic, Vec<Topic>>,
     /// The subscribed topics that match `+switch-master`.
     switch_topics: BTreeSet<Topic>,
     /// Created by the first command.
     inbox: Option<Rc<Inbox>>,
+    monitor: Option<Box<Monitor>>,
 }
 
 struct Inbox {
@@ -56,11 +63,29 @@ struct Inbox {
 }
 
 impl Kind {
+    fn of(topic: &Topic) -> Kind {
+        match topic {
+            Topic::Channel(channel) if shard_name(channel).is_some() => Kind::Shard,
+            Topic::Channel(_) => Kind::Channel,
+            Topic::Pattern(_) | Topic::Within(_) => Kind::Pattern,
+        }
+    }
+
+    /// The names of the commands that begin and end a subscription.
+    fn commands(self) -> [&'static str; 2] {
+        match self {
+            Kind::Channel => ["subscribe", "unsubscribe"],
+            Kind::Pattern => ["psubscribe", "punsubscribe"],
+            Kind::Shard => ["ssubscribe", "sunsubscribe"],
+        }
+    }
+
     fn parse(self, name: &[u8]) -> Result<Topic, Response> {
         // A slice would keep its whole input buffer alive.
         match self {
             _ if is_reserved_name(name) => Err(Response::error("the prefix of this channel is reserved")),
             Kind::Channel if name.len() <= CHANNEL_BYTES_MAX => Ok(Topic::Channel(Bytes::copy_from_slice(name))),
+            Kind::Shard if name.len() <= CHANNEL_BYTES_MAX => Ok(Topic::Channel(shard_channel(name))),
             Kind::Pattern if name.len() <= CHANNEL_PATTERN_BYTES_MAX => Ok(Topic::Pattern(Bytes::copy_from_slice(name))),
             _ => Err(Response::error(format!(
                 "a channel's name must be at most {CHANNEL_BYTES_MAX} bytes, and a pattern at most {CHANNEL_PATTERN_BYTES_MAX}"
@@ -79,9 +104,11 @@ impl Subscriptions {
             shared,
             topics: BTreeSet::new(),
             patterns: 0,
+            shard_channels: 0,
             narrowed: BTreeMap::new(),
             switch_topics: BTreeSet::new(),
             inbox: None,
+            monitor: None,
         }
     }
 
@@ -90,10 +117,45 @@ impl Subscriptions {
     }
 
     pub fn count(&self, kind: Kind) -> usize {
-        if kind == Kind::Pattern { self.patterns } else { self.topics.len() - self.patterns }
+        match kind {
+            Kind::Channel => self.topics.len() - self.patterns - self.shard_channels,
+            Kind::Pattern => self.patterns,
+            Kind::Shard => self.shard_channels,
+        }
     }
 
-    /// `SUBSCRIBE` or `PSUBSCRIBE`: to all of `names`, or after an error to none.
+    pub fn has_monitor(&self) -> bool {
+        self.monitor.is_some()
+    }
+
+    /// True if the connection gets messages, or the lines of MONITOR.
+    #[inline]
+    pub fn is_listening(&self) -> bool {
+        !self.is_empty() || self.has_monitor()
+    }
+
+    /// `MONITOR`.
+    pub fn start_monitor(&mut self, client: &LocalClient) -> Result<Step, Response> {
+        if self.has_monitor() {
+            return Ok(Step::Response(Response::OK));
+        }
+        let (monitor, step) = Monitor::start(&self.shared, client)?;
+        self.monitor = Some(Box::new(monitor));
+        Ok(step)
+    }
+
+    /// Ends MONITOR unless the connection's new token allows it.
+    pub fn review_monitor(&mut self, client: &LocalClient) {
+        self.monitor.take_if(|_| monitor::authorize(client).is_err());
+    }
+
+    /// The next portion of the lines of MONITOR.
+    pub fn take_monitored(&mut self) -> Vec<Response> {
+        let bytes = self.portion_bytes();
+        self.monitor.as_mut().map(|monitor| monitor.take(bytes)).unwrap_or_default()
+    }
+
+    /// `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`: to all of `names`, or after an error to none.
     pub fn subscribe(&mut self, client: &LocalClient, kind: Kind, names: &[Bytes]) -> Result<Step, Response> {
         let topics = kind.parse_all(names)?;
         let added = || topics.iter().filter(|topic| !self.topics.contains(topic));
@@ -110,13 +172,13 @@ impl Subscriptions {
         }
         self.check_room(added().chain(narrowed.values().flatten()))?;
 
-        let label = if kind == Kind::Channel { "subscribe" } else { "psubscribe" };
+        let [label, _] = kind.commands();
         let mut confirmations = Vec::with_capacity(topics.len());
         let mut begun = Vec::new();
         for topic in &topics {
             self.insert(topic, narrowed.remove(topic));
             begun.extend_from_slice(self.core_topics(topic));
-            confirmations.push(self.confirmation(label, Some(topic)));
+            confirmations.push(self.confirmation(kind, label, Some(topic)));
         }
 
         let inbox = self.inbox(client);
@@ -129,22 +191,22 @@ impl Subscriptions {
         Ok(Step::Async(Box::pin(confirm), KeyAccess::Channels))
     }
 
-    /// `UNSUBSCRIBE` or `PUNSUBSCRIBE`. Without names, it ends all subscriptions of this kind.
+    /// `UNSUBSCRIBE`, `PUNSUBSCRIBE` or `SUNSUBSCRIBE`. Without names, it ends all subscriptions of this kind.
     pub fn unsubscribe(&mut self, client: &LocalClient, kind: Kind, names: &[Bytes]) -> Result<Step, Response> {
         let topics = match names {
-            [] => self.topics.iter().filter(|topic| topic.is_pattern() == (kind == Kind::Pattern)).cloned().collect(),
+            [] => self.topics.iter().filter(|topic| Kind::of(topic) == kind).cloned().collect(),
             _ => kind.parse_all(names)?,
         };
 
-        let label = if kind == Kind::Channel { "unsubscribe" } else { "punsubscribe" };
+        let [_, label] = kind.commands();
         let mut confirmations = Vec::with_capacity(topics.len());
         let mut ended = Vec::new();
         for topic in &topics {
             ended.extend(self.remove(topic));
-            confirmations.push(self.confirmation(label, Some(topic)));
+            confirmations.push(self.confirmation(kind, label, Some(topic)));
         }
         if topics.is_empty() {
-            confirmations.push(self.confirmation(label, None));
+            confirmations.push(self.confirmation(kind, label, None));
         }
 
         let inbox = self.inbox(client);
@@ -169,6 +231,12 @@ impl Subscriptions {
 
     /// Ready if the subscriber has been dropped, or if there are messages and the caller wants them.
     pub fn poll(&self, wants_messages: bool, context: &Context<'_>) -> Poll<Result<(), Dropped>> {
+        if let Some(monitor) = &self.monitor
+            && let Poll::Ready(result) = monitor.poll(wants_messages, context)
+        {
+            return Poll::Ready(result);
+        }
+
         let Some(inbox) = &self.inbox else { return Poll::Pending };
         inbox.subscriber.poll(wants_messages && inbox.pending_unsubscriptions.get() == 0, context)
     }
@@ -231,6 +299,7 @@ impl Subscriptions {
             return;
         }
         self.patterns += usize::from(topic.is_pattern());
+        self.shard_channels += usize::from(Kind::of(topic) == Kind::Shard);
         self.narrowed.extend(narrowed.map(|parts| (topic.clone(), parts)));
         self.shared.subscription_bytes.fetch_add(self.memory_bytes(topic), Relaxed);
 
@@ -244,14 +313,16 @@ impl Subscriptions {
     fn remove(&mut self, topic: &Topic) -> Vec<Topic> {
         let Some(removed) = self.topics.take(topic) else { return Vec::new() };
         self.patterns -= usize::from(topic.is_pattern());
+        self.shard_channels -= usize::from(Kind::of(topic) == Kind::Shard);
         self.shared.subscription_bytes.fetch_sub(self.memory_bytes(topic), Relaxed);
         self.switch_topics.remove(topic);
         self.narrowed.remove(topic).unwrap_or_else(|| vec![removed])
     }
 
-    fn confirmation(&self, label: &'static str, topic: Option<&Topic>) -> Vec<Response> {
-        let name = topic.map_or(Response::Null, |topic| Response::Bulk(topic.name().clone()));
-        vec![Response::bulk(label), name, Response::count(self.topics.len())]
+    fn confirmation(&self, kind: Kind, label: &'static str, topic: Option<&Topic>) -> Vec<Response> {
+        let name = topic.map_or(Response::Null, |topic| Response::Bulk(name_of(topic)));
+        let count = if kind == Kind::Shard { self.shard_channels } else { self.topics.len() - self.shard_channels };
+        vec![Response::bulk(label), name, Response::count(count)]
     }
 }
 
@@ -267,7 +338,8 @@ impl Inbox {
         let topics = self.topics.borrow();
         let is_wanted = |topic: &Topic, message: &Published| {
             let key = notified_key(&message.channel, &message.payload);
-            let action = key.as_deref().map_or(Action::Subscribe(&message.channel), Action::Read);
+            let shard = shard_name(&message.channel);
+            let action = key.as_deref().map_or(Action::Subscribe(shard.as_ref().unwrap_or(&message.channel)), Action::Read);
             client.principal().may(action) && topics.contains(topic)
         };
 
@@ -289,7 +361,16 @@ impl Inbox {
     }
 }
 
+/// A channel or pattern as the client names it.
+fn name_of(topic: &Topic) -> Bytes {
+    shard_name(topic.name()).unwrap_or_else(|| topic.name().clone())
+}
+
 fn push_of(topic: &Topic, message: Published) -> Vec<Response> {
+    if let Some(name) = shard_name(&message.channel) {
+        return vec![Response::bulk("smessage"), Response::Bulk(name), Response::Bulk(message.payload)];
+    }
+
     let channel = Response::Bulk(message.channel);
     let payload = Response::Bulk(message.payload);
     if topic.is_pattern() {
@@ -303,9 +384,11 @@ fn push_of(topic: &Topic, message: Published) -> Vec<Response> {
 /// that lie within them. So no other tenant's message is tested against it.
 fn authorize(client: &LocalClient, topic: &Topic) -> Result<Option<Vec<Topic>>, Response> {
     let principal = client.principal();
-    let action = Action::Subscribe(topic.name());
-    // Keyspace notifications are filtered by their keys.
-    if !principal.may(action) && !matches_any(topic, &sentinel::CHANNELS) && !is_keyspace_topic(topic.name()) {
+    let name = name_of(topic);
+    let action = Action::Subscribe(&name);
+    // Keyspace notifications and invalidations are filtered by their keys.
+    let is_filtered = is_keyspace_topic(topic.name()) || topic.name() == INVALIDATION_CHANNEL;
+    if !principal.may(action) && !matches_any(topic, &sentinel::CHANNELS) && !is_filtered {
         principal.authorize(action)?;
     }
 

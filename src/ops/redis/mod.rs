@@ -31,7 +31,7 @@ pub use allowance::Allowance;
 pub(crate) use allowance::ScriptUsage;
 pub(crate) use arguments::parse_integer;
 pub use backend::{Authority, Authorizer, RedisBackend, Uploaded};
-pub(crate) use commands::channels::SWITCH_MASTER;
+pub(crate) use commands::channels::{SWITCH_MASTER, shard_channel, shard_name};
 pub use commands::hyperloglog::count_sketch;
 pub(crate) use error::ErrorCode;
 pub use error::ErrorReply;
@@ -59,7 +59,9 @@ pub(crate) use session::serial::browse::{DatabaseView, ValueReader};
 pub(crate) use session::serial::{
     ALARM_PERCENT, DatabaseUsage, Import, ImportedEntry, PROTOCOL_SHARED_MEMORY, SerialUsage, bytes_to_reserve,
 };
-pub use session::serial::{MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel};
+pub use session::serial::{ClientHandle, 
+    Invalidation, Invalidations, MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel,
+};
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;
 pub(crate) use session::turn::Turn;

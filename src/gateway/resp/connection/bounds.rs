@@ -91,7 +91,7 @@ impl Connection {
 
     /// True if published messages may join the replies. Otherwise they wait in the mailbox, where their limit applies.
     pub(super) fn takes_messages(&self) -> bool {
-        let is_open = !self.session.subscriptions.is_empty() && !self.closing && self.rejected.is_none();
+        let is_open = self.session.subscriptions.is_listening() && !self.closing && self.rejected.is_none();
         is_open && self.out.len() < self.session.subscriptions.portion_bytes() && self.has_capacity()
     }
 
@@ -127,7 +127,8 @@ impl Connection {
     pub(super) fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
         let memory_poll = lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL);
-        deadlines.chain([self.renew_at, self.closes_at, self.deliveries.due_at(), memory_poll].into_iter().flatten()).min()
+        let others = [self.renew_at, self.closes_at, self.deliveries.due_at(), self.invalidation_deadline(), memory_poll];
+        deadlines.chain(others.into_iter().flatten()).min()
     }
 
     /// The close reason, if a timeout has expired.

@@ -3,6 +3,7 @@
 use super::Connection;
 use crate::gateway::resp::framing::{Bounds, Frame};
 use crate::gateway::resp::frontend::add;
+use crate::gateway::resp::reply_mode::ReplyMode;
 use crate::limits;
 use crate::ops::redis::{self, Args, Connection as _, Response, Step};
 use tokio::time::Instant;
@@ -89,15 +90,30 @@ impl Connection {
 
         self.closing |= self.session.is_leaving;
         self.pipeline.record(&step);
+        let is_muted = self.session.reply_mode != ReplyMode::On;
+        let protocol = if is_muted { None } else { Some(self.session.protocol) };
         match step {
-            Step::Response(response) => self.queue.push_response(response, self.session.protocol),
-            Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
-            Step::Plain(command, runner) => self.queue.push_plain(command, runner, self.session.protocol, bytes),
-            Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
+            Step::Response(response) => self.queue.push_response(response, protocol),
+            Step::Async(future, access) => self.queue.push(future, access, protocol, bytes),
+            Step::Plain(command, runner) => self.queue.push_plain(command, runner, protocol, bytes),
+            Step::Block(future, access, held) => self.queue.push(future, access, protocol, bytes + held),
             Step::Close(response) => {
-                self.queue.push_response(response, self.session.protocol);
+                self.queue.push_response(response, protocol);
                 self.closing = true;
             }
+        }
+
+        if is_muted {
+            self.end_muted_command();
+        }
+    }
+
+    #[cold]
+    fn end_muted_command(&mut self) {
+        self.session.reply_mode = self.session.reply_mode.after_command();
+        if self.session.reply_mode == ReplyMode::On {
+            // The next command would otherwise join the run of the skipped one, and lose its reply too.
+            self.queue_notice(Response::Pushes(Vec::new()));
         }
     }
 }

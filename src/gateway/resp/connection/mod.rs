@@ -7,6 +7,7 @@
 mod bounds;
 mod commands;
 mod handover;
+mod invalidations;
 mod pipeline;
 mod replies;
 mod unanswered;
@@ -23,7 +24,7 @@ use super::streamed::StreamedReply;
 use crate::abandonment::{ConnectionWatch, Requester};
 use crate::limits;
 use crate::message::Failure;
-use crate::ops::redis::{Connection as _, Queue};
+use crate::ops::redis::{Connection as _, Invalidations, Queue};
 use crate::server::deliveries::Deliveries;
 use crate::server::{Backlog, Dropped, LocalClient, linger, on_behalf_of};
 use crate::transport::Socket;
@@ -50,7 +51,10 @@ struct Connection {
     backlog: Backlog,
     session: Session,
     input: Input,
-    queue: Queue<Protocol>,
+    /// Each response has the protocol in which it is sent, or none after CLIENT REPLY.
+    queue: Queue<Option<Protocol>>,
+    /// Present on the serial port.
+    invalidations: Option<Invalidations>,
     pipeline: Pipeline,
     /// The cause of each response of `queue`.
     unanswered: Unanswered,
@@ -90,6 +94,8 @@ enum Event {
     Writable,
     /// A subscriber has messages, or has lost some.
     Published(std::result::Result<(), Dropped>),
+    /// A key that the client has cached has changed.
+    Invalidated,
     /// The messages in which this peer offers itself to Sentinel clients.
     Switched(Vec<Bytes>),
     /// Shutdown has begun, or the peer sends its clients elsewhere.
@@ -121,6 +127,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     let mut connection = Connection {
         watch: watch.clone(),
         backlog: Backlog::default(),
+        invalidations: session.commands.invalidations(),
         session,
         shared: thread.shared.clone(),
         socket,
@@ -230,6 +237,7 @@ impl Connection {
             let client = self.session.commands.backend();
             self.scripts.set_output(self.output());
             let takes_messages = self.takes_messages();
+            let takes_invalidations = self.takes_invalidations();
             let follows_switches = takes_messages && self.session.subscriptions.follows_switches();
             let blocks_overdraft = self.blocked_since.is_some() && self.session.large_reads.is_sending_overdraft();
             let event = tokio::select! {
@@ -245,6 +253,8 @@ impl Connection {
                 () = self.session.expulsion.as_mut() => return Ok(()),
                 payloads = self.session.sentinel.next_switch(), if follows_switches => Event::Switched(payloads),
                 ready = poll_fn(|context| self.session.subscriptions.poll(takes_messages, context)) => Event::Published(ready),
+                () = poll_fn(|context| self.invalidations.as_ref().map_or(Poll::Pending, |waiting| waiting.poll(context))),
+                    if takes_invalidations => Event::Invalidated,
                 () = async { shared.overdraft_wanted.notified().await }, if blocks_overdraft => Event::OverdraftWanted,
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
                 () = async { tokio::time::sleep(CLOSE_POLL_INTERVAL).await }, if polls_close => Event::CloseCheckDue,
@@ -300,7 +310,7 @@ impl Connection {
                     }
                 }
                 // Nothing else would make a subscriber that always has messages share the thread.
-                Event::Published(Ok(())) => tokio::task::coop::consume_budget().await,
+                Event::Published(Ok(())) | Event::Invalidated => tokio::task::coop::consume_budget().await,
                 Event::Published(Err(Dropped::Gap)) => {
                     tracing::warn!(address = %self.session.info.address, "closed a Redis subscriber that had missed another peer's message");
                     return Ok(());
@@ -400,7 +410,7 @@ impl Drop for Connection {
 
 /// Polls the queued commands. Ready only if a response is available and the output buffer can take it; otherwise the connection
 /// loop would spin and starve every other task on this thread.
-fn poll_response(queue: &mut Queue<Protocol>, can_buffer: bool, context: &mut Context<'_>) -> Poll<()> {
+fn poll_response(queue: &mut Queue<Option<Protocol>>, can_buffer: bool, context: &mut Context<'_>) -> Poll<()> {
     match queue.poll(context) {
         Poll::Ready(()) if can_buffer => Poll::Ready(()),
         _ => Poll::Pending,

@@ -4,7 +4,7 @@ use super::Connection;
 use crate::gateway::resp::encoding::Protocol;
 use crate::gateway::resp::script_host::Output;
 use crate::gateway::resp::streamed::StreamedReply;
-use crate::ops::redis::Response;
+use crate::ops::redis::{Receipt, Response};
 use crate::server::limit_unsent;
 use futures_util::FutureExt;
 use std::collections::BTreeSet;
@@ -18,17 +18,20 @@ const UNDELIVERED: &str = "the client has closed its side of the connection, so 
 
 impl Connection {
     pub(super) fn queue_messages(&mut self) {
-        if self.takes_messages()
-            && let Some(messages) = self.session.subscriptions.take_messages(self.session.local_client())
-        {
-            self.queue_notice(messages);
+        if !self.takes_messages() {
+            return;
+        }
+
+        let messages = self.session.subscriptions.take_messages(self.session.local_client());
+        for response in messages.into_iter().chain(self.session.subscriptions.take_monitored()) {
+            self.queue_notice(response);
         }
     }
 
     /// Queues a response that belongs to no command.
     pub(super) fn queue_notice(&mut self, response: Response) {
         self.unanswered.push_notice(&self.session, &self.shared);
-        self.queue.push_response(response, self.session.protocol);
+        self.queue.push_response(response, Some(self.session.protocol));
     }
 
     /// Encodes ready responses into the output buffer, in command order.
@@ -39,7 +42,8 @@ impl Connection {
             && self.can_buffer_response()
             && let Some((mut response, protocol)) = self.next_response()
         {
-            if self.shared.serial.is_some() {
+            if let Some(invalidations) = &mut self.invalidations {
+                invalidations.on_reply();
                 self.session.commands.release_replies(if self.queue.is_empty() { usize::MAX } else { response.bytes() });
             }
 
@@ -78,6 +82,12 @@ impl Connection {
             if self.is_reset {
                 continue;
             }
+            let Some(protocol) = protocol.or_else(|| matches!(response, Response::Pushes(_)).then_some(self.session.protocol))
+            else {
+                // The client has asked to go without the popped elements.
+                receipt.into_iter().for_each(Receipt::confirm);
+                continue;
+            };
 
             if response.has_object() || self.session.large_reads.is_sending_overdraft() {
                 limit_unsent(self.socket.tcp());
@@ -93,6 +103,7 @@ impl Connection {
             // The client may be blocked in a write until its earlier commands have run.
             self.blocked_since = None;
         }
+        self.encode_invalidations();
     }
 
     #[inline]
@@ -106,11 +117,11 @@ impl Connection {
     }
 
     /// The next reply in command order, if it is ready.
-    fn next_response(&mut self) -> Option<(Response, Protocol)> {
+    fn next_response(&mut self) -> Option<(Response, Option<Protocol>)> {
         match &mut self.rejected {
             Some(count @ 1..) if self.queue.is_empty() => {
                 *count -= 1;
-                Some((Response::error(REJECTED), self.session.protocol))
+                Some((Response::error(REJECTED), Some(self.session.protocol)))
             }
             _ => self.queue.take(),
         }
@@ -147,7 +158,7 @@ impl Connection {
         self.session.large_reads.on_drained();
 
         // One burst of messages would otherwise leave a large buffer in every subscriber's connection.
-        if !self.session.subscriptions.is_empty() {
+        if self.session.subscriptions.is_listening() {
             self.out.shrink();
         }
         Ok(())

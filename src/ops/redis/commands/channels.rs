@@ -1,10 +1,10 @@
-//! PUBLISH and PUBSUB. Subscriptions belong to a connection, so the frontend runs their commands.
+//! PUBLISH, SPUBLISH and PUBSUB. Subscriptions belong to a connection, so the frontend runs their commands.
 
 use crate::auth::Action;
 use crate::limits::{CHANNEL_BYTES_MAX, RESP_COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::channel::{ChannelCall, PROTOCOL_LARGE_MESSAGES, Topic};
-use crate::message::is_reserved_name;
 use crate::message::reserved_channels::is_sentinel_channel;
+use crate::message::{INTERNAL_PREFIX, is_reserved_name};
 use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
@@ -15,8 +15,32 @@ use bytes::Bytes;
 /// The channel on which a peer tells Sentinel clients where to connect.
 pub(crate) const SWITCH_MASTER: &str = "+switch-master";
 
+const SHARD_PREFIX: &[u8] = b"shard:";
+
+/// The channel that carries a shard channel. Its name is reserved, so that neither SUBSCRIBE nor a pattern reaches it.
+pub(crate) fn shard_channel(name: &[u8]) -> Bytes {
+    [&INTERNAL_PREFIX[..], SHARD_PREFIX, name].concat().into()
+}
+
+/// The inverse of [`shard_channel`].
+#[inline]
+pub(crate) fn shard_name(channel: &Bytes) -> Option<Bytes> {
+    Some(channel.slice_ref(channel.strip_prefix(INTERNAL_PREFIX)?.strip_prefix(SHARD_PREFIX)?))
+}
+
 /// `PUBLISH channel message`. In a block or script the message is sent after the commit, and the reply is the count until then.
 pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    check_message(args, db.backend.cluster_protocol())?;
+    db.publish(&args[1], &args[2]).await.map(Response::count)
+}
+
+/// `SPUBLISH channel message`.
+pub(crate) async fn spublish(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    check_message(args, db.backend.cluster_protocol())?;
+    db.publish(&shard_channel(&args[1]), &args[2]).await.map(Response::count)
+}
+
+fn check_message(args: &[Bytes], cluster_protocol: Option<u16>) -> Result<(), Response> {
     if args[1].len() > CHANNEL_BYTES_MAX {
         return Err(Response::error(format!("a channel's name must be at most {CHANNEL_BYTES_MAX} bytes")));
     }
@@ -29,53 +53,57 @@ pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     if args[2].len() > RESP_COMMAND_BYTES_MAX {
         return Err(Response::error(format!("a message must be at most {RESP_COMMAND_BYTES_MAX} bytes")));
     }
-    if args[2].len() > VALUE_BYTES_MAX && db.backend.cluster_protocol() < Some(PROTOCOL_LARGE_MESSAGES) {
+    if args[2].len() > VALUE_BYTES_MAX && cluster_protocol < Some(PROTOCOL_LARGE_MESSAGES) {
         return Err(Response::error(format!("a message must be at most {VALUE_BYTES_MAX} bytes until `henge cluster upgrade`")));
     }
-
-    db.publish(&args[1], &args[2]).await.map(Response::count)
+    Ok(())
 }
 
-/// `PUBSUB CHANNELS [pattern]`, `NUMSUB [channel …]` and `NUMPAT`.
+/// `PUBSUB CHANNELS [pattern]`, `NUMSUB [channel …]`, their forms for shard channels, and `NUMPAT`.
 pub(crate) async fn pubsub(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
-        (b"CHANNELS", []) => list_channels(db, b"*").await,
-        (b"CHANNELS", [pattern]) => list_channels(db, pattern).await,
-        (b"NUMPAT", []) => Ok(Response::count(visible_topics(db).await?.iter().filter(|topic| topic.is_pattern()).count())),
-        (b"NUMSUB", channels) => {
-            for channel in channels {
-                db.backend.authorize(Action::Subscribe(channel))?;
+    let subcommand = args[1].to_ascii_uppercase();
+    let is_shard = subcommand.starts_with(b"SHARD");
+    match (&subcommand[..], &args[2..]) {
+        (b"CHANNELS" | b"SHARDCHANNELS", patterns @ ([] | [_])) => {
+            let pattern = Pattern::new(patterns.first().map_or(b"*", |pattern| pattern))?;
+            let select = if is_shard { shard_channel_of } else { channel_of };
+            let matching = pattern.filter(db.runtime(), visible_names(db, select).await?, |name| name).await;
+            bounded(Response::Array(matching.into_iter().map(Response::Bulk).collect()))
+        }
+        (b"NUMPAT", []) => Ok(Response::count(visible_names(db, pattern_of).await?.len())),
+        (b"NUMSUB" | b"SHARDNUMSUB", names) => {
+            for name in names {
+                db.backend.authorize(Action::Subscribe(name))?;
             }
 
-            let counts = db.backend.call_channels(ChannelCall::CountSubscribers(channels.to_vec())).await?.counts;
-            let pairs = channels
-                .iter()
-                .zip(counts)
-                .flat_map(|(name, count)| [Response::Bulk(name.clone()), Response::count(count as usize)]);
+            let channels = if is_shard { names.iter().map(|name| shard_channel(name)).collect() } else { names.to_vec() };
+            let counts = db.backend.call_channels(ChannelCall::CountSubscribers(channels)).await?.counts;
+            let pairs =
+                names.iter().zip(counts).flat_map(|(name, count)| [Response::Bulk(name.clone()), Response::count(count as usize)]);
             Ok(Response::Array(pairs.collect()))
         }
         _ => Err(Response::error(format!(
-            "unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB CHANNELS, NUMSUB, NUMPAT",
+            "unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, \
+             SHARDNUMSUB",
             args[1][..args[1].len().min(64)].escape_ascii()
         ))),
     }
 }
 
-async fn list_channels(db: &Database<impl RedisBackend>, pattern: &[u8]) -> CommandResult {
-    let pattern = Pattern::new(pattern)?;
-    let mut channels = visible_topics(db).await?;
-    channels.retain(|topic| !topic.is_pattern());
-
-    let matching = pattern.filter(db.runtime(), channels, |topic| topic.name()).await;
-    bounded(Response::Array(matching.iter().map(|topic| Response::Bulk(topic.name().clone())).collect()))
+/// The names that `select` gives the cluster's topics, as far as the user may subscribe to them.
+async fn visible_names(db: &Database<impl RedisBackend>, select: fn(&Topic) -> Option<Bytes>) -> Result<Vec<Bytes>, Response> {
+    let topics = db.backend.call_channels(ChannelCall::ListTopics).await?.topics;
+    Ok(topics.iter().filter_map(select).filter(|name| !is_reserved_name(name) && db.backend.may(Action::Subscribe(name))).collect())
 }
 
-async fn visible_topics(db: &Database<impl RedisBackend>) -> Result<Vec<Topic>, Response> {
-    let mut topics = db.backend.call_channels(ChannelCall::ListTopics).await?.topics;
-    topics.retain(|topic| !is_reserved_name(topic.name()) && db.backend.may(Action::Subscribe(topic.name())));
-    Ok(topics)
+fn channel_of(topic: &Topic) -> Option<Bytes> {
+    (!topic.is_pattern()).then(|| topic.name().clone())
 }
 
-pub(crate) async fn spublish(_: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
-    Err(Response::error("not implemented"))
+fn shard_channel_of(topic: &Topic) -> Option<Bytes> {
+    shard_name(&channel_of(topic)?)
+}
+
+fn pattern_of(topic: &Topic) -> Option<Bytes> {
+    topic.is_pattern().then(|| topic.name().clone())
 }

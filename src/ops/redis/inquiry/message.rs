@@ -21,18 +21,24 @@ pub(crate) enum Question {
     ListClients { user: Option<String>, args: Vec<Bytes> },
     /// CLIENT KILL with these arguments.
     KillClients { args: Vec<Bytes> },
+    /// Asks the port to publish its commands for MONITOR.
+    Monitor,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Answer {
     /// The scripts that the peer has of those asked for, and the epoch of its cache.
-    Scripts { epoch: u64, sources: Vec<Bytes> },
+    Scripts {
+        epoch: u64,
+        sources: Vec<Bytes>,
+    },
     /// The key to resume after, if the peer has issued the cursor to that user.
     Cursor(Option<Bytes>),
     /// Lines of CLIENT LIST.
     Clients(String),
     /// The number of closed connections.
     Killed(usize),
+    Monitored,
 }
 
 /// Decodes a message of an inquiry and encodes it again, for the fuzzer. `None` if it is invalid.
@@ -51,12 +57,14 @@ mod tests {
             Question::Cursor { user: "u".into(), cursor: 3 },
             Question::ListClients { user: None, args: vec!["x".into()] },
             Question::KillClients { args: vec!["x".into()] },
+            Question::Monitor,
         ];
         let answers = [
             Answer::Scripts { epoch: 3, sources: vec!["x".into()] },
             Answer::Cursor(Some("x".into())),
             Answer::Clients("u".into()),
             Answer::Killed(3),
+            Answer::Monitored,
         ];
 
         let questions = questions.map(|question| Message::Question { asker: 1, number: 2, question });

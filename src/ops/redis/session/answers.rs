@@ -58,6 +58,10 @@ impl Shared {
             Question::Scripts { epoch, digests } => sharing::answer(self, epoch, &digests),
             Question::Cursor { user, cursor } => Answer::Cursor(self.listener.reads.cursors().hand_over(&user, cursor)),
             Question::ListClients { user, args } => Answer::Clients(clients.list(user.as_deref(), &args)),
+            Question::Monitor => {
+                self.monitor().start();
+                Answer::Monitored
+            }
             Question::KillClients { args } => Answer::Killed(clients.kill(&args)),
         }
     }

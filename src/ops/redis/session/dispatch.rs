@@ -1,6 +1,7 @@
 //! Checks a connection's commands, and starts or queues them.
 
 use super::command::{Args, Command, Handler, HandlerFn, Local};
+use super::monitored;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
 use super::property::Flag;
@@ -8,8 +9,8 @@ use super::queue::KeyAccess;
 use super::script::sharing::Sharing;
 use super::script::{self, Host};
 use super::select::{parse_database, qualify_keys};
-use super::serial::SerialDatabases;
-use super::serial::client::SerialClient;
+use super::serial::client::{ClientHandle, SerialClient};
+use super::serial::{Invalidations, SerialDatabases};
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use super::wait::AwaitedWrites;
@@ -38,6 +39,11 @@ pub trait Connection {
     /// True if it has subscriptions in RESP 2, where a client cannot tell their messages from replies.
     fn is_subscriber_only(&self) -> bool {
         false
+    }
+
+    /// The client's `HOST:PORT`, for MONITOR.
+    fn address(&self) -> &str {
+        ""
     }
 
     /// True if it may buffer more commands that cannot run yet.
@@ -98,6 +104,9 @@ impl<B: RedisBackend> Session<B> {
 
     /// Gives later commands other rights.
     pub(crate) fn set_backend(&mut self, backend: B) {
+        if let Some(serial) = &self.env.serial {
+            serial.set_authorizer(backend.authorizer());
+        }
         self.db = Rc::new(Database { backend: Rc::new(backend), ..self.db.in_mode(Mode::Direct) });
     }
 
@@ -108,7 +117,17 @@ impl<B: RedisBackend> Session<B> {
 
     /// Sends later commands to these databases. Requires: the listener has the [serial policy](crate::ops::redis::Policy::serial).
     pub fn set_serial_databases(&mut self, databases: Arc<SerialDatabases>) {
-        self.env.serial = Some(SerialClient::new(databases));
+        self.env.serial.insert(SerialClient::new(databases)).set_authorizer(self.db.backend.authorizer());
+    }
+
+    /// The handle by which other connections reach this one. `None` on the sharded port.
+    pub fn handle(&self) -> Option<ClientHandle> {
+        self.env.serial.as_ref().map(SerialClient::handle)
+    }
+
+    /// The invalidations that the connection is to write. Call it once. `None` on the sharded port.
+    pub fn invalidations(&self) -> Option<Invalidations> {
+        self.env.serial.as_ref().map(SerialClient::invalidations)
     }
 
     /// Reports replies that have left the queue, or with `usize::MAX` all of them. A serial database waits for that.
@@ -187,6 +206,16 @@ impl<B: RedisBackend> Session<B> {
         if self.multi.has_watches() { None } else { Plain::take(&self.db, command, args) }
     }
 
+    /// CLIENT CACHING concerns the next command other than CLIENT, or the whole of the next block.
+    fn end_caching_choice(&mut self, command: &Command<B>) {
+        if let Some(serial) = &mut self.env.serial
+            && !self.multi.is_open()
+            && !matches!(command.handler, Handler::Local(Local::Client))
+        {
+            serial.end_caching_choice();
+        }
+    }
+
     /// Looks up the next command by its name.
     #[inline]
     pub(crate) fn find(&mut self, name: &[u8]) -> Option<&'static Command<B>> {
@@ -214,6 +243,10 @@ pub(crate) fn dispatch_found<C: Connection>(
         Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
     };
 
+    if connection.session().env.shared.monitor().is_on() {
+        monitored::show(connection, command, &args);
+    }
+
     connection.session().note_for_wait(command);
     if connection.session().multi.is_open() && command.is_queued() {
         return Step::Response(multi::enqueue(connection, command, &args));
@@ -221,7 +254,11 @@ pub(crate) fn dispatch_found<C: Connection>(
 
     match connection.session().take_plain(command, &mut args) {
         Some(plain) => Step::Plain(plain, connection.session().db.clone()),
-        None => start(connection, command, args),
+        None => {
+            let step = start(connection, command, args);
+            connection.session().end_caching_choice(command);
+            step
+        }
     }
 }
 

@@ -9,6 +9,7 @@ pub(super) mod command;
 pub(super) mod dispatch;
 #[cfg(test)]
 mod manual;
+mod monitored;
 mod multi;
 pub(super) mod plain;
 mod property;

@@ -203,6 +203,11 @@ impl<T: Clone> Queue<T> {
         self.turn.clone()
     }
 
+    /// The number of responses that have yet to be taken.
+    pub fn unanswered(&self) -> usize {
+        self.commands
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

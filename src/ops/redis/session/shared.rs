@@ -7,6 +7,7 @@ use crate::ops::redis::allowance::{Allowance, ScriptUsage};
 use crate::ops::redis::execution::combine::Groups;
 use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
 use crate::ops::redis::inquiry::Inquiries;
+use crate::ops::redis::monitor::Feed;
 use crate::ops::redis::response::Response;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -34,6 +35,7 @@ pub struct Shared {
 pub(crate) struct Global {
     pub(crate) reads: Arc<Reads>,
     pub(crate) inquiries: Arc<Inquiries>,
+    pub(crate) monitor: Feed,
     /// The address that refusals recommend. Set only for the sharded port of a peer that also has a serial port.
     pub(crate) serial_address: OnceLock<Arc<str>>,
     scripts: Mutex<Cache>,
@@ -66,6 +68,11 @@ impl Shared {
         self.global.serial_address.get()
     }
 
+    #[inline]
+    pub(super) fn monitor(&self) -> &Feed {
+        &self.global.monitor
+    }
+
     pub(super) fn usage(&self) -> &Arc<ScriptUsage> {
         &self.global.usage
     }
@@ -90,6 +97,7 @@ impl Global {
         Global {
             reads: Arc::new(Reads::new(random)),
             inquiries: Arc::new(Inquiries::new(random, policy.is_serial)),
+            monitor: Feed::new(policy.is_serial),
             serial_address: OnceLock::new(),
             scripts: Mutex::default(),
             usage,

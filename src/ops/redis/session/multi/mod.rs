@@ -93,6 +93,11 @@ impl<B: RedisBackend> Multi<B> {
         !matches!(self.block, State::Closed)
     }
 
+    /// The commands of the open block.
+    pub(super) fn commands(&self) -> &[(&'static Command<B>, Args)] {
+        if let State::Open(commands) = &self.block { commands } else { &[] }
+    }
+
     /// The memory of the block and the watches.
     pub(crate) fn bytes(&self) -> usize {
         self.block_bytes + self.watch_bytes

@@ -37,7 +37,7 @@ pub(super) fn watch(
 /// `bytes` is the memory of the block.
 pub(super) fn exec<C: Connection>(
     connection: &mut C,
-    client: SerialClient,
+    mut client: SerialClient,
     commands: Vec<(&'static Command<C::Backend>, Args)>,
     watches: Vec<Arc<Watch>>,
     bytes: usize,
@@ -55,6 +55,10 @@ pub(super) fn exec<C: Connection>(
     let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::Serial(db.selected) };
 
     let started = start_all(connection, commands);
+    if let Some(later) = &connection.session().env.serial {
+        client.extend_tracking(later);
+    }
+
     let run = async move {
         let mut items = finish_local(started).await;
         answer_pubsub(&db, &mut items).await?;

@@ -9,6 +9,7 @@ use super::reply_room::NoRoom;
 use super::request::{Program, Reply, Request};
 use super::room::{Excess, Purpose, Room};
 use super::sequencer::Sequencer;
+use super::tracking::{TrackedRequest, Tracking};
 use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
 use crate::broken::mutant;
@@ -21,6 +22,7 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::wait::Wait;
 use crate::ops::redis::execution::workspace::{Lookups, Outputs, Savepoint, Workspace};
+use crate::ops::redis::monitor::ScriptCalls;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::session::script::{Detached, Fetched};
 use crate::serial::{Dataset, Effect, HoldId, Record};
@@ -37,6 +39,9 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_millis(20);
 /// A batch may be full long before the end of its queue, so it reserves room for only this many results.
 const RESERVED_RESULTS_MAX: usize = 1_024;
+/// The first cluster protocol whose peers read journal format 2.
+const PROTOCOL_FORMAT_2: u16 = 8;
+const NEEDS_UPGRADE: &str = "TTLs of hash fields need a newer cluster: upgrade every peer, and run `henge cluster upgrade`";
 
 /// The work that a batch may do.
 #[derive(Clone, Copy)]
@@ -61,6 +66,8 @@ pub(super) struct Results {
     pub queued: Vec<RequestResult>,
     /// For the blocked commands that have ended.
     pub served: BTreeMap<WaiterId, RequestResult>,
+    /// The tracked ones among those, if they have been answered from an earlier state.
+    pub outdated: Vec<TrackedRequest>,
     /// The blocked commands that could have ended, but whose replies have no memory yet.
     pub postponed: BTreeMap<WaiterId, NoRoom>,
     /// The changed keys whose waiters have not all had their turn.
@@ -83,6 +90,9 @@ pub(super) struct RequestResult {
     pub hold: Option<HoldId>,
     pub has_effects: bool,
     pub lookups: Lookups,
+    /// Set if its connection has CLIENT TRACKING on.
+    pub tracked: Option<Box<TrackedRequest>>,
+    pub script_calls: ScriptCalls,
     refusal: Option<Box<Refusal>>,
 }
 
@@ -107,6 +117,8 @@ impl RequestResult {
             hold: None,
             has_effects: false,
             lookups: Lookups::default(),
+            tracked: None,
+            script_calls: ScriptCalls::default(),
             refusal: None,
         }
     }
@@ -119,6 +131,8 @@ struct Builder<'s, 'a, B> {
     results: Results,
     room: Room,
     next_hold: HoldId,
+    /// True if every peer can read journal format 2.
+    is_upgraded: bool,
     /// The number of effects that `unserved_keys` reflects.
     observed_effects: usize,
     /// The numbers of receivers that PUBLISH has needed.
@@ -204,6 +218,7 @@ impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
 impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime, scope: Scope<'s>) -> Self {
         let mut workspace = Workspace::new(sequencer.copy.dataset.clone(), time);
+        workspace.is_monitored = sequencer.shared.monitor().is_on();
         workspace.hits = sequencer.evictor.has_cache().then(Vec::new);
         Builder {
             sequencer,
@@ -212,6 +227,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             results: Results::default(),
             room: sequencer.room(),
             next_hold: HoldId { position: sequencer.copy.position(), number: sequencer.runtime().random_fraction().to_bits() },
+            is_upgraded: sequencer.journal.backend.cluster_protocol() >= Some(PROTOCOL_FORMAT_2),
             observed_effects: 0,
             fetched: Fetched::default(),
             last_db: None,
@@ -227,6 +243,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         self.results.returned_pops = self.sequencer.holds.settle(&mut workspace);
         self.results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
         self.sequencer.evict_for_waiting(&mut workspace, &mut self.results.eviction);
+        // The sweep belongs to no request.
+        workspace.take_outputs();
     }
 
     fn is_full(&self) -> bool {
@@ -252,7 +270,10 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             let outcome = self.run_blocked(id, request).await;
             self.workspace.replace(current);
 
-            if let Some(outcome) = outcome {
+            if let Some(mut outcome) = outcome {
+                if let Some(tracked) = outcome.tracked.take() {
+                    self.results.outdated.push(*tracked);
+                }
                 self.results.served.insert(id, RequestResult { wait: None, has_effects: false, ..outcome });
             }
             if self.is_full() {
@@ -362,10 +383,13 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     /// Checks the result of a request that has run since `start`, and takes the memory of its reply.
     fn conclude(&mut self, request: &Request, start: Savepoint, mut result: CommandResult) -> Result<RequestResult, NoRoom> {
         let mut workspace = self.workspace.borrow_mut();
-        let Outputs { messages, hold, wait, lookups, .. } = workspace.take_outputs();
+        let Outputs { messages, hold, wait, lookups, reads, has_expired_data, script_calls, .. } = workspace.take_outputs();
         let has_effects = workspace.effects().len() > start.effects;
         if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
             result = Err(refusal.clone().into());
+        }
+        if !self.is_upgraded && workspace.effects()[start.effects..].iter().any(Effect::needs_format_2) {
+            result = Err(Response::error(NEEDS_UPGRADE));
         }
 
         let response = match result {
@@ -408,7 +432,12 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             request.reply_room.give_back();
         }
         self.next_hold.number += u64::from(hold.is_some());
-        Ok(RequestResult { reply: Reply { response, messages, charge }, wait, hold, has_effects, lookups, refusal: None })
+
+        let effects = start.effects..workspace.effects().len();
+        let tracker = request.tracking.as_ref().map(|tracking| tracking.tracker.clone());
+        let tracked = tracker.map(|tracker| Box::new(TrackedRequest { tracker, effects, has_expired_data, reads }));
+        let reply = Reply { response, messages, charge };
+        Ok(RequestResult { reply, wait, hold, has_effects, lookups, tracked, script_calls, refusal: None })
     }
 
     /// Checks the memory of a request that has run since `start`.
@@ -417,6 +446,11 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
         let check = |purpose| room.check(purpose, start.size, workspace.dataset().size());
         let Err(excess) = check(purpose) else { return Ok(()) };
+
+        // A full database still takes the TTLs of fields, which may lengthen a small hash.
+        if !effects.iter().any(Effect::may_add_data) {
+            return Ok(());
+        }
 
         // A single command with a job's id usually stores its result.
         let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());
@@ -459,7 +493,10 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     /// Also returns the channels for which PUBLISH has replied 0, because their receivers had not been counted.
     fn attempt(&mut self, request: &Request) -> (CommandResult, Vec<Bytes>) {
         let db = self.database_for(request);
-        self.workspace.borrow_mut().next_hold = self.hold_for(request);
+        let mut workspace = self.workspace.borrow_mut();
+        workspace.next_hold = self.hold_for(request);
+        workspace.tracks_reads = request.tracking.as_ref().is_some_and(Tracking::tracks_reads);
+        drop(workspace);
 
         let Sequencer { shared, clock, .. } = self.sequencer;
         let runner = Runner { shared, clock, workspace: &self.workspace, db };

@@ -1,15 +1,17 @@
 //! A connection's side of the serial databases.
 
 use super::SerialDatabases;
+use super::inbox::Unblock;
 use super::reply_room::ReplyRoom;
 use super::request::{Program, Reply, Request, Sender};
+use super::tracking::{Invalidations, Tracking};
 use super::watches::Watch;
 use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::channel::ChannelCall;
 use crate::message::journal_key::{PROTOCOL_SERIAL, needs_upgrade};
 use crate::message::{DatabaseId, FailureKind, RequestError};
-use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
@@ -18,6 +20,7 @@ use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::script::Script;
 use crate::serial::{Dataset, Notifications};
 use bytes::Bytes;
+use futures_channel::oneshot;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,13 +29,62 @@ use std::sync::atomic::Ordering;
 /// A connection's access to the serial databases. Its requests to one database run in the order of their first polls.
 #[derive(Clone)]
 pub(in crate::ops::redis::session) struct SerialClient {
+    pub(super) databases: Arc<SerialDatabases>,
+    pub(super) sender: Arc<Sender>,
+    /// A clone keeps the state that this had when its command arrived.
+    pub(super) tracking: Option<Tracking>,
+}
+
+/// Lets the other connections of a peer reach one at the serial port.
+#[derive(Clone)]
+pub struct ClientHandle {
     databases: Arc<SerialDatabases>,
-    sender: Arc<Sender>,
+    pub(super) sender: Arc<Sender>,
+}
+
+impl ClientHandle {
+    /// Ends the connection's blocked command with this reply. Returns false if it has none.
+    pub(crate) async fn unblock(self, reply: Response) -> bool {
+        let (done, is_unblocked) = oneshot::channel();
+        let inbox = &self.databases.inboxes[self.sender.database.load(Ordering::Relaxed)];
+        inbox.update(|mail| mail.unblocks.push(Unblock { sender: self.sender.clone(), reply, done }));
+        is_unblocked.await.unwrap_or(false)
+    }
 }
 
 impl SerialClient {
     pub fn new(databases: Arc<SerialDatabases>) -> SerialClient {
-        SerialClient { databases, sender: Arc::default() }
+        SerialClient { databases, sender: Arc::default(), tracking: None }
+    }
+
+    pub fn handle(&self) -> ClientHandle {
+        ClientHandle { databases: self.databases.clone(), sender: self.sender.clone() }
+    }
+
+    pub fn invalidations(&self) -> Invalidations {
+        Invalidations::new(self.sender.clone())
+    }
+
+    /// Notes the connection's token, which decides the invalidations that it gets.
+    pub fn set_authorizer(&self, authorizer: Authorizer) {
+        self.sender.set_user(authorizer.user());
+        if let Some(tracking) = &self.tracking {
+            tracking.tracker.set_authorizer(authorizer);
+        }
+    }
+
+    /// Ends the choice of CLIENT CACHING, after the command that it concerns.
+    pub fn end_caching_choice(&mut self) {
+        if let Some(tracking) = &mut self.tracking {
+            tracking.end_exception();
+        }
+    }
+
+    /// Adopts the tracking after a block's CLIENT commands, unless that would track fewer of the block's reads.
+    pub fn extend_tracking(&mut self, later: &SerialClient) {
+        if !self.tracking.as_ref().is_some_and(Tracking::tracks_reads) {
+            self.tracking.clone_from(&later.tracking);
+        }
     }
 
     /// Makes the connection's commands fail instead of waiting for a key.
@@ -168,6 +220,7 @@ impl SerialClient {
             authorizer: backend.authorizer(),
             requester: backend.requester(),
             sender,
+            tracking: self.tracking.clone(),
             reply_room: room.clone(),
         };
         inbox.push_request(request);

@@ -2,9 +2,10 @@
 
 use super::confirmations::Confirmations;
 use super::notice::{Notice, Report};
-use super::request::Request;
+use super::request::{Request, Sender};
 use crate::broken::mutant;
 use crate::ops::redis::receipt::Receipt;
+use crate::ops::redis::response::Response;
 use crate::serial::HoldId;
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -43,7 +44,17 @@ pub(super) struct Mail {
     pub wants_refresh: bool,
     /// A refresh is answered once the copy has caught up or is found unreadable, and dropped if the journal does not respond.
     pub refreshes: Vec<oneshot::Sender<()>>,
+    pub unblocks: Vec<Unblock>,
     pub wants_stop: bool,
+}
+
+/// CLIENT UNBLOCK.
+pub(super) struct Unblock {
+    pub sender: Arc<Sender>,
+    /// The reply of that connection's blocked command.
+    pub reply: Response,
+    /// Gets true if it had one.
+    pub done: oneshot::Sender<bool>,
 }
 
 impl<T: Default> Inbox<T> {

@@ -2,8 +2,9 @@
 //!
 //! A connection's `client` puts a `request` into the `inbox` of its database. That database's `sequencer` takes the requests that
 //! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
-//! commands (`waiters`), the watched keys (`watches`) and the state of unconfirmed pops (`holds`). Its `notifier` passes the
-//! journal's keyspace events to subscribers. `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
+//! commands (`waiters`), the watched and the cached keys (`watches`, `tracking`) and the state of unconfirmed pops (`holds`).
+//! Its `notifier` passes the journal's keyspace events to subscribers.
+//! `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
 //! `reads` are answered beside those rounds, once one of the `peeks` shows that the copy is current.
 //! The `budget` sets the memory limit, `room` applies it to each write, and `eviction` keeps caches below it.
 
@@ -34,14 +35,17 @@ mod room;
 mod round;
 mod sequencer;
 mod time;
+mod tracking;
 mod usage;
 mod waiters;
 pub(super) mod watches;
 
 pub(crate) use budget::bytes_to_reserve;
+pub use client::ClientHandle;
 pub use eviction::{MaxmemoryPolicy, SerialEviction};
 pub(crate) use import::{Import, ImportedEntry};
 pub use notice::notice_channel;
+pub use tracking::{Invalidation, Invalidations};
 pub(crate) use usage::{ALARM_PERCENT, DatabaseUsage, SerialUsage};
 
 use super::script::{Clock, CountingClock};
@@ -61,6 +65,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tracking::Trackers;
 
 /// The cluster protocol from which [`SerialSettings::shared_peer_bytes`] applies.
 pub(crate) const PROTOCOL_SHARED_MEMORY: u16 = notice::PROTOCOL_REPORTS;
@@ -92,6 +97,11 @@ impl SerialSettings {
             journal: JournalSettings::default(),
         }
     }
+
+    /// The peer's memory in bytes, or an estimate of it. Tables beside the keys take their size from it.
+    fn peer_bytes(&self) -> usize {
+        self.shared_peer_bytes.unwrap_or(self.memory_bytes_max.saturating_mul(2))
+    }
 }
 
 /// The serial databases of one peer, as all its threads see them.
@@ -99,6 +109,7 @@ pub struct SerialDatabases {
     pub(crate) settings: SerialSettings,
     inboxes: [Arc<Inbox>; DatabaseId::COUNT],
     pub(crate) usage: Arc<SerialUsage>,
+    trackers: Arc<Trackers>,
     is_peer_stopping: AtomicBool,
     /// The `HOST:PORT` at which clients reach the serial port, once it is open.
     pub(crate) address: OnceLock<String>,
@@ -115,6 +126,7 @@ impl SerialDatabases {
     pub fn new(settings: SerialSettings) -> Arc<SerialDatabases> {
         let usage = Arc::new(SerialUsage::new(&settings));
         Arc::new(SerialDatabases {
+            trackers: Arc::new(Trackers::new(settings.peer_bytes())),
             settings,
             inboxes: Default::default(),
             usage,
@@ -152,6 +164,12 @@ impl SerialDatabases {
     pub fn refresh(&self) {
         for inbox in &self.inboxes {
             inbox.update(|mail| mail.wants_refresh = true);
+        }
+    }
+
+    fn wake_all(&self) {
+        for inbox in &self.inboxes {
+            inbox.update(|_| {});
         }
     }
 

@@ -95,6 +95,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let now = self.runtime().monotonic();
         self.peeks.share_progress();
+        if self.peeks.all.front().is_some_and(|peek| matches!(peek.state, PeekState::Reached)) {
+            self.tracked.borrow_mut().confirm(now);
+        }
         if !self.is_behind {
             match self.batch_time() {
                 Ok(time) => self.answer_reads(time, append),
@@ -137,6 +140,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 mutant!(ReadPassesRead, waiting = Senders::default());
                 if !waiting.contains(&read) && !uncertain.is_some_and(|append| append.affects(&read)) {
                     if let Some(result) = reader.get_or_insert_with(|| Reader::new(self, time)).run(&read) {
+                        if let Some(tracked) = result.tracked {
+                            self.tracked.borrow_mut().insert_reads(*tracked);
+                        }
                         self.shared.listener.reads.record(result.lookups);
                         read.respond(result.reply);
                         continue;

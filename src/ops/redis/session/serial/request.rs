@@ -2,6 +2,7 @@
 
 use super::confirmations::Arrival;
 use super::reply_room::ReplyRoom;
+use super::tracking::{Mailbox, Tracking};
 use super::watches::Watch;
 use crate::abandonment::SharedRequester;
 use crate::auth::Action;
@@ -34,6 +35,7 @@ pub(super) struct Request {
     pub authorizer: Authorizer,
     pub requester: Option<SharedRequester>,
     pub sender: Arc<Sender>,
+    pub tracking: Option<Tracking>,
     pub reply_room: Arc<ReplyRoom>,
 }
 
@@ -55,9 +57,20 @@ pub(super) struct Sender {
     /// True once the socket has taken the reply of any pop. Until then the client has no job to record.
     pub has_received_pop: AtomicBool,
     last_hold: Mutex<Option<HoldId>>,
+    pub mailbox: Mailbox,
+    /// The name of its token.
+    user: Mutex<String>,
 }
 
 impl Sender {
+    pub fn set_user(&self, user: &str) {
+        user.clone_into(&mut self.user.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    pub fn has_user(&self, user: &str) -> bool {
+        *self.user.lock().unwrap_or_else(PoisonError::into_inner) == user
+    }
+
     /// The hold of the connection's latest pop, which may have ended.
     pub fn last_hold(&self) -> MutexGuard<'_, Option<HoldId>> {
         self.last_hold.lock().unwrap_or_else(PoisonError::into_inner)
@@ -109,7 +122,8 @@ impl Program {
     pub fn is_keyed_read(&self) -> bool {
         let is_keyed_read = |args: &Args| {
             let command = Command::<Detached>::of(args);
-            matches!(command.handler, Handler::Read(_)) && command.keys(args).next().is_some() && !command.may_block(args)
+            let is_read = matches!(command.handler, Handler::Read(_)) && command.reads_only_named_keys();
+            is_read && command.keys(args).next().is_some() && !command.may_block(args)
         };
         match self {
             Program::Command(args) => is_keyed_read(args),

@@ -8,6 +8,7 @@ use super::outage::journal_unavailable;
 use super::reads::OwnAppend;
 use super::request::{Program, Request};
 use super::sequencer::Sequencer;
+use super::tracking::TrackedRequest;
 use super::waiters::with_timeouts;
 use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
@@ -134,7 +135,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         loop {
-            if self.queue.iter().any(|request| request.program.calls_function()) {
+            let mut calls_function = self.queue.iter().any(|request| request.program.calls_function());
+            mutant!(StaleLibraries, calls_function &= self.own_position == 0);
+            if calls_function {
                 let shared = self.shared.clone();
                 Box::pin(self.await_peer(functions::refresh(&shared, self.journal.backend))).await;
             }
@@ -324,11 +327,17 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.report_usage();
     }
 
-    fn finish(&mut self, Batch { record, results, .. }: Batch) -> Attempt {
+    fn finish(&mut self, Batch { record, mut results, .. }: Batch) -> Attempt {
         // A watch of this batch begins after all of its effects. Its client has sent nothing else meanwhile.
         for effect in &record.effects {
             self.watches.observe(effect);
         }
+
+        // Before the replies, so that a writer gets its own invalidations with its reply.
+        let outcomes = results.queued.iter_mut().chain(results.served.values_mut());
+        let tracked = outcomes.filter_map(|outcome| outcome.tracked.take()).map(|tracked| *tracked).collect();
+        self.tracked.borrow_mut().observe_batch(&record.effects, tracked);
+        results.outdated.into_iter().for_each(TrackedRequest::invalidate_reads);
 
         for (id, no_room) in results.postponed {
             self.waiters.postpone(id, no_room);
@@ -356,7 +365,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Attempt::Done
     }
 
-    fn deliver(&mut self, request: Request, RequestResult { mut reply, wait, hold, lookups, .. }: RequestResult) {
+    fn deliver(&mut self, request: Request, RequestResult { mut reply, wait, hold, lookups, script_calls, .. }: RequestResult) {
         if let Some(wait) = wait {
             return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }
@@ -370,6 +379,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             reply.response = Response::Held(Box::new(reply.response), receipt);
         }
         self.shared.listener.reads.record(lookups);
+        if !script_calls.is_empty() {
+            self.shared.monitor().show_script_calls(self.runtime().wall_ms(), self.journal.database, &script_calls);
+        }
         request.respond(reply);
     }
 }

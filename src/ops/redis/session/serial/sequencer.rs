@@ -9,6 +9,7 @@ use super::notifier::{self, Notifier};
 use super::peeks::Peeks;
 use super::recovery::Damage;
 use super::request::{Request, Senders};
+use super::tracking::{self, TrackedKeys};
 use super::waiters::{Waiters, with_timeouts};
 use super::watches::Watches;
 use super::{DatabaseUsage, SerialDatabases};
@@ -32,7 +33,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval of upkeep. While clients are blocked, it is also that of peeks, in case a notice was lost.
+/// The interval of upkeep. While clients are blocked or cache keys, it is also that of peeks, in case a notice was lost.
 const TICK: Duration = Duration::from_millis(250);
 /// A copy that has not advanced for this long catches up. Unlike a peek, that notices if the owners have lost some of their keys.
 const IDLE_POLL: Duration = Duration::from_secs(5);
@@ -66,6 +67,7 @@ pub(super) struct Sequencer<'a, B> {
     pub contended_until: Duration,
     pub waiters: Waiters,
     pub watches: Watches,
+    pub tracked: Rc<RefCell<TrackedKeys>>,
     pub holds: Holds,
     pub evictor: Evictor,
     pub notifier: Notifier,
@@ -117,6 +119,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             contended_until: Duration::ZERO,
             waiters: Waiters::default(),
             watches: Watches::default(),
+            tracked: Rc::new(RefCell::new(TrackedKeys::new(database, databases.trackers.clone()))),
             holds: Holds::default(),
             evictor: Evictor::new(&databases.settings, database, backend.runtime().monotonic()),
             notifier: Notifier::new(backend.runtime().wall_ms()),
@@ -151,7 +154,9 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         let shared = self.shared.clone();
         let compaction = pin!(compact(journal, &self.databases.usage, &shared, &copies));
         let notification = pin!(notifier::deliver(journal.backend, journal.database, &backlog));
-        select(pin!(self.serve(&copies)), select(compaction, notification)).await;
+        let tracked = self.tracked.clone();
+        let guard = pin!(tracking::guard(&tracked, self.runtime()));
+        select(pin!(self.serve(&copies)), select(compaction, select(notification, guard))).await;
     }
 
     async fn serve(&mut self, compactor: &Offers) {
@@ -166,6 +171,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
                 self.tick(now, compactor);
             }
             self.announce_reads(now);
+            self.tracked.borrow_mut().confirm(self.confirmed_at);
             self.report_usage();
 
             match self.work().await {
@@ -206,7 +212,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     async fn sleep(&mut self, next_tick: Duration) {
-        let needs_ticks = self.copy.position() > 0 || self.waiters.len() > 0 || !self.watches.is_empty() || self.is_behind;
+        let has_observers = self.waiters.len() > 0 || !self.watches.is_empty() || self.tracked.borrow().is_in_use();
+        let needs_ticks = self.copy.position() > 0 || has_observers || self.is_behind;
         let deadlines =
             [needs_ticks.then_some(next_tick), self.evictor.next_announcement(), self.peeks.catch_up_at(self.copy.position())];
         self.await_event(self.inbox().wait(), deadlines.into_iter().flatten().min()).await;
@@ -246,6 +253,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.is_backing_off = self.refreshes.is_empty() && self.damage.as_ref().is_some_and(|damage| now < damage.retry_at);
         self.waiters.dismiss_closing(|_| true);
         self.watches.prune();
+        self.tracked.borrow_mut().prune();
         self.outbox.poll();
         self.holds.prune(&self.copy);
         self.holds.renew(self.inbox().confirmations().waiting());
@@ -268,7 +276,12 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         }
         mutant!(WaitersNeedNotice, return);
         self.is_behind |= unconfirmed >= IDLE_POLL;
-        if self.waiters.len() > 0 && unconfirmed >= TICK / 2 && !self.is_behind && self.peeks.all.is_empty() {
+        let mut is_tracked = self.tracked.borrow().is_in_use();
+        mutant!(TrackersNeedNotice, {
+            is_tracked = false;
+            self.tracked.borrow_mut().confirm(now);
+        });
+        if (self.waiters.len() > 0 || is_tracked) && unconfirmed >= TICK / 2 && !self.is_behind && self.peeks.all.is_empty() {
             self.peeks.unsent();
             self.peeks.send(self.journal, self.copy.head);
         }
@@ -285,8 +298,19 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     pub fn read_mail(&mut self) {
-        let Mail { requests, notices, renewed, undelivered, reads, wants_eviction, wants_refresh, refreshes, wants_stop, .. } =
-            self.inbox().take();
+        let Mail {
+            requests,
+            notices,
+            renewed,
+            undelivered,
+            reads,
+            wants_eviction,
+            wants_refresh,
+            refreshes,
+            unblocks,
+            wants_stop,
+            ..
+        } = self.inbox().take();
         self.admit(requests);
         self.is_behind |= wants_refresh || !refreshes.is_empty();
         self.refreshes.extend(refreshes);
@@ -304,6 +328,9 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.request_eviction(self.journal.database);
         }
 
+        for unblock in unblocks {
+            self.waiters.unblock(unblock);
+        }
         self.waiters.resume_postponed(&self.copy.dataset);
 
         self.needs_upkeep |= !undelivered.is_empty();
@@ -364,6 +391,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.peeks.on_advance(head);
         self.confirmed_at = self.runtime().monotonic();
         observe(&mut self.waiters, &mut self.watches, &self.copy, &effects);
+        self.tracked.borrow_mut().observe(&effects);
         self.notifier.observe(&self.copy, &effects);
         self.evictor.on_writes(&effects, self.runtime());
     }
@@ -401,6 +429,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         let waiters = RefCell::new(&mut self.waiters);
         let mut observer = |copy: &Replay, effects: &[Effect]| {
             observe(&mut waiters.borrow_mut(), &mut self.watches, copy, effects);
+            self.tracked.borrow_mut().observe(effects);
             self.notifier.observe(copy, effects);
             self.evictor.on_writes(effects, self.journal.backend.runtime());
         };
@@ -420,7 +449,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             keys: dataset.keys().len(),
             expiring_keys: dataset.expiring_keys(),
             memory_bytes: dataset.memory_bytes(),
-            temporary_bytes: dataset.held_bytes() + self.copy.unfinished_bytes(),
+            temporary_bytes: dataset.held_bytes() + self.copy.unfinished_bytes() + self.tracked.borrow().memory_bytes(),
             evictable_bytes: if self.copy.position() == 0 { 0 } else { self.evictor.evictable_bytes() },
             awaited_total: self.evictor.awaited_total(),
             evicted_keys: self.evictor.evicted_keys,

@@ -24,7 +24,7 @@ pub(crate) struct DatabaseUsage {
     pub keys: usize,
     pub expiring_keys: usize,
     pub memory_bytes: usize,
-    /// The memory of held pops, and of an unfinished record.
+    /// The memory of held pops, of an unfinished record, and of the table of tracked keys.
     pub temporary_bytes: usize,
     /// An estimate, which is zero only if nothing can be evicted.
     pub evictable_bytes: usize,

@@ -1,5 +1,6 @@
 //! The blocked commands of one peer. Those of a key are served first in, first out; there is no order between peers.
 
+use super::inbox::Unblock;
 use super::reply_room::NoRoom;
 use super::request::{Program, Request};
 use crate::broken::mutant;
@@ -18,6 +19,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Ids rise in the order of arrival.
@@ -198,6 +200,15 @@ impl Waiters {
         {
             self.remove(id).respond(Response::NullArray);
         }
+    }
+
+    pub fn unblock(&mut self, Unblock { sender, reply, done }: Unblock) {
+        let found = self.all.iter().find(|(_, waiter)| Arc::ptr_eq(&waiter.request.sender, &sender)).map(|(id, _)| *id);
+        if let Some(id) = found {
+            self.remove(id).respond(reply);
+        }
+        // The caller may have stopped waiting.
+        _ = done.send(found.is_some());
     }
 
     /// Keeps these from timing out while their batch may yet commit.

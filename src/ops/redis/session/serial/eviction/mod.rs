@@ -67,8 +67,7 @@ pub(super) struct EvictionResult {
 
 impl Evictor {
     pub fn new(settings: &SerialSettings, database: DatabaseId, now: Duration) -> Evictor {
-        let memory_bytes = settings.shared_peer_bytes.unwrap_or(settings.memory_bytes_max.saturating_mul(2));
-        let cache = Cache::of(&settings.eviction, database, memory_bytes, millis(now)).map(RefCell::new);
+        let cache = Cache::of(&settings.eviction, database, settings.peer_bytes(), millis(now)).map(RefCell::new);
         Evictor { cache, hand: Hand::default(), is_due: false, is_failing: false, wait: None, evicted_keys: 0 }
     }
 
