@@ -71,6 +71,7 @@ mod slow_disk;
 mod slow_readers;
 mod snapshots;
 mod sorted_sets;
+mod sorting;
 mod spread;
 mod threads;
 mod tracking;
@@ -198,14 +199,13 @@ async fn check_unsupported_commands(address: &str) {
         ("SET a 1 IFDEQ 0", "digests"),
         ("DELEX a IFDNE 0", "digests"),
         ("EVAL x 0", "--resp-allow scripts"),
-        ("FCALL f 0", "use EVAL"),
+        ("FCALL f 0", "--resp-serial"),
         ("BLPOP a 0", "--resp-serial"),
-        ("HEXPIRE a 1 FIELDS 1 b", "EXPIRE the hash"),
+        ("HEXPIRE a 1 FIELDS 1 b", "--resp-serial"),
         ("JSON.ARRAPPEND a $ 1", "JSON.SET"),
         ("XADD a * b c", "--resp-serial"),
-        ("GEOADD a 0 0 m", "sorted set"),
+        ("SORT a", "--resp-serial"),
         ("MOVE a 1", "DUMP"),
-        ("SSUBSCRIBE a", "use PUBLISH"),
         ("FLUSHALL", "--resp-allow flush"),
         ("CLUSTER SLOTS", "cluster support disabled"),
         ("CONFIG SET save x", "only CONFIG GET"),

@@ -29,7 +29,6 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("atomic only within a hash tag", "SADD a m; SUNIONSTORE {g}h a", ":1", "-CROSSSLOT "),
     ("scripts declare their keys", "EVAL return(redis.call('GET','a')) 0", "nil", "-ERR the script accessed the undeclared key"),
     ("scripts lack some libraries", "EVAL return(type(loadstring)) 0", "function", "-ERR user_script:1: Script attempted to access"),
-    ("scripts see replies in RESP 2", "EVAL redis.setresp(3) 0", "nil", "-ERR redis.setresp supports only"),
     ("a block has one token", "MULTI; AUTH default x", "+QUEUED", "-ERR Command not allowed inside a transaction"),
     ("watches compare versions", "WATCH a; SET a v; DEL a; MULTI; PING; EXEC", "nil", "[+PONG]"),
     ("hashes are documents", "HSET a f v; GET a", "-WRONGTYPE", "{\"f\":\"v\"}"),
@@ -67,10 +66,16 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE; `json.rs` tests those of the RedisJSON module.
-/// `newer_servers.rs` tests WAITAOF.
-const NEWER: [&str; 6] = ["delex", "delifeq", "json.del", "json.get", "json.set", "waitaof"];
+/// `newer_servers.rs` tests the rest.
+const NEWER: [&str; 10] =
+    ["delex", "delifeq", "digest", "json.del", "json.get", "json.set", "msetex", "waitaof", "xackdel", "xdelex"];
 /// A command of Redis Sentinel, and those with several replies. `sentinel.rs` and `channels.rs` test them.
-const SENTINEL: [&str; 5] = ["psubscribe", "punsubscribe", "sentinel", "subscribe", "unsubscribe"];
+const SENTINEL: [&str; 8] =
+    ["monitor", "psubscribe", "punsubscribe", "sentinel", "ssubscribe", "subscribe", "sunsubscribe", "unsubscribe"];
+/// Commands that follow Valkey 9. The tests of their subjects, such as `geo.rs` and `sorting.rs`, compare them with that.
+const AS_IN_VALKEY: &str = "acl fcall fcall_ro function geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
+    georadiusbymember_ro geosearch geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
+    hpexpiretime hpttl hsetex httl lolwut";
 /// Commands that Redis runs only in a cluster. `quorums.rs` tests them.
 const CLUSTER_ONLY: [&str; 2] = ["readonly", "readwrite"];
 
@@ -231,6 +236,7 @@ const SCRIPTS: &[&str] = &[
     "RESTORE a 0 \0\x03r13\n\0yG;_[-d$; RESTORE a 0 \0\x03r13\n\0yG;_[-d$; RESTORE {g}h 0 \0\x03r14\n\0yG;_[-d$; RESTORE {g}h -1 x",
     "SET a v; RESTORE-ASKING a 4000000000001 \x02\x01\x04r360\n\0lH|=\x0b&Rh REPLACE ABSTTL; RESTORE a 0 x OTHER",
     "SADD a m; RESTORE a 1 \0\x03r13\n\0yG;_[-d$ ABSTTL REPLACE",
+    "SET a ohmytext; SET {g}h mynewtext; LCS a {g}h; LCS a {g}h IDX; OBJECT ENCODING a; OBJECT REFCOUNT a; SPUBLISH c m",
     "PUBLISH c m; PUBSUB CHANNELS; PUBSUB NUMSUB c d; PUBSUB NUMPAT; MULTI; PUBLISH c m; INCR a; PUBSUB NUMPAT; EXEC",
     "INCRBY a 9223372036854775807; INCR a; DECR a; DECRBY a -9223372036854775808; DEL a; INCRBY a -9223372036854775808; DECR a",
 ];
@@ -296,6 +302,14 @@ impl Pair {
         let args: Vec<String> = command.split(' ').map(expand).collect();
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         tokio::join!(self.redis.call_args(&args), self.henge.call_args(&args))
+    }
+
+    /// The commands of henge's port that this comparison must cover.
+    async fn comparable_commands(&mut self) -> BTreeSet<String> {
+        let is_exempt =
+            |name: &&str| NEWER.contains(name) || SENTINEL.contains(name) || AS_IN_VALKEY.split(' ').any(|other| other == *name);
+        let listed = self.henge.call("COMMAND LIST").await;
+        listed.trim_matches(['[', ']']).split(' ').filter(|name| !is_exempt(name)).map(String::from).collect()
     }
 
     async fn reset(&mut self, resp3: bool) {
@@ -554,13 +568,7 @@ async fn the_serial_orders_of_raced_writes_end_as_in_redis() {
 
 async fn check_every_command(mut pair: Pair) {
     let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
-    let supported = pair.henge.call("COMMAND LIST").await;
-    let supported: BTreeSet<String> = supported
-        .trim_matches(['[', ']'])
-        .split(' ')
-        .filter(|name| !NEWER.contains(name) && !SENTINEL.contains(name))
-        .map(str::to_string)
-        .collect();
+    let supported = pair.comparable_commands().await;
     for name in &supported {
         pair.check_arity(name).await;
     }

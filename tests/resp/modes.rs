@@ -50,6 +50,10 @@ const COMMANDS: &[&str] = &[
     "SPOP # 9; SRANDMEMBER # 9; HRANDFIELD # 9; ZRANDMEMBER # 9; SMOVE # #2 a; SUNION # #2; SINTER # #; SDIFF # #2; SINTERCARD 1 #",
     "SUNIONSTORE #2 #; SINTERSTORE # # #2; SDIFFSTORE # # #2; ZUNIONSTORE #2 1 #; ZINTERSTORE # 2 # #; ZDIFFSTORE #2 2 # #2",
     "ZUNION 2 # #2; ZINTER 2 # #; ZDIFF 1 #; ZINTERCARD 1 #; ZRANGESTORE #2 # 0 1",
+    "MSETEX 2 # v #2 w NX EX 1000000; MSETEX 1 # v XX KEEPTTL; DIGEST #; LCS # # IDX; OBJECT ENCODING #; BITOP ONE #2 # #2",
+    "GEOADD # 13 38 a; GEOPOS # a z; GEOHASH # a; GEODIST # a b; GEOSEARCH # FROMMEMBER a BYRADIUS 1 km ASC",
+    "GEORADIUS # 13 38 1 km; GEORADIUS_RO # 13 38 1 km; GEORADIUSBYMEMBER # a 1 km STORE #2; GEORADIUSBYMEMBER_RO # a 1 km ASC",
+    "GEOSEARCHSTORE #2 # FROMMEMBER a BYBOX 1 1 km",
     "JSON.GET #; JSON.GET # $.a; JSON.SET # $ 1; JSON.SET # $.a 2; JSON.SET # $.z 2 NX; JSON.DEL # $.a; JSON.DEL #",
 ];
 
@@ -237,7 +241,7 @@ async fn assert_all_commands_are_listed(redis: &mut Redis) {
     }
     assert_eq!(
         untested,
-        ["dbsize", "flushall", "flushdb", "keys", "randomkey", "scan"],
+        ["dbsize", "flushall", "flushdb", "keys", "lolwut", "randomkey", "scan"],
         "only commands without a key are left out"
     );
 }

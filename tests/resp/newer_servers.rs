@@ -61,3 +61,48 @@ async fn a_stream_is_not_dumped_if_some_servers_would_abort_on_it() {
     servers.shell("henge export --serial --format resp | redis --pipe", 0).await;
     assert_eq!(servers.redis.call("XRANGE s - +").await, henge.call("XRANGE s - +").await);
 }
+
+/// The expected replies are those of Redis 8.8.
+#[tokio::test]
+async fn digests_bit_operators_and_references_of_groups_work_as_in_redis_8() {
+    let cluster = Cluster::new("redis-8", 1).serving(&[Frontend::Serial]).flags(&["--sync", "never"]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
+
+    // Group g has 1 to 3 pending and has not read 4. Group h has only 2 pending, and has read all.
+    let fill = "FLUSHDB; MSET a hello x 0 y 5 z 66; XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XADD s 4 f v; XGROUP CREATE s g 0; \
+        XGROUP CREATE s h $; XREADGROUP GROUP g c COUNT 3 STREAMS s >; XCLAIM s h c 0 2 FORCE";
+    for (script, expected) in [
+        ("DIGEST a", "9555e8555c62dcfd"),
+        ("SET a new IFDEQ 9555E8555C62DCFD", "+OK"),
+        ("SET a new IFDEQ 0000000000000000", "nil"),
+        ("SET a new IFDNE 9555e8555c62dcfd GET; GET a", "hello"),
+        ("SET missing new IFDEQ 9555e8555c62dcfd", "nil"),
+        ("SET missing new IFDNE 9555e8555c62dcfd", "+OK"),
+        ("SET a new IFDEQ 1", "-ERR must be exactly 16 hexadecimal characters"),
+        ("DELEX a IFDEQ 9555e8555c62dcfd", ":1"),
+        ("DELEX a IFDNE 9555e8555c62dcfd", ":0"),
+        ("BITOP DIFF r y x z; BITFIELD r GET u8 0 GET u8 8", "[:1 :0]"),
+        ("BITOP DIFF1 r x y z; BITFIELD r GET u8 0 GET u8 8", "[:7 :54]"),
+        ("BITOP ANDOR r y x z; BITFIELD r GET u8 0 GET u8 8", "[:52 :0]"),
+        ("BITOP ONE r x y z; BITFIELD r GET u8 0 GET u8 8", "[:3 :54]"),
+        ("BITOP DIFF r x", "-ERR BITOP DIFF must be called with at least two source keys."),
+        ("XDELEX s IDS 3 2 2 9", "[:1 :-1 :-1]"),
+        ("XDELEX s IDS 1 2; XPENDING s h", "[:1 2-0 2-0 [[c 1]]]"),
+        ("XDELEX s DELREF IDS 1 2; XPENDING s h", "[:0 nil nil nil]"),
+        ("XACK s g 1 2; XDELEX s ACKED IDS 4 1 2 3 4", "[:1 :2 :2 :2]"),
+        ("XACKDEL s g ACKED IDS 3 1 2 4", "[:1 :2 :-1]"),
+        ("XDELEX s IDS 2 1", "-ERR The `numids` parameter must match the number of arguments"),
+        ("XACK s g 1 2 3; XTRIM s MAXLEN 0 ACKED; XRANGE s - +", "[[2-0 [f v]] [4-0 [f v]]]"),
+        ("XADD s DELREF MAXLEN 3 5 f v; XPENDING s g", "[:1 3-0 3-0 [[c 1]]]"),
+        ("XREADGROUP GROUP g d CLAIM 9999999 STREAMS s >", "[[s [[4-0 [f v] :0 :0]]]]"),
+        ("XREADGROUP GROUP g d COUNT 2 CLAIM 0 STREAMS s >; XPENDING s g", "[:3 1-0 3-0 [[c 1] [d 2]]]"),
+    ] {
+        assert_eq!(last_reply(&mut redis, &format!("{fill}; {script}")).await, expected, "{script}");
+    }
+
+    // Unlike in Redis, the wait ends without the entry that has become due. The next read claims it.
+    let claim = "XREADGROUP GROUP h d BLOCK 0 CLAIM 50 STREAMS s >";
+    let first = last_reply(&mut redis, &format!("{fill}; {claim}")).await;
+    assert_contains(&if first == "nil" { redis.call(claim).await } else { first }, &["[2-0 [f v] :"]);
+    cluster.check_events();
+}

@@ -52,6 +52,8 @@ const WRITES_ON_COPY: &[&str] = &[
     "COPY # {#}n", "RESTORE # 0 \0\x03r13\n\0yG;_[-d$", "RESTORE-ASKING # 0 \x02\x01\x04r360\n\0lH|=\x0b&Rh REPLACE",
     "SPOP # 9", "SMOVE # {#}n old", "SUNIONSTORE # # {#}n", "SINTERSTORE # # {#}n", "SDIFFSTORE # # {#}n",
     "ZUNIONSTORE # 2 # #", "ZINTERSTORE # 1 # WEIGHTS 1@", "ZDIFFSTORE # 2 # {#}n", "ZRANGESTORE # # 0 0",
+    "MSETEX 2 # m@ {#}n @ NX EXAT 440000000@", "GEOADD # 1@ 1@ old", "GEORADIUS # 11 11 1@ km STORE #",
+    "GEORADIUSBYMEMBER # old 1@ km STORE #", "GEOSEARCHSTORE # # FROMMEMBER old BYRADIUS 1@ km",
 ];
 const PARTNERS: [&str; 7] =
     ["SET # 1@", "DEL #", "INCR #", "EXPIRE # 4@00000", "SADD # new own@", "SREM # old new", "ZADD # @ old @ new"];

@@ -24,12 +24,13 @@ const MANY_SERIAL: usize = 850;
 
 /// Arguments for the keys that `fill` writes.
 const FORMS: &str = "; *; 0 COUNT 1000; CHANNELS; USAGE string; return(redis.call('GET',KEYS[1])) 1 string; \
-    string; string 0; string 0 -1; string v GET; json; missing; \
-    hash; hash f; hash 0 COUNT 1000; hash -2 WITHVALUES; \
+    string; string 0; string 0 -1; string v GET; json; missing; missing missing; ENCODING string; \
+    hash; hash f; hash 0 COUNT 1000; hash -2 WITHVALUES; hash FIELDS 1 f; \
     set; set 1000; set 0 COUNT 1000; 1 set; \
     zset; zset m; zset 1000; zset 0 -1; zset -inf +inf; zset +inf -inf; zset - +; zset + -; zset 0 COUNT 1000; \
+    zset m m; zset m 1 km; zset -180 -85.05 9 km; zset FROMMEMBER m BYRADIUS 1 km; \
     1 zset MIN COUNT 1000; 1 1 zset MIN COUNT 1000; 1 list LEFT; 1 1 list LEFT; \
-    list; list list; list 0; list 0 -1; list list 1; list list LEFT LEFT; list list LEFT LEFT 1; \
+    list; list list; list 0; list 0 -1; list ALPHA; list list 1; list list LEFT LEFT; list list LEFT LEFT 1; \
     stream; stream g; stream - +; stream + -; STREAMS stream 0; STREAM stream; GROUP g c STREAMS stream 0; stream g c 0 1-1";
 
 /// A command whose reply has a whole key.

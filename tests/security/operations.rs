@@ -113,6 +113,13 @@ const RESP: &[(Need, &str)] = &[
     (Need::Write, "sunionstore a:{s} both:{s}, sinterstore a:{s} both:{s}, sdiffstore a:{s} both:{s}"),
     (Need::Write, "zunionstore a:{z} 1 both:{z}, zinterstore a:{z} 1 both:{z}, zdiffstore a:{z} 1 both:{z}"),
     (Need::Write, "zrangestore a:{z} both:{z} 0 1"),
+    (Need::AnyToken, "acl whoami, command getkeys get k, lolwut, sunsubscribe"),
+    (Need::Admin, "monitor"),
+    (Need::Read, "ssubscribe a:c, digest a:k, lcs both:k a:k, object encoding a:k"),
+    (Need::Read, "geodist a:g x y, geohash a:g x, geopos a:g x, geosearch a:g fromlonlat 0 0 byradius 1 m"),
+    (Need::Read, "georadius_ro a:g 0 0 1 m, georadiusbymember_ro a:g x 1 m"),
+    (Need::Write, "spublish a:c x, msetex 2 both:{t} 1 a:{t} 1, geoadd a:g 0 0 x, georadius both:{g} 0 0 1 m store a:{g}"),
+    (Need::Write, "georadiusbymember both:{g} x 1 m storedist a:{g}, geosearchstore a:{g} both:{g} fromlonlat 0 0 byradius 1 m"),
     // These peers do not allow flushing. tests/resp/multi.rs checks its rights, and those of queued commands.
     (Need::AnyToken, "multi, exec, discard, unwatch, flushdb, flushall"),
     // Nor do they allow scripts. tests/resp/scripts.rs checks the rights of their commands.

@@ -1,13 +1,9 @@
 //! The same comparison for the serial port, where commands and blocks take any keys.
 
-use super::{
-    ALGEBRA_TEMPLATES, BIT_TEMPLATES, CLUSTER_ONLY, HASH_TEMPLATES, KEYS, NEWER, Pair, SCRIPTS, SENTINEL, SORTED_TEMPLATES,
-    TEMPLATES,
-};
+use super::{ALGEBRA_TEMPLATES, BIT_TEMPLATES, CLUSTER_ONLY, HASH_TEMPLATES, KEYS, Pair, SCRIPTS, SORTED_TEMPLATES, TEMPLATES};
 use crate::harness::Frontend;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-use std::collections::BTreeSet;
 
 #[rustfmt::skip]
 const LIST_TEMPLATES: &[&str] = &[
@@ -36,6 +32,7 @@ pub const REWORDED: [&str; 3] = ["xgroup", "xreadgroup", "xinfo"];
 const SERIAL_SCRIPTS: &[&str] = &[
     "RPUSH a 1 2 3 4 5 6 7; BLPOP x a 0; BRPOP a 0; BLMPOP 0 2 x a RIGHT COUNT 2; BLMOVE a a LEFT RIGHT 0; BRPOPLPUSH a {g}h 0",
     "XADD a 1 f v; XADD a 2 f v; XGROUP CREATE a g 0; XINFO GROUPS a; XREADGROUP GROUP g c COUNT 1 STREAMS a >; XINFO GROUPS a",
+    "RPUSH a 3 1 2; SORT a DESC STORE {g}h; SORT_RO {g}h LIMIT 1 5",
     "SET a value; SUBSTR a 1 2; PTTL a",
     "ZADD a 1 b 2 c 3 d 4 e; BZPOPMIN x a 0; BZPOPMAX a 0; BZMPOP 0 1 a MIN COUNT 5; BZMPOP 0.01 1 a MAX",
     "MULTI; BLPOP a 0; BLMOVE a a LEFT LEFT 0; BZPOPMIN a 0; XREAD BLOCK 0 STREAMS a 0; EXEC; XREAD BLOCK 5 STREAMS a $",
@@ -64,9 +61,7 @@ pub fn without_lag(reply: &str) -> Vec<&str> {
 async fn every_command_of_the_serial_port_behaves_as_in_redis() {
     let Some(mut pair) = Pair::start_at("resp-differential-serial", Frontend::Serial, &[]).await else { return };
     let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
-    let listed = pair.henge.call("COMMAND LIST").await;
-    let supported = listed.trim_matches(['[', ']']).split(' ').filter(|name| !NEWER.contains(name) && !SENTINEL.contains(name));
-    let supported = BTreeSet::from_iter(supported.map(String::from));
+    let supported = pair.comparable_commands().await;
     for name in &supported {
         pair.check_arity(name).await;
     }
