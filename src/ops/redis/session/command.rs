@@ -238,7 +238,13 @@ impl<B: RedisBackend> Command<B> {
     pub(crate) fn is_restricted_on_sharded_port(&self) -> bool {
         let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction);
         let is_optional = self.runs_script() || matches!(self.handler, Handler::Flush(_));
-        is_optional || self.runs_block() || (writes_atomically && !matches!(self.keys, Keys::First))
+        let is_restricted = is_optional || self.runs_block() || (writes_atomically && !matches!(self.keys, Keys::First));
+        is_restricted && self.refusal(false).is_none()
+    }
+
+    /// True if the sharded port must run the command as a block. Without STORE, a command such as GEORADIUS only reads.
+    pub(super) fn needs_block(&self, args: &[Bytes]) -> bool {
+        self.has(Flag::AlwaysBlock) && !matches!(self.keys, Keys::FirstAndStore(destination) if destination(args).is_none())
     }
 
     pub(super) fn may_write(&self) -> bool {

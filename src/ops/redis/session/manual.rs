@@ -53,7 +53,7 @@ fn render() -> String {
         page += &format!("| {title} | {} |\n", [[true, true], [true, false], [false, true]].map(in_group).join(" | "));
     }
 
-    page += "\n## Not supported\n\nEach of these returns an error with the reason, which often suggests an alternative.\n\n";
+    page += "\n## Not supported\n\nThese administer a Redis server, span databases or belong to a module. Each error has the reason.\n\n";
     page + &format!("| Neither port |\n|---|\n| {} |\n", list(on_ports([false, false])))
 }
 
