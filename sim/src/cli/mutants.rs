@@ -71,6 +71,7 @@ mod enabled {
     use rustix::process::Signal;
     use sim::model::{self, Failure};
     use sim::plan::EnvBug;
+    use sim::plan::features::MUTANT_SEEDS;
     use sim::runner::batch::{install_panic_hook, run_seeds};
     use sim::runner::case::run;
     use sim::runner::tally::Tally;
@@ -87,9 +88,6 @@ mod enabled {
     const PANICKED: i32 = 101;
     /// Violation messages are truncated to this many characters.
     const MESSAGE_MAX: usize = 110;
-
-    /// Seed limit for the gate's mutants.
-    const QUICK_SEEDS: u64 = 200;
 
     pub fn mutants(options: &MutantOptions) -> ExitCode {
         match &options.only[..] {
@@ -148,7 +146,7 @@ mod enabled {
             ([], true) => Rule::ALL.iter().filter(|(.., rule)| rule.suite() == Suite::Gate).map(|(name, ..)| *name).collect(),
             (only, _) => only.iter().map(String::as_str).filter(|name| *name != "none").collect(),
         };
-        let seeds = if options.is_quick { QUICK_SEEDS } else { options.seeds }.to_string();
+        let seeds = if options.is_quick { MUTANT_SEEDS } else { options.seeds }.to_string();
         let first = options.first.checked_rem(chosen.len()).unwrap_or_default();
         let order = chosen[first..].iter().chain(&chosen[..first]).copied();
         let mut line = Tally::default();

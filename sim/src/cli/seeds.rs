@@ -144,6 +144,12 @@ struct ForcedFeatures {
     /// Uses a serial database in every seed.
     #[arg(long)]
     serial: bool,
+    /// Adds clients that cache their reads to every serial database.
+    #[arg(long)]
+    tracking: bool,
+    /// Adds hash fields with TTLs to every serial database.
+    #[arg(long)]
+    field_ttls: bool,
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
@@ -172,6 +178,8 @@ impl ForcedFeatures {
             (self.s3, Feature::S3),
             (self.zones, Feature::Zones),
             (self.serial, Feature::Serial),
+            (self.tracking, Feature::Tracking),
+            (self.field_ttls, Feature::FieldTtls),
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),

@@ -22,7 +22,8 @@
 //! | channels | a subscriber gets only its topic's messages, at most once and in each publisher's order, and none of a block that had no effect; without faults, and after healing, it gets all of them; without faults none is disconnected; after healing every member counts exactly the remaining subscribers | two seconds after a message, and after healing (`channels`, `world::redis::channels`) |
 //! | transaction | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | expiry | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); the lost-write and sibling oracles check the effect on other values |
-//! | serial | a serial database is linearizable and loses no job; no key expires early or returns; no removal lacks memory; all copies are equal; an evicted key stays gone, and PERSIST protects a key from `volatile-lru` | after healing (`serial`, `serial_cache`, `world::serial`) |
+//! | serial | a serial database is linearizable and loses no job; no key or field expires early or returns; a field keeps its expiry time, and ends then; no removal lacks memory; all copies are equal; an evicted key stays gone, and PERSIST protects a key from `volatile-lru` | after healing (`serial`, `serial_cache`, `world::serial`); fields in every reply (`serial_fields`) |
+//! | tracking | a client that caches its reads keeps no stale value for over 1.5 s of its peer's running time, or half of that in a healthy cluster | every 100 ms, and against the whole database after healing (`tracking`, `world::serial`) |
 //! | fairness | with one owner down or one link cut, no command fails or waits long, and no request runs more than twice | after healing (`fairness`) |
 //! | site | with distant zones, a site with an owner answers plain Redis commands at R = W = 1 without a round trip to another, also when cut off; none of their additions is lost; majority commands succeed a second after one of three zones is lost | for every reply and after healing (`world::sites`) |
 
@@ -44,7 +45,9 @@ pub mod redis;
 pub mod replication_factor;
 pub mod serial;
 pub mod serial_cache;
+pub mod serial_fields;
 pub mod siblings;
+pub mod tracking;
 pub mod transactions;
 pub mod views;
 

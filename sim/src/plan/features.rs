@@ -36,10 +36,14 @@ pub enum Feature {
     Web,
     /// Clients use a serial database, unless some peers link at the previous protocol.
     Serial,
+    /// Some clients of a serial database cache their reads.
+    Tracking,
+    /// Some clients of a serial database give TTLs to hash fields, unless some peers link at an earlier protocol.
+    FieldTtls,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 13] = [
+const TABLE: [(Feature, &str, f64); 15] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -53,7 +57,15 @@ const TABLE: [(Feature, &str, f64); 13] = [
     (Feature::Restarts, "restarts", 0.25),
     (Feature::Web, "web", 0.5),
     (Feature::Serial, "serial", 0.07),
+    (Feature::Tracking, "tracking", 0.4),
+    (Feature::FieldTtls, "field-ttls", 0.4),
 ];
+
+/// The gate searches this many of the first seeds for each mutant that has no directed run.
+pub const MUTANT_SEEDS: u64 = 200;
+/// Features that those seeds never draw. Their mutants all have directed runs, and their clients would change which seeds detect
+/// the others.
+const LATE_FEATURES: [Feature; 2] = [Feature::Tracking, Feature::FieldTtls];
 
 /// A ring change is short, so few appends would meet one if these seeds had only the usual share of serial databases.
 const SERIAL_SHARE_OF_RING: f64 = 0.2;
@@ -66,7 +78,8 @@ impl Features {
     /// The features of a seed.
     pub fn draw(seed: u64) -> Features {
         let drawn = TABLE.into_iter().filter(|(feature, _, share)| SimRng::new(seed, STREAMS + *feature as u64).chance(*share));
-        let features: Features = drawn.map(|(feature, ..)| feature).collect();
+        let is_allowed = |feature: &Feature| seed >= MUTANT_SEEDS || !LATE_FEATURES.contains(feature);
+        let features: Features = drawn.map(|(feature, ..)| feature).filter(is_allowed).collect();
 
         let rng = &mut SimRng::new(seed, STREAMS + Feature::Serial as u64);
         if features.has(Feature::Ring) && rng.chance(SERIAL_SHARE_OF_RING) {
@@ -121,7 +134,7 @@ mod tests {
 
     #[test]
     fn sets_round_trip() {
-        for features in (0..100).map(Features::draw) {
+        for features in (0..2 * MUTANT_SEEDS).map(Features::draw) {
             assert_eq!(features.to_string().parse(), Ok(features));
         }
         for text in ["", "ring,", "rings", "none,ring"] {

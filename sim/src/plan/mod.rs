@@ -412,6 +412,8 @@ impl Plan {
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
         if plan.has_serial_clients {
             plan.add_serial_conditions();
+            plan.serial.has_tracking = features.has(Feature::Tracking);
+            plan.serial.has_field_ttls = features.has(Feature::FieldTtls) && plan.old_peers.is_empty();
         }
         plan
     }

@@ -33,6 +33,10 @@ pub struct SerialPlan {
     pub journal: Option<JournalSettings>,
     /// The fault that replaces all others.
     pub lone_fault: Option<LoneFault>,
+    /// Whether some clients cache their reads, with CLIENT TRACKING.
+    pub has_tracking: bool,
+    /// Whether some clients give TTLs to hash fields.
+    pub has_field_ttls: bool,
 }
 
 /// A combination of `--serial-evict` and `--maxmemory-policy` that is safe beside a queue.

@@ -244,6 +244,8 @@ impl Summary {
         row("evicted serial keys", stats.serial_evictions.to_string());
         row("serial writes without memory", stats.serial_refusals.to_string());
         row("mixed serial pipelines", stats.serial_pipelines.to_string());
+        row("invalidated values", stats.serial_invalidations.to_string());
+        row("expired hash fields", stats.serial_field_expiries.to_string());
         row("serial shortcuts", format!("{} tentative replies, {} peeks", stats.tentative_replies, stats.peeks));
         row(
             "faults beside appends",
@@ -305,6 +307,8 @@ impl Stats {
         self.serial_evictions += other.serial_evictions;
         self.serial_refusals += other.serial_refusals;
         self.serial_pipelines += other.serial_pipelines;
+        self.serial_invalidations += other.serial_invalidations;
+        self.serial_field_expiries += other.serial_field_expiries;
         self.peeks += other.peeks;
         self.tentative_replies += other.tentative_replies;
         self.appends_in_ring_changes += other.appends_in_ring_changes;

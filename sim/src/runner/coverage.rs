@@ -58,6 +58,8 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("eviction from a serial database", stats.serial_evictions),
         ("write to a full serial database", stats.serial_refusals),
         ("serial pipeline of reads and writes", stats.serial_pipelines),
+        ("invalidation of a cached value", stats.serial_invalidations),
+        ("expiry of a hash field", stats.serial_field_expiries),
         ("peek at a journal", stats.peeks),
         ("tentative reply to an append", stats.tentative_replies),
         ("tentative reply during a ring change", stats.appends_in_ring_changes),

@@ -10,7 +10,9 @@ mod eviction;
 mod extensions;
 mod failover;
 mod fairness;
+mod field_ttls;
 mod frontends;
+mod functions;
 mod handovers;
 mod inquiries;
 mod installs;
@@ -37,6 +39,7 @@ mod serial_memory;
 mod serial_outages;
 mod shared_rounds;
 mod sites;
+mod tracking;
 mod transactions;
 mod upgrades;
 

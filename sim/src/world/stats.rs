@@ -68,6 +68,10 @@ pub struct Stats {
     pub serial_refusals: u64,
     /// Serial pipelines of reads and writes whose order was checked.
     pub serial_pipelines: u64,
+    /// Cached values that a tracking client has dropped because an invalidation named their key.
+    pub serial_invalidations: u64,
+    /// Hash fields that clients have found expired.
+    pub serial_field_expiries: u64,
     /// Peeks at the head of a journal.
     pub peeks: u64,
     /// Tentative replies to appends.

@@ -10,7 +10,7 @@ use crate::scenarios::{
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{appends, inquiries, journal_damage, peeks};
+use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, tracking};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -1135,4 +1135,42 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "one of two rounds reads a cold key", run: shared_rounds::key_is_cold, detects: &[Rule::ColdKeyHoldsRounds] },
     Directed { name: "one of two rounds is rejected", run: shared_rounds::ballot_is_rejected, detects: &[] },
+    Directed {
+        name: "a write follows a tracked read in its batch",
+        run: tracking::write_follows_in_the_batch,
+        detects: &[Rule::TrackedAfterBatch, Rule::InvalidationPassesReply],
+    },
+    Directed {
+        name: "another peer writes a tracked key",
+        run: tracking::another_peer_writes,
+        detects: &[Rule::TrackingMissesOtherPeers, Rule::TrackersNeedNotice],
+    },
+    Directed { name: "another peer evicts a tracked key", run: tracking::another_peer_evicts, detects: &[] },
+    Directed {
+        name: "a copy with tracked keys is replaced",
+        run: tracking::copy_is_replaced,
+        detects: &[Rule::ReloadKeepsTrackedKeys],
+    },
+    Directed {
+        name: "the peer of a tracking client is cut off",
+        run: tracking::peer_is_cut_off,
+        detects: &[Rule::CutOffTrackerUntold],
+    },
+    Directed { name: "the table of tracked keys is full", run: tracking::table_is_full, detects: &[Rule::DroppedTrackedKeyUntold] },
+    Directed {
+        name: "a tracking client is blocked",
+        run: tracking::client_is_blocked,
+        detects: &[Rule::InvalidationAwaitsBlockedCommand],
+    },
+    Directed {
+        name: "a field expires at a fast clock",
+        run: field_ttls::field_expires_at_a_fast_clock,
+        detects: &[Rule::FieldExpiryUnlogged],
+    },
+    Directed {
+        name: "the TTL of a field is only in a snapshot",
+        run: field_ttls::ttl_is_only_in_a_snapshot,
+        detects: &[Rule::SnapshotDropsFieldTtls],
+    },
+    Directed { name: "another peer replaces a library", run: functions::library_is_replaced, detects: &[Rule::StaleLibraries] },
 ];

@@ -7,8 +7,8 @@ use crate::workload::redis::{Request, words};
 use bytes::Bytes;
 use henge::unstable::DatabaseId;
 use henge::unstable::redis::{
-    self, Args, CommandFuture, KeyAccess, Local, Policy, Queue, Quorums, Response, Run, Runner, SerialDatabases, Session, Shared,
-    Step,
+    self, Args, CommandFuture, Invalidations, KeyAccess, Local, Policy, Queue, Quorums, Response, Run, Runner, SerialDatabases,
+    Session, Shared, Step,
 };
 use std::cell::{OnceCell, RefCell};
 use std::future::{poll_fn, ready};
@@ -81,6 +81,10 @@ impl redis::Connection for Connection {
 
     fn run(&mut self, command: Local, args: Args) -> Step {
         match command {
+            Local::Client => {
+                let (Ok(response) | Err(response)) = self.session.track(&args[2..], |_| None);
+                return Step::Response(response);
+            }
             Local::Config => {
                 let set = self.session.configure_notifications(args.last().cloned()).expect("only the serial port is configured");
                 return Step::Async(set, KeyAccess::All { writes: true });
@@ -121,6 +125,29 @@ impl Connection {
         self.session.on_pops_sent();
     }
 
+    /// The connection's side of CLIENT TRACKING.
+    pub(crate) fn invalidations(&self) -> Option<Invalidations> {
+        self.session.invalidations()
+    }
+
+    /// Adds a command for a serial port to a queue that the caller polls.
+    pub(crate) fn enqueue<T: Clone>(&mut self, queue: &mut Queue<T>, command: &str, tag: T) {
+        let request = Request::from(command.to_string());
+        let Step::Async(future, access) = self.dispatch_request(&request) else { panic!("{command} has not been sent") };
+        let frontend = self.frontend.clone();
+        let reported = async move {
+            let (Ok(response) | Err(response)) = future.await;
+            report(&frontend, request, response.clone(), true);
+            Ok(response)
+        };
+        queue.push(Box::pin(reported), access, tag, 0);
+    }
+
+    /// Sends one command to a serial port. Its arguments may contain spaces.
+    pub(crate) async fn send_words(&mut self, words: &[&str]) -> Response {
+        finish_serial_step(self.dispatch_words(words)).await
+    }
+
     /// Sends one request.
     pub async fn send(&mut self, request: impl Into<Request>) -> Response {
         self.pipeline(&[request.into()], |_, _| {}).await.remove(0)
@@ -143,11 +170,7 @@ impl Connection {
         let frontend = &self.frontend;
         let run = async |step: Step, request: &Request, delay: u64| {
             frontend.task.wait_up_to(delay, 0).await;
-            let (Ok(response) | Err(response)) = match step {
-                Step::Async(future, _) | Step::Block(future, ..) => future.await,
-                Step::Response(response) | Step::Close(response) => Ok(response),
-                Step::Plain(..) => unreachable!("a serial port has no plain commands"),
-            };
+            let response = finish_serial_step(step).await;
             report(frontend, request.clone(), response.clone(), true);
             response
         };
@@ -195,10 +218,12 @@ impl Connection {
         responses
     }
 
+    fn dispatch_words(&mut self, words: &[&str]) -> Step {
+        redis::dispatch(self, words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+    }
+
     fn dispatch_request(&mut self, request: &Request) -> Step {
-        let mut dispatch = |command: &str| {
-            redis::dispatch(self, words(command).into_iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
-        };
+        let mut dispatch = |command: &str| self.dispatch_words(&words(command));
         match request {
             Request::Command(command) => dispatch(command),
             Request::Block(commands) => {
@@ -209,6 +234,15 @@ impl Connection {
             }
         }
     }
+}
+
+async fn finish_serial_step(step: Step) -> Response {
+    let (Ok(response) | Err(response)) = match step {
+        Step::Async(future, _) | Step::Block(future, ..) => future.await,
+        Step::Response(response) | Step::Close(response) => Ok(response),
+        Step::Plain(..) => unreachable!("a serial port has no plain commands"),
+    };
+    response
 }
 
 /// Traces and counts a reply. In a healthy cluster with a fixed ring, every command must run. If the ring changes, a block without

@@ -10,7 +10,6 @@ use crate::world::World;
 use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::limits::CLOCK_AHEAD_MS_MAX;
 use henge::message::{KeyOperation, Mutation, Transaction};
 use henge::unstable::Backend;
 use henge::unstable::redis::Response;
@@ -39,6 +38,7 @@ impl World {
         }
 
         self.wait_until("every serial command has ended", |world| world.serial.busy_clients == 0);
+        self.audit_client_caches();
         if self.plan.has_serial_clients && self.has_lost_majority(self.journal_partition()) {
             // Acknowledged commands may have been lost, but the database must be usable again.
             self.flush_at_new_port();
@@ -48,6 +48,7 @@ impl World {
             self.drain_jobs();
             self.compare_copies();
             self.check_cache_history();
+            self.check_fields();
             self.make_room();
             self.serve_blocked_client();
             self.overfill_cache();
@@ -150,9 +151,8 @@ impl World {
             result = result.and_then(|()| history.check_order()).and_then(|()| history.check_no_repeats(HOLD_TIMEOUT / 6));
         }
 
-        // One clock starts a TTL and another ends it. Each may be off by this much unnoticed, and rounds to a millisecond.
-        let tolerated_ms = if self.serial.first_wrong_clock.is_some() { CLOCK_AHEAD_MS_MAX } else { 0 };
-        let offset_ms = tolerated_ms + self.plan.skew_ms_max + 1;
+        // One clock starts a TTL and another ends it.
+        let offset_ms = self.unnoticed_offset_ms();
         result = result.and_then(|()| history.check_lifetimes(2_000 * offset_ms, self.serial.clocks_lost_at));
 
         let fault = self.serial.lone_fault.clone();

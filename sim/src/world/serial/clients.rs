@@ -62,6 +62,8 @@ impl World {
             }
         }
         self.start_cache_clients();
+        self.start_field_clients();
+        self.start_tracking_clients();
     }
 
     fn schedule_serial_client(&mut self, client: usize) {

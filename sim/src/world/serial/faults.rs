@@ -6,6 +6,7 @@ use crate::plan::schedule::{Injection, Kind};
 use crate::plan::serial::LoneFault;
 use crate::rng::SimRng;
 use crate::world::{Event, World};
+use henge::limits::CLOCK_AHEAD_MS_MAX;
 
 /// The time into the fault phase at which a lone fault begins. By then the peers are linked, and the database has keys.
 const ONSET: u64 = 3 * SECOND;
@@ -97,6 +98,12 @@ impl World {
             self.record(name, |world| format!("{}'s clock is wrong again", world.nodes[n].name));
             self.set_wrong_clock(n, rng);
         }
+    }
+
+    /// The most by which the clock of a batch may be off so far, including its rounding to a millisecond.
+    pub(super) fn unnoticed_offset_ms(&self) -> u64 {
+        let tolerated_ms = if self.serial.first_wrong_clock.is_some() { CLOCK_AHEAD_MS_MAX } else { 0 };
+        tolerated_ms + self.plan.skew_ms_max + 1
     }
 
     /// Records a fault of a machine's clock. The members can outvote one such clock, unless the ring may shrink to two of them.

@@ -4,6 +4,9 @@ mod audit;
 pub(crate) mod cache;
 mod clients;
 mod faults;
+mod fields;
+mod tracker;
+pub(crate) mod tracking;
 pub(crate) mod worker;
 
 use super::World;
@@ -36,6 +39,8 @@ pub(super) struct Serial {
     busy_clients: usize,
     history: Rc<RefCell<History>>,
     cache: cache::Cache,
+    fields: fields::Fields,
+    tracking: tracking::Tracking,
     /// The keys with a TTL whose writes were acknowledged.
     leases: Vec<u64>,
     /// The time of the run's lone fault; empty if there has been none.
