@@ -150,6 +150,9 @@ struct ForcedFeatures {
     /// Adds hash fields with TTLs to every serial database.
     #[arg(long)]
     field_ttls: bool,
+    /// Adds the geo commands and MSETEX to every race of Redis commands.
+    #[arg(long)]
+    geo: bool,
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
@@ -180,6 +183,7 @@ impl ForcedFeatures {
             (self.serial, Feature::Serial),
             (self.tracking, Feature::Tracking),
             (self.field_ttls, Feature::FieldTtls),
+            (self.geo, Feature::Geo),
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),

@@ -40,10 +40,12 @@ pub enum Feature {
     Tracking,
     /// Some clients of a serial database give TTLs to hash fields, unless some peers link at an earlier protocol.
     FieldTtls,
+    /// Racing Redis clients also send the geo commands and MSETEX.
+    Geo,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 15] = [
+const TABLE: [(Feature, &str, f64); 16] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -59,13 +61,14 @@ const TABLE: [(Feature, &str, f64); 15] = [
     (Feature::Serial, "serial", 0.07),
     (Feature::Tracking, "tracking", 0.4),
     (Feature::FieldTtls, "field-ttls", 0.4),
+    (Feature::Geo, "geo", 0.2),
 ];
 
 /// The gate searches this many of the first seeds for each mutant that has no directed run.
 pub const MUTANT_SEEDS: u64 = 200;
-/// Features that those seeds never draw. Their mutants all have directed runs, and their clients would change which seeds detect
-/// the others.
-const LATE_FEATURES: [Feature; 2] = [Feature::Tracking, Feature::FieldTtls];
+/// Features that those seeds never draw. No such mutant needs them, and their commands would change which seeds detect the
+/// others.
+const LATE_FEATURES: [Feature; 3] = [Feature::Tracking, Feature::FieldTtls, Feature::Geo];
 
 /// A ring change is short, so few appends would meet one if these seeds had only the usual share of serial databases.
 const SERIAL_SHARE_OF_RING: f64 = 0.2;

@@ -140,6 +140,8 @@ pub struct Plan {
     pub has_rolling_restarts: bool,
     /// See [`Feature::Web`].
     pub has_web_clients: bool,
+    /// See [`Feature::Geo`].
+    pub has_geo_commands: bool,
     /// Whether the cluster starts at the newest protocol of all its founders, which is at least 6. Otherwise it starts at 1.
     pub is_upgraded: bool,
     /// See [`Feature::Serial`].
@@ -408,6 +410,7 @@ impl Plan {
         let allows_serial = plan.old_peers.is_empty() || (plan.is_upgraded && plan.old_protocol >= 7);
         plan.has_serial_clients = features.has(Feature::Serial) && allows_serial;
         plan.has_web_clients = features.has(Feature::Web);
+        plan.has_geo_commands = features.has(Feature::Geo);
         // A calm run loses a zone, and relies on all peers of the others.
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
         if plan.has_serial_clients {
@@ -504,6 +507,7 @@ impl Plan {
             old_protocol: if seed.is_multiple_of(2) { 4 } else { 5 },
             has_rolling_restarts: false,
             has_web_clients: false,
+            has_geo_commands: false,
             is_upgraded: true,
             has_serial_clients: false,
             serial: SerialPlan::default(),

@@ -130,13 +130,13 @@ pub(super) fn peer_is_cut_off(seed: u64, print_trace: bool) -> Vec<Violation> {
     finish(world)
 }
 
-/// The names of the keys that a client reads take more memory than the table of tracked keys has.
+/// A client reads more keys than the table of tracked keys has memory for.
 pub(super) fn table_is_full(seed: u64, print_trace: bool) -> Vec<Violation> {
-    const KEYS: usize = 40;
+    const KEYS: usize = 16;
 
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     world.plan.serial.memory_bytes_max = Some(LIMIT_BYTES);
-    let keys = Vec::from_iter((0..KEYS).map(|key| format!("page{key:030}")));
+    let keys = Vec::from_iter((0..KEYS).map(|key| format!("page{key}")));
     check(&mut world, c, &format!("MSET {} old", keys.join(" old ")), OK);
 
     let reads = Vec::from_iter(keys.iter().map(|key| format!("GET {key}")));

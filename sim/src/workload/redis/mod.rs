@@ -43,10 +43,12 @@ pub fn words(command: &str) -> Vec<&str> {
 pub fn keys_of<'a>(command: &[&'a str]) -> Vec<&'a str> {
     match command[0] {
         "MSET" | "MSETNX" => command[1..].iter().step_by(2).copied().collect(),
+        "MSETEX" => vec![command[2], command[4]],
+        "GEORADIUS" | "GEORADIUSBYMEMBER" => vec![command[1], command[command.len() - 1]],
         "DEL" | "UNLINK" | "EXISTS" | "MGET" | "RENAME" | "RENAMENX" | "PFMERGE" => command[1..].to_vec(),
         "SUNIONSTORE" | "SINTERSTORE" | "SDIFFSTORE" => command[1..].to_vec(),
         "ZUNIONSTORE" | "ZINTERSTORE" | "ZDIFFSTORE" => [&command[1..2], &command[3..]].concat(),
-        "COPY" | "SMOVE" | "ZRANGESTORE" => command[1..3].to_vec(),
+        "COPY" | "SMOVE" | "ZRANGESTORE" | "GEOSEARCHSTORE" => command[1..3].to_vec(),
         "BITOP" => command[2..].to_vec(),
         "EVAL" => command[3..][..command[2].parse().expect("a number of keys")].to_vec(),
         "ZMPOP" => vec![command[2]],

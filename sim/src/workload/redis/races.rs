@@ -52,6 +52,8 @@ pub struct Workload {
     databases: usize,
     /// Whether times may be relative. That needs clocks that are less than hours off.
     has_relative_times: bool,
+    /// Whether the writes include the geo commands and MSETEX.
+    has_geo: bool,
     /// The last value in a command. Values are unique, and far enough apart for increments.
     value: u64,
     /// The last value in a command that sets a string, for comparisons that sometimes hold.
@@ -93,6 +95,7 @@ impl Workload {
             families: &FAMILIES,
             databases: 1,
             has_relative_times,
+            has_geo: false,
             value: 0,
             last_string: 0,
             expiries: 0,
@@ -102,6 +105,11 @@ impl Workload {
     /// For a cluster that does not yet accept them.
     pub fn without_sorted_sets(self) -> Workload {
         Workload { families: &FAMILIES[..FAMILIES.len() - 1], ..self }
+    }
+
+    /// Chooses whether the writes include the geo commands and MSETEX.
+    pub fn with_geo(self, has_geo: bool) -> Workload {
+        Workload { has_geo, ..self }
     }
 
     /// Uses the names of each group in this many databases, one after the other.
@@ -207,6 +215,11 @@ impl Workload {
         let (key, value) = (&self.key(choices), self.value);
         let members = *rng.pick(&["x", "x", "y", "x y", "y z"]);
         match (choices.weighted(&[12, 2, 4, 2, 3, 2]), self.family(choices)) {
+            (0 | 5, Family::SortedSet) if self.has_geo && choices.chance(0.4) => self.write_places(key, choices),
+            (3, _) if self.has_geo && choices.chance(0.3) => {
+                let ([a, b], (unit, time)) = (self.group.keys(), self.time(choices, rng));
+                format!("MSETEX 2 {a} {value} {b} {value} {unit} {time}")
+            }
             (0, Family::String) => self.write_string(key, choices, rng),
             (0, Family::Counter) => match *choices.pick(&["INCR", "INCR", "INCRBY", "DECR", "DECRBY"]) {
                 name if name.ends_with("BY") => format!("{name} {key} {}", rng.between(2, 9)),
@@ -270,6 +283,18 @@ impl Workload {
             Family::SortedSet => &["ZUNIONSTORE @ 2 $ @", "ZINTERSTORE $ 2 $ @", "ZDIFFSTORE $ 2 $ @", "ZRANGESTORE @ $ 0 0"],
         };
         choices.pick(templates).replace('$', key).replace('@', other)
+    }
+
+    /// Low scores are places in the south-west corner of the map. The new place has the score 0, and each search finds all members.
+    fn write_places(&self, key: &str, choices: &mut SimRng) -> String {
+        let [a, b] = self.group.keys();
+        let templates = [
+            "GEOADD $ -179.999999 -85.051128 x",
+            "GEOSEARCHSTORE @ $ FROMLONLAT -179 -85 BYRADIUS 100 km",
+            "GEORADIUS $ -179 -85 100 km STORE @",
+            "GEORADIUSBYMEMBER $ x 100 km STORE @",
+        ];
+        choices.pick(&templates).replace('$', key).replace('@', if key == a { &b } else { &a })
     }
 
     fn write_string(&mut self, key: &str, choices: &mut SimRng, rng: &mut SimRng) -> String {
@@ -356,10 +381,11 @@ mod tests {
         let table = include_str!("../../../../src/ops/redis/session/table.rs");
         // The rows of the serial port, whose commands this workload cannot send, follow those of the first.
         let rows = table.split("command(").filter_map(|rows| rows.split("serial(").next());
-        let writes = rows.filter(|row| row.contains("Write(") && row.trim_start().starts_with('"'));
+        let writes = rows.filter(|row| row.contains("Write(") && !row.contains("SerialOnly") && row.trim_start().starts_with('"'));
         let mut supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
         supported.insert("EVAL".into());
-        let (mut workload, choices, rng) = (Workload::new(false, true), &mut SimRng::new(0, 0), &mut SimRng::new(0, 1));
+        let (mut workload, choices, rng) =
+            (Workload::new(false, true).with_geo(true), &mut SimRng::new(0, 0), &mut SimRng::new(0, 1));
         let commands = FAMILIES.into_iter().cycle().take(20_000).map(|family| {
             workload.family = family;
             workload.write(choices, rng)

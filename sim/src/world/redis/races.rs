@@ -73,7 +73,7 @@ impl World {
     fn racing_workload(&mut self, is_linearizable: bool) -> &mut Workload {
         let has_relative_times = self.plan.redis.is_some_and(|plan| !plan.has_clock_faults);
         self.redis.races.workloads.entry(is_linearizable).or_insert_with(|| {
-            let workload = Workload::new(is_linearizable, has_relative_times);
+            let workload = Workload::new(is_linearizable, has_relative_times).with_geo(self.plan.has_geo_commands);
             let databases = if self.plan.has_web_clients { 3 } else { 1 };
             if self.plan.is_upgraded { workload.in_databases(databases) } else { workload.without_sorted_sets() }
         })

@@ -137,6 +137,14 @@ impl State {
                 }
                 if name == "MSET" { OK } else { flag(true) }
             }
+            "MSETEX" => {
+                let (pairs, expiry) = command[2..].split_at(4);
+                for pair in pairs.chunks(2) {
+                    self.run_on_key(&[&["SET"], pair, expiry].concat(), writer);
+                }
+                flag(true)
+            }
+            "GEOADD" => self.run_on_key(&["ZADD", command[1], "0", command[4]], writer),
             "DEL" | "UNLINK" => {
                 Response::Integer(keys.filter(|key| self.run_on_key(&["DEL", key], writer) == flag(true)).count() as i64)
             }

@@ -19,6 +19,8 @@ impl State {
             ["BITOP", "OR", to, left, right] => self.store_or(to, left, right, writer),
             ["PFMERGE", to, ..] => self.merge_sketches(to, &command[1..], writer),
             ["ZRANGESTORE", to, from, "0", "0"] => self.store_lowest(to, from, writer),
+            ["GEOSEARCHSTORE", to, from, ..] | ["GEORADIUS", from, .., "STORE", to] => self.store_places(to, from, None, writer),
+            ["GEORADIUSBYMEMBER", from, center, .., "STORE", to] => self.store_places(to, from, Some(center), writer),
             [name, to, left, right] | [name, to, "2", left, right] if name.ends_with("STORE") => {
                 self.store_combined(name, to, left, right, writer)
             }
@@ -113,6 +115,20 @@ impl State {
             return Err("WRONGTYPE");
         }
         Ok(self.store_members(to, source.scores(true)?, true, writer))
+    }
+
+    /// Every search of the workload finds all members.
+    fn store_places(&mut self, to: &str, from: &str, center: Option<&str>, writer: usize) -> Reply {
+        let mut source = self.key(from);
+        if let Response::Error(_) = source.run(&["ZCARD", from], writer) {
+            return Err("WRONGTYPE");
+        }
+
+        let places = source.scores(true)?;
+        if source.exists() && center.is_some_and(|center| !places.contains_key(center)) {
+            return Err("ERR");
+        }
+        Ok(self.store_members(to, places, true, writer))
     }
 
     fn store_combined(&mut self, name: &str, to: &str, left: &str, right: &str, writer: usize) -> Reply {
