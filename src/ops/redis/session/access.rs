@@ -14,11 +14,18 @@ impl<B: RedisBackend> Command<B> {
         self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(shared, self, args))
     }
 
+    /// True for FUNCTION.
+    pub(super) fn manages_functions(&self) -> bool {
+        self.has(Flag::Function) && !self.runs_script()
+    }
+
     pub(super) fn access(&self, shared: &Shared, db: &Database<B>, args: &Args) -> KeyAccess {
         match self.handler {
             Handler::Channel(_) if self.has(Flag::Publishes) => KeyAccess::Channels,
             // PUBSUB may wait for memory, and no later subscription may overtake it.
             Handler::Channel(_) => KeyAccess::All { writes: false },
+            // FUNCTION changes or reads what the calls around it run.
+            Handler::Script if self.manages_functions() => KeyAccess::All { writes: true },
             Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
             _ if self.has(Flag::Blocking) || self.has(Flag::AllDatabases) => KeyAccess::All { writes: true },
             _ if db.is_serial() => KeyAccess::Serial(db.selected),

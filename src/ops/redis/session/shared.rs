@@ -1,6 +1,7 @@
 //! The state that blocks and scripts need besides their keys: per connection, per thread and per listener.
 
 use super::multi::Block;
+use super::script::functions::Catalogs;
 use super::script::{Cache, Host, Vm};
 use super::serial::client::SerialClient;
 use crate::ops::redis::allowance::{Allowance, ScriptUsage};
@@ -28,6 +29,8 @@ pub struct Shared {
     pub(super) blocks: Groups<Block>,
     /// Kept between scripts, on a thread that runs them.
     pub(super) interpreter: Cell<Option<Vm>>,
+    /// Used only on the thread of the sequencers.
+    pub(super) catalogs: Catalogs,
     global: Arc<Global>,
 }
 
@@ -51,7 +54,7 @@ impl Shared {
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
         let listener = Rc::new(Listener::new(policy, global.reads.clone(), global.inquiries.clone()));
-        Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), global }
+        Shared { listener, blocks: Groups::default(), interpreter: Cell::new(None), catalogs: Catalogs::default(), global }
     }
 
     /// The limits of a script or block that begins now. Those of the serial port run one at a time, so each may have all free

@@ -10,8 +10,10 @@ use crate::ops::redis::session::command::{Args, Command, Handler};
 use crate::ops::redis::session::dispatch::{Connection, Session, Step};
 use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::queue::KeyAccess;
+use crate::ops::redis::session::script::functions;
 use crate::ops::redis::session::serial::client::SerialClient;
 use crate::ops::redis::session::serial::watches::Watch;
+use crate::ops::redis::session::shared::Shared;
 use bytes::Bytes;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,13 +46,18 @@ pub(super) fn exec<C: Connection>(
 ) -> Result<Step, Response> {
     let Session { db, env, .. } = connection.session();
     let db = db.clone();
+    let shared = env.shared.clone();
     if watches.iter().any(|watch| watch.database != db.selected) {
         return Err(ErrorCode::ExecAbort.reply("Transaction discarded because a watched key is in another database"));
     }
 
+    check_library_changes(&commands, !watches.is_empty())?;
+
     // A command such as INFO delays the request, which later ones must not overtake.
     let is_barrier = commands.iter().any(|(command, args)| {
-        matches!(command.handler, Handler::Local(_) | Handler::Channel(_)) || command.may_publish(&env.shared, args)
+        matches!(command.handler, Handler::Local(_) | Handler::Channel(_))
+            || command.manages_functions()
+            || command.may_publish(&shared, args)
     });
     let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::Serial(db.selected) };
 
@@ -61,7 +68,7 @@ pub(super) fn exec<C: Connection>(
 
     let run = async move {
         let mut items = finish_local(started).await;
-        answer_pubsub(&db, &mut items).await?;
+        answer_outside_batch(&shared, &client, &db, &mut items).await?;
         match client.run_block(db, pending(&items).collect(), watches).await? {
             Response::Array(replies) => Ok(merge_replies(items, replies)),
             tripped => Ok(tripped),
@@ -70,21 +77,41 @@ pub(super) fn exec<C: Connection>(
     Ok(Step::Block(Box::pin(run), access, bytes))
 }
 
-/// PUBSUB needs the peer, which a batch cannot wait for, and no key.
-async fn answer_pubsub<B: RedisBackend>(db: &Rc<Database<B>>, items: &mut [Item<B>]) -> Result<(), Response> {
+/// Refuses a block whose result would show that its FUNCTION commands run before the others.
+fn check_library_changes<B: RedisBackend>(commands: &[(&Command<B>, Args)], has_watches: bool) -> Result<(), Response> {
+    let is_change = |(command, args): &(&Command<B>, Args)| command.manages_functions() && functions::is_change(args);
+    let Some(last_change) = commands.iter().rposition(is_change) else { return Ok(()) };
+
+    let follows_call = commands[..last_change].iter().any(|(command, _)| command.has(Flag::Function) && command.runs_script());
+    if has_watches || follows_call {
+        let reason = "Transaction discarded because it changes a library after WATCH or FCALL: send that change on its own";
+        return Err(ErrorCode::ExecAbort.reply(reason));
+    }
+    Ok(())
+}
+
+/// Answers PUBSUB and FUNCTION. They need the peer, which a batch cannot wait for, and no key.
+async fn answer_outside_batch<B: RedisBackend>(
+    shared: &Shared,
+    client: &SerialClient,
+    db: &Rc<Database<B>>,
+    items: &mut [Item<B>],
+) -> Result<(), Response> {
     let mut bytes = 0;
     for item in items {
-        if let Item::Pending(command, args) = item
-            && let Handler::Channel(run) = command.handler
-            && !command.has(Flag::Publishes)
-        {
-            let reply = run(db.clone(), args.clone()).await.unwrap_or_else(|error| error);
-            bytes += reply.bytes();
-            if bytes > RESP_RESPONSE_BYTES_MAX {
-                return Err(response_too_large("nothing was written; send smaller blocks"));
-            }
-            *item = Item::Done(reply);
+        let Item::Pending(command, args) = item else { continue };
+        let result = match command.handler {
+            Handler::Channel(run) if !command.has(Flag::Publishes) => run(db.clone(), args.clone()).await,
+            _ if command.manages_functions() => Box::pin(functions::manage(shared, client, db, args)).await,
+            _ => continue,
+        };
+
+        let reply = result.unwrap_or_else(|error| error);
+        bytes += reply.bytes();
+        if bytes > RESP_RESPONSE_BYTES_MAX {
+            return Err(response_too_large("no key was written; send smaller blocks"));
         }
+        *item = Item::Done(reply);
     }
     Ok(())
 }

@@ -12,6 +12,8 @@ use std::sync::atomic::AtomicBool;
 const OVERHEAD_BYTES: usize = 256;
 /// The length of a SHA-1 in hex.
 const DIGEST_BYTES: usize = 40;
+pub(super) const SCRIPT_CHUNK_NAME: &str = "@user_script";
+pub(super) const LIBRARY_CHUNK_NAME: &str = "@user_function";
 
 /// A script, ready to be compiled.
 pub(in crate::ops::redis::session) struct Script {
@@ -27,6 +29,8 @@ pub(in crate::ops::redis::session) struct Script {
     /// False if its first line has the flag `no-writes`.
     pub may_write: bool,
     pub names_publish: bool,
+    /// True for the source of a function library, which is never in the cache.
+    pub is_library: bool,
 }
 
 /// Evicts the least recently used script.
@@ -39,6 +43,8 @@ pub(in crate::ops::redis::session) struct Cache {
     bytes: usize,
     /// Rises with each flush in the cluster; see `sharing`.
     epoch: u64,
+    /// True if no function library named PUBLISH when this peer last read them.
+    pub(super) are_libraries_silent: bool,
 }
 
 pub(super) fn is_digest(text: &[u8]) -> bool {
@@ -68,17 +74,35 @@ impl Script {
         if original.len() > RESP_SCRIPT_BYTES_MAX {
             return Err(Response::error(format!("a script must be at most {RESP_SCRIPT_BYTES_MAX} bytes")));
         }
-        let header = if original.starts_with(b"#!") { memchr::memchr(b'\n', original).unwrap_or(original.len()) } else { 0 };
-        let may_write = header == 0 || allows_writes(&String::from_utf8_lossy(&original[2..header]))?;
-        Ok(Script {
+
+        let mut script = Script::unchecked(original, false);
+        if script.header > 0 {
+            script.may_write = allows_writes(&String::from_utf8_lossy(&original[2..script.header]))?;
+        }
+        Ok(script)
+    }
+
+    /// The source of a function library. The caller checks its size and its first line.
+    pub(super) fn of_library(original: &[u8]) -> Script {
+        Script::unchecked(original, true)
+    }
+
+    fn unchecked(original: &[u8], is_library: bool) -> Script {
+        Script {
             sha1: sha1_hex(original),
             sha256: digest(&SHA256, original),
             original: original.into(),
-            header,
+            header: if original.starts_with(b"#!") { memchr::memchr(b'\n', original).unwrap_or(original.len()) } else { 0 },
             compiles_quickly: AtomicBool::new(false),
-            may_write,
+            may_write: true,
             names_publish: names_publish(original),
-        })
+            is_library,
+        }
+    }
+
+    /// The name of the source in Lua's messages.
+    pub(super) fn chunk_name(&self) -> &'static str {
+        if self.is_library { LIBRARY_CHUNK_NAME } else { SCRIPT_CHUNK_NAME }
     }
 
     /// The source without its `#!` line.
@@ -89,10 +113,6 @@ impl Script {
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.original.len()
     }
-}
-
-pub(super) fn compile_error(reason: impl std::fmt::Display) -> Response {
-    Response::invalid(format!("Error compiling script (new function): {reason}"))
 }
 
 /// Parses `lua [flags=FLAG,…]`. The other flags concern states that a peer is never in.

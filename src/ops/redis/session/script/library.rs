@@ -1,12 +1,11 @@
 //! The functions that the prelude gets from Rust.
 
 use super::abort::cause_of;
-use super::cache::sha1_hex;
+use super::cache::{LIBRARY_CHUNK_NAME, SCRIPT_CHUNK_NAME, sha1_hex};
 use super::pattern::{self, Capture, Match, PatternError};
 use super::raised::{Raised, invalid};
 use super::run::Invocation;
 use super::values::{Converter, line_of};
-use super::vm::CHUNK_NAME;
 use super::{Abort, Lane, bit, json, msgpack, packing};
 use crate::ops::redis::response::Response;
 use mlua::{Error, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
@@ -29,6 +28,7 @@ pub(super) fn natives(lua: &Lua) -> Result<Table> {
         ("decode_json", native(lua, decode_json)?),
         ("random", native(lua, |_, run, ()| Ok(run.random.fraction()))?),
         ("seed", native(lua, seed)?),
+        ("use_resp3", native(lua, use_resp3)?),
         ("diverge", native(lua, diverge)?),
         ("caught", native(lua, caught)?),
         ("script_line", lua.create_function(|lua, ()| Ok(script_line(lua)))?),
@@ -67,7 +67,7 @@ fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>
     match result {
         Err(Response::Error(error)) if !is_protected => Err(Error::external(Raised::Command(error.to_string()))),
         Ok(response) | Err(response) => {
-            Converter::new(lua, &run.meter).build(response.bytes(), |converter| Ok(converter.response_to_lua(&response)?))
+            run.converter(lua).build(response.bytes(), |converter| Ok(converter.response_to_lua(&response)?))
         }
     }
 }
@@ -119,6 +119,11 @@ fn seed(_: &Lua, run: &Invocation, seed: i32) -> Result<()> {
     Ok(())
 }
 
+fn use_resp3(_: &Lua, run: &Invocation, is_used: bool) -> Result<()> {
+    run.uses_resp3.set(is_used);
+    Ok(())
+}
+
 /// Records that the script has asked for something that only Redis has.
 fn diverge(_: &Lua, run: &Invocation, (): ()) -> Result<()> {
     run.has_diverged.set(true);
@@ -162,15 +167,15 @@ fn caught(lua: &Lua, run: &Invocation, error: Value) -> Result<Value> {
     };
 
     let line = run.error_line.get().unwrap_or_else(|| script_line(lua));
-    format!("user_script:{line}: {message}").into_lua(lua)
+    format!("{}:{line}: {message}", run.script.chunk_name().trim_start_matches('@')).into_lua(lua)
 }
 
 /// True for the interpreter's own messages, which have at most a position before them.
 fn is_stack_overflow(text: &str) -> bool {
     let is_position = |prefix: &str| {
-        prefix
-            .split_once(':')
-            .is_some_and(|(chunk, line)| matches!(chunk, "user_script" | "prelude") && line.parse::<u32>().is_ok())
+        prefix.split_once(':').is_some_and(|(chunk, line)| {
+            matches!(chunk, "user_script" | "user_function" | "prelude") && line.parse::<u32>().is_ok()
+        })
     };
     let message = text.split_once(": ").filter(|(prefix, _)| is_position(prefix)).map_or(text, |(_, message)| message);
     matches!(message, "stack overflow" | "C stack overflow")
@@ -187,7 +192,11 @@ fn record_line(lua: &Lua, error: Value) -> Result<Value> {
 /// The line that the script has reached, if it is near the top of the stack, or else 0.
 fn script_line(lua: &Lua) -> usize {
     let line_at = |level| {
-        lua.inspect_stack(level, |frame| frame.current_line().filter(|_| frame.source().source.as_deref() == Some(CHUNK_NAME)))
+        lua.inspect_stack(level, |frame| {
+            frame
+                .current_line()
+                .filter(|_| matches!(frame.source().source.as_deref(), Some(SCRIPT_CHUNK_NAME | LIBRARY_CHUNK_NAME)))
+        })
     };
     (1..16).map_while(line_at).flatten().next().unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! Lua scripts: EVAL, EVALSHA and SCRIPT. `docs/use/scripts.md` has their guarantees and limits.
+//! Lua scripts: EVAL, EVALSHA and SCRIPT, and the `functions` of libraries. `docs/use/scripts.md` has their guarantees and limits.
 //!
 //! A script is a block whose commands are found as it runs. It runs on a copy of its keys, where `redis.call` reaches the usual
 //! handlers and never waits. Its writes are then committed as one conditional write, with those of the scripts that waited with it.
@@ -10,7 +10,7 @@ mod bit;
 pub mod brackets;
 mod cache;
 mod detached;
-pub(super) mod functions;
+pub(crate) mod functions;
 mod host;
 mod json;
 pub mod json_tokens;
@@ -50,12 +50,11 @@ use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use cache::{names_publish, sha1_hex};
-use random::Random;
-use run::Invocation;
-use std::cell::Cell;
+use run::{Caller, Invocation};
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
+use vm::Entry;
 
 /// The memory that the interpreter of the serial port may keep between scripts.
 const SERIAL_IDLE_BYTES_MAX: usize = 8 << 20;
@@ -67,6 +66,9 @@ pub(super) fn start<B: RedisBackend>(
     command: &Command<B>,
     mut args: Args,
 ) -> CommandFuture {
+    if command.has(Flag::Function) {
+        return functions::start(env, db, command, args);
+    }
     if !command.runs_script() && !is_load(command, &args) {
         return Box::pin(ready(manage(&env.shared, &db, &args)));
     }
@@ -84,10 +86,13 @@ pub(super) fn start<B: RedisBackend>(
     }
 }
 
-/// True if a script or one of its arguments names PUBLISH.
+/// True if a script or one of its arguments names PUBLISH or SPUBLISH. For a function, any library counts.
 pub(super) fn may_publish<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) -> bool {
-    if args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"publish")) {
+    if args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"publish") || arg.eq_ignore_ascii_case(b"spublish")) {
         return true;
+    }
+    if command.has(Flag::Function) {
+        return !shared.scripts().are_libraries_silent;
     }
     if !command.has(Flag::ScriptByDigest) {
         return names_publish(&args[1]);
@@ -105,6 +110,9 @@ pub(super) fn run_staged(
     command: &Command<Detached>,
     args: &[Bytes],
 ) -> Result<Response, Abort> {
+    if command.has(Flag::Function) {
+        return functions::run_staged(shared, db, meter, command, args);
+    }
     if !command.runs_script() && !is_load(command, args) {
         return Ok(manage(shared, db, args).unwrap_or_else(|error| error));
     }
@@ -113,33 +121,62 @@ pub(super) fn run_staged(
         Err(error) => return Ok(error),
     };
 
-    let vm = shared.interpreter.take().map_or_else(Vm::new, Ok)?;
-    let reply = match vm.compile(&script, meter)? {
-        Err(error) => {
-            shared.scripts().remove(&script);
-            error
-        }
-        Ok(_) if is_load(command, args) => Response::Bulk(script.sha1.clone().into()),
-        Ok(function) => {
-            let keys = declared_keys(args).unwrap_or_default();
-            let invocation = Invocation {
-                db: db.clone(),
-                usage: db.is_serial().then(|| shared.usage().clone()),
-                serial_address: shared.serial_address().cloned(),
-                keys: keys.into(),
-                is_read_only: command.has(Flag::ReadOnlyScript) || !script.may_write,
-                script,
-                meter: meter.clone(),
-                random: Random::from_fraction(db.runtime().random_fraction()),
-                error_line: Cell::new(None),
-                has_diverged: Cell::new(false),
-            };
-            vm.run(function, invocation, &args[3 + keys.len()..])?
-        }
+    let outcome = if is_load(command, args) {
+        with_interpreter(shared, db, |vm| Ok(vm.compile(&script, meter)?.map(|_| Response::Bulk(script.sha1.clone().into()))))?
+    } else {
+        let entry = Entry { script: &script, name: &script.sha1, function: None };
+        call(shared, db, meter, &entry, command.has(Flag::ReadOnlyScript) || !script.may_write, args)?
+    };
+    Ok(outcome.unwrap_or_else(|reason| {
+        shared.scripts().remove(&script);
+        Response::invalid(format!("Error compiling script (new function): {reason}"))
+    }))
+}
+
+/// Runs a script or function with the keys and arguments of its command. The inner error is one of syntax.
+fn call(
+    shared: &Shared,
+    db: &Rc<Database<Detached>>,
+    meter: &Meter,
+    entry: &Entry,
+    is_read_only: bool,
+    args: &[Bytes],
+) -> Result<Result<Response, String>, Abort> {
+    let keys = declared_keys(args).unwrap_or_default();
+    let caller = Caller {
+        db: db.clone(),
+        usage: db.is_serial().then(|| shared.usage().clone()),
+        serial_address: shared.serial_address().cloned(),
+        keys: keys.into(),
+        is_read_only,
+    };
+    let attempt = |lists_arguments| {
+        with_interpreter(shared, db, |vm| match vm.compile(entry.script, meter)? {
+            Ok(chunk) => vm.run(chunk, entry, &caller, meter, &args[3 + keys.len()..], lists_arguments).map(Ok),
+            Err(reason) => Ok(Err(reason)),
+        })
     };
 
+    // A script that passes nearly 8,000 arguments to a command overflows the stack, and starts over. At the sharded port, it does
+    // so in the heavy lane.
+    let Some(start) = db.workspace().map(|workspace| workspace.savepoint()) else { return attempt(meter.lane == Lane::Heavy) };
+    let outcome = attempt(false);
+    if let Err(Abort::StackOverflow) = outcome
+        && let Some(mut workspace) = db.workspace()
+    {
+        workspace.roll_back(start);
+        drop(workspace);
+        return attempt(true);
+    }
+    outcome
+}
+
+/// Lends out the thread's interpreter, and keeps it unless `work` is aborted.
+fn with_interpreter<T>(shared: &Shared, db: &Database<Detached>, work: impl FnOnce(&Vm) -> Result<T, Abort>) -> Result<T, Abort> {
+    let vm = shared.interpreter.take().map_or_else(Vm::new, Ok)?;
+    let outcome = work(&vm)?;
     shared.interpreter.set(vm.recycle(if db.is_serial() { SERIAL_IDLE_BYTES_MAX } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
-    Ok(reply)
+    Ok(outcome)
 }
 
 /// True for `SCRIPT LOAD`. Requires: the command runs or manages scripts.

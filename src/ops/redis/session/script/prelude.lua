@@ -32,8 +32,11 @@ end
 
 ---- Arguments
 
+-- The name of the running source.
+local chunk_name
+
 local function fail(message)
-  error("user_script:" .. native.script_line() .. ": " .. message, 0)
+  error(chunk_name .. ":" .. native.script_line() .. ": " .. message, 0)
 end
 
 local function expect(kind, value)
@@ -72,8 +75,8 @@ local function refuse_write()
   fail("Attempt to modify a readonly table")
 end
 
-local function read_only(contents)
-  local proxy = setmetatable({}, { __index = contents, __newindex = refuse_write, __metatable = false })
+local function read_only(contents, metatable)
+  local proxy = setmetatable({}, metatable or { __index = contents, __newindex = refuse_write, __metatable = false })
   contents_of[proxy] = contents
   return proxy
 end
@@ -355,9 +358,15 @@ end
 
 local redis = { LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3 }
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_REPLICA, redis.REPL_SLAVE, redis.REPL_ALL = 0, 1, 2, 2, 3
-redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.0", 0x70000
+-- The first version of Valkey with the global `server`.
+redis.SERVER_NAME, redis.VALKEY_VERSION, redis.VALKEY_VERSION_NUM = "henge", "7.2.5", 0x70205
 
--- A script that passes too many arguments to a native function starts over in the heavy lane, which has these instead.
+local function set_version(library, is_serial)
+  library.REDIS_VERSION = is_serial and "7.4.0" or "7.0.0"
+  library.REDIS_VERSION_NUM = is_serial and 0x70400 or 0x70000
+end
+
+-- A script that passes too many arguments to a native function starts over with these instead.
 local listed = {}
 for name, is_protected in next, { call = false, pcall = true } do
   listed[name] = function(...)
@@ -400,7 +409,10 @@ end
 
 function redis.setresp(...)
   if select("#", ...) ~= 1 then refuse("redis.setresp() requires one argument.") end
-  if int(tonumber((...)), 0) ~= 2 then lack("redis.setresp supports only version 2") end
+
+  local version = int(tonumber((...)), 0)
+  if version ~= 2 and version ~= 3 then refuse("RESP version must be 2 or 3.") end
+  native.use_resp3(version == 3)
 end
 
 function redis.set_repl(...)
@@ -434,6 +446,8 @@ for name, library in next, libraries do
   globals[name] = read_only(setmetatable(library, { __index = missing_member }))
 end
 
+globals.server = globals.redis
+
 local string_metatable = getmetatable("")
 string_metatable.__index = strings
 string_metatable.__metatable = read_only({ __index = globals.string })
@@ -441,7 +455,7 @@ string_metatable.__metatable = read_only({ __index = globals.string })
 -- The globals that only Redis or Valkey has. Any other missing one is a mistake in the script.
 local withheld = {
   collectgarbage = true, coroutine = true, gcinfo = true, getfenv = true, load = true, loadstring = true, newproxy = true,
-  os = true, print = true, server = true, setfenv = true,
+  os = true, print = true, setfenv = true,
 }
 
 local function missing_global(_, name)
@@ -449,18 +463,13 @@ local function missing_global(_, name)
   fail("Script attempted to access nonexistent global variable '" .. text(name) .. "'")
 end
 
-local environment = read_only(setmetatable(globals, { __index = missing_global }))
+local environment_metatable = { __index = globals, __newindex = refuse_write, __metatable = false }
+local environment = read_only(setmetatable(globals, { __index = missing_global }), environment_metatable)
 globals._G = environment
 
--- Runs a compiled script. Returns its result, or nil and its error.
-local function run(script, keys, args, is_heavy)
-  local commands = is_heavy and listed or native
-  redis.call = commands.call
-  redis.pcall = commands.pcall
-
-  globals.KEYS, globals.ARGV = keys, args
-  local is_ok, result = xpcall(script, native.record_line)
-  globals.KEYS, globals.ARGV = nil, nil
+-- Calls a function, and returns its result, or nil and its error.
+local function protect(body)
+  local is_ok, result = xpcall(body, native.record_line)
   if is_ok then return result end
 
   result = native.caught(result)
@@ -468,4 +477,134 @@ local function run(script, keys, args, is_heavy)
   return nil, type(message_of(result)) == "string" and message_of(result) or "ERR unknown error"
 end
 
-return run, environment
+---- Function libraries
+
+-- Takes the arguments of `register_function` while the top level of a library runs.
+local register
+
+-- As in Redis, the top level has only these globals. So it registers the same functions in every run, at every peer.
+local loader = pick(redis, "LOG_DEBUG LOG_VERBOSE LOG_NOTICE LOG_WARNING log SERVER_NAME VALKEY_VERSION VALKEY_VERSION_NUM")
+set_version(loader, true)
+
+function loader.register_function(...)
+  if not register then refuse("server.register_function can only be called on FUNCTION LOAD command") end
+  register(...)
+end
+
+local loader_globals = { redis = read_only(setmetatable(loader, { __index = missing_global })) }
+loader_globals.server = loader_globals.redis
+setmetatable(loader_globals, { __index = missing_global })
+
+-- Runs the top level of a library. Returns its error, if any.
+local function load_library(library, visit)
+  register, environment_metatable.__index = visit, loader_globals
+  local _, message = protect(library)
+  register, environment_metatable.__index = nil, globals
+  return message
+end
+
+local function require_text(value, what)
+  if type(value) ~= "string" and type(value) ~= "number" then refuse(what .. " server.register_function must be a string") end
+  return tostring(value)
+end
+
+local known_flags = {
+  ["no-writes"] = true, ["allow-oom"] = true, ["allow-stale"] = true, ["no-cluster"] = true, ["allow-cross-slot-keys"] = true,
+}
+
+local function parse_flags(list)
+  if type(list) ~= "table" then
+    refuse("flags argument to server.register_function must be a table representing function flags")
+  end
+
+  local flags = {}
+  for _, flag in ipairs(list) do
+    if type(flag) ~= "string" or not known_flags[string.lower(flag)] then refuse("unknown flag given") end
+    flags[string.lower(flag)] = true
+  end
+  return flags
+end
+
+local function parse_named_arguments(arguments)
+  if type(arguments) ~= "table" then
+    refuse("calling server.register_function with a single argument is only applicable to Lua table (representing named "
+      .. "arguments).")
+  end
+
+  local parsed = { flags = {} }
+  for key, value in next, arguments do
+    if type(key) ~= "string" and type(key) ~= "number" then
+      refuse("named argument key given to server.register_function is not a string")
+    end
+
+    key = string.lower(key)
+    if key == "function_name" then
+      parsed.name = require_text(value, "function_name argument given to")
+    elseif key == "description" then
+      parsed.description = require_text(value, "description argument given to")
+    elseif key == "flags" then
+      parsed.flags = parse_flags(value)
+    elseif key ~= "callback" then
+      refuse("unknown argument given to server.register_function")
+    elseif type(value) == "function" then
+      parsed.callback = value
+    else
+      refuse("callback argument given to server.register_function must be a function")
+    end
+  end
+
+  if not parsed.name then refuse("server.register_function must get a function name argument") end
+  if not parsed.callback then refuse("server.register_function must get a callback argument") end
+  return parsed
+end
+
+-- Returns the name, callback, description and flags in the arguments of `register_function`.
+local function parse_registration(...)
+  if select("#", ...) == 1 then return parse_named_arguments((...)) end
+  if select("#", ...) ~= 2 then refuse("wrong number of arguments to server.register_function") end
+
+  local name, callback = ...
+  name = require_text(name, "first argument to")
+  if type(callback) ~= "function" then refuse("second argument to server.register_function must be a function") end
+  return { name = name, callback = callback, flags = {} }
+end
+
+---- Entry points, which return their result, or nil and the error of the script
+
+-- Lists the functions of a compiled library.
+local function inspect(library)
+  chunk_name = "user_function"
+  local registered = {}
+  local message = load_library(library, function(...) registered[#registered + 1] = parse_registration(...) end)
+  if message then return nil, message end
+  return registered
+end
+
+-- Each call gets a new instance of its library, so no upvalue has a trace of an earlier call.
+local function run_function(library, position, keys, args)
+  chunk_name = "user_function"
+  local callback
+  local message = load_library(library, function(...)
+    position = position - 1
+    if position == 0 then callback = parse_registration(...).callback end
+  end)
+  if message then return nil, message end
+  return protect(function() return (callback(keys, args)) end)
+end
+
+-- Runs a compiled script, or the function at a position of a compiled library.
+local function run(chunk, position, keys, args, lists_arguments, is_serial)
+  local commands = lists_arguments and listed or native
+  redis.call = commands.call
+  redis.pcall = commands.pcall
+  set_version(redis, is_serial)
+  if position then return run_function(chunk, position, keys, args) end
+
+  chunk_name = "user_script"
+  globals.KEYS, globals.ARGV = keys, args
+  local result, message = protect(chunk)
+  globals.KEYS, globals.ARGV = nil, nil
+  return result, message
+end
+
+return run, inspect, environment

@@ -1,6 +1,7 @@
 //! A running script, and the commands that it calls on the copy of its keys.
 
 use super::random::Random;
+use super::values::Converter;
 use super::{Abort, Detached, Meter, Script};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, key_name};
@@ -13,25 +14,36 @@ use crate::ops::redis::session::command::{Args, Command, Handler, HandlerFn, Loc
 use crate::ops::redis::session::property::Flag;
 use crate::ops::redis::session::select::{parse_database, qualify_keys};
 use crate::ops::redis::unsupported;
+use crate::ops::{Backend, Runtime};
+use mlua::Lua;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
 const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
 
-/// A single call of a script.
-pub(super) struct Invocation {
+/// The client for which a script runs its commands.
+#[derive(Clone)]
+pub(super) struct Caller {
     /// On a copy of its keys, or of a serial database.
     pub db: Rc<Database<Detached>>,
     /// Where a script of the serial port reports its memory.
     pub usage: Option<Arc<ScriptUsage>>,
     /// The serial port's address, for the refusals that a script of the sharded port meets.
     pub serial_address: Option<Arc<str>>,
-    pub script: Arc<Script>,
     pub keys: Args,
     pub is_read_only: bool,
+}
+
+/// A single run of a script.
+pub(super) struct Invocation {
+    /// `None` while a library is inspected.
+    caller: Option<Caller>,
+    pub script: Arc<Script>,
     pub meter: Meter,
     pub random: Random,
+    /// True after `redis.setresp(3)`.
+    pub uses_resp3: Cell<bool>,
     /// The line of the error that ended the script.
     pub error_line: Cell<Option<usize>>,
     /// True once the script has met a failure that it would not meet in Redis. It may catch that and go on. If it ends in any error
@@ -46,30 +58,53 @@ impl Drop for Invocation {
 }
 
 impl Invocation {
+    pub fn new(script: Arc<Script>, meter: &Meter, caller: Option<Caller>) -> Rc<Invocation> {
+        let seed = caller.as_ref().map_or(0.0, |caller| caller.db.runtime().random_fraction());
+        Rc::new(Invocation {
+            caller,
+            script,
+            meter: meter.clone(),
+            random: Random::from_fraction(seed),
+            uses_resp3: Cell::new(false),
+            error_line: Cell::new(None),
+            has_diverged: Cell::new(false),
+        })
+    }
+
+    /// A converter of replies, for the version of RESP that the script has chosen.
+    pub fn converter<'a>(&'a self, lua: &'a Lua) -> Converter<'a> {
+        let mut converter = Converter::new(lua, &self.meter);
+        converter.is_resp3 = self.uses_resp3.get();
+        converter
+    }
+
     /// Lets the peer's cache make room for the interpreter, and for a result and changes of the same size.
     pub fn report_memory(&self, interpreter_bytes: usize) {
-        if let Some(usage) = &self.usage {
+        if let Some(Caller { usage: Some(usage), .. }) = &self.caller {
             usage.set_taken_bytes(3 * interpreter_bytes);
         }
     }
 
     /// `redis.call` or `redis.pcall`.
     pub fn call(&self, args: Args) -> Result<CommandResult, Abort> {
-        let mut result = self.run_command(args)?;
+        let Some(caller) = &self.caller else { return Ok(Err(Response::invalid(NOT_ALLOWED))) };
+        let mut result = caller.run_command(&self.meter, args)?;
         if matches!(&result, Err(Response::Error(error)) if !error.occurs_in_redis()) {
             self.has_diverged.set(true);
         }
 
         // Lua keeps only the text of an error, so the frontend could not add the address later.
         if let Err(error) = &mut result
-            && let Some(address) = &self.serial_address
+            && let Some(address) = &caller.serial_address
         {
             error.add_serial_address(address);
         }
         Ok(result)
     }
+}
 
-    fn run_command(&self, mut args: Args) -> Result<CommandResult, Abort> {
+impl Caller {
+    fn run_command(&self, meter: &Meter, mut args: Args) -> Result<CommandResult, Abort> {
         let invalid = |text: &'static str| Ok(Err(Response::invalid(text)));
         let lacking = |text: &'static str| Ok(Err(Response::error(text)));
         let Some(name) = args.first() else { return invalid("Please specify at least one argument for this redis lib call") };
@@ -124,7 +159,7 @@ impl Invocation {
             _ => return lacking(NOT_ALLOWED),
         };
 
-        let Some(staging) = self.staging() else { return self.call_in_serial(command, run, args) };
+        let Some(staging) = self.staging() else { return self.call_in_serial(meter, command, run, args) };
         if let Some(key) = command.keys(&args).find(|key| !self.keys.iter().any(|declared| declared == key)) {
             let name = key_name(key);
             return Err(Abort::UndeclaredKey(name[..name.len().min(64)].escape_ascii().to_string()));
@@ -139,13 +174,19 @@ impl Invocation {
         if let Mode::Staged(staging) = &self.db.mode { Some(staging) } else { None }
     }
 
-    fn call_in_serial(&self, command: &Command<Detached>, run: HandlerFn<Detached>, args: Args) -> Result<CommandResult, Abort> {
+    fn call_in_serial(
+        &self,
+        meter: &Meter,
+        command: &Command<Detached>,
+        run: HandlerFn<Detached>,
+        args: Args,
+    ) -> Result<CommandResult, Abort> {
         if let Some(mut workspace) = self.db.workspace() {
             command.begin_on(&mut workspace, &args);
         }
 
         let result = Detached::complete(run(self.db.clone(), args));
-        self.meter.check_effects()?;
+        meter.check_effects()?;
         Ok(result)
     }
 }

@@ -60,7 +60,7 @@ impl Sharing {
         shared: &Rc<Shared>,
         commands: impl Iterator<Item = (&'a Command<B>, &'a [Bytes])> + Clone,
     ) -> Option<Detour> {
-        let scripting = commands.filter(|(command, _)| matches!(command.handler, Handler::Script));
+        let scripting = commands.filter(|(command, _)| matches!(command.handler, Handler::Script) && !command.has(Flag::Function));
         let digests = scripting.clone().flat_map(|(command, args)| named_digests(command, args));
         let flushes = scripting.clone().any(|(command, args)| is_subcommand(command, args, b"flush"));
         let needs_peers = flushes || digests.clone().any(|digest| is_missing(shared, digest));

@@ -1,9 +1,10 @@
-//! Conversions between Lua values and responses, as in Redis with RESP 2.
+//! Conversions between Lua values and responses, as in Redis.
 
 use super::{Abort, Meter};
 use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX};
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::command::Args;
+use crate::vclock::sorted::Score;
 use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value};
 
@@ -22,12 +23,14 @@ pub(super) const FORMAT: &str = "format";
 pub(super) struct Converter<'a> {
     pub lua: &'a Lua,
     pub meter: &'a Meter,
+    /// True if the script has chosen RESP 3. This is independent of its client's version.
+    pub is_resp3: bool,
     bytes_left: usize,
 }
 
 impl<'a> Converter<'a> {
     pub fn new(lua: &'a Lua, meter: &'a Meter) -> Converter<'a> {
-        Converter { lua, meter, bytes_left: meter.value_bytes_max }
+        Converter { lua, meter, is_resp3: false, bytes_left: meter.value_bytes_max }
     }
 
     pub fn check_room(&self, bytes: usize) -> Result<(), Abort> {
@@ -90,6 +93,12 @@ impl<'a> Converter<'a> {
 
     /// The value that `redis.call` returns.
     pub fn response_to_lua(&mut self, response: &Response) -> Result<Value, Abort> {
+        if self.is_resp3
+            && let Some(value) = self.resp3_to_lua(response)?
+        {
+            return Ok(value);
+        }
+
         let lua = self.lua;
         let tagged = |tag: &str, text: &str| Ok(Value::Table(lua.create_table_from([(tag, text)])?));
 
@@ -114,6 +123,40 @@ impl<'a> Converter<'a> {
                 self.list(pairs.iter().flat_map(|(name, value)| [name, value]), Self::response_to_lua)
             }
         }
+    }
+
+    /// `None` for a response that is the same in RESP 2.
+    fn resp3_to_lua(&mut self, response: &Response) -> Result<Option<Value>, Abort> {
+        let lua = self.lua;
+        let (tag, value) = match response {
+            Response::Null | Response::NullArray => return Ok(Some(Value::Nil)),
+            Response::Pairs(pairs) => {
+                return self.list(pairs, |converter, (name, value)| converter.list([name, value], Self::response_to_lua)).map(Some);
+            }
+            Response::Double(score) => ("double", Value::Number(score.get())),
+            Response::Map(pairs) | Response::Keyed(pairs) => {
+                let map = lua.create_table()?;
+                for (name, value) in pairs {
+                    self.charge(0)?;
+                    map.raw_set(self.response_to_lua(name)?, self.response_to_lua(value)?)?;
+                }
+                ("map", Value::Table(map))
+            }
+            Response::Set(members) => {
+                let set = lua.create_table()?;
+                for member in members {
+                    self.charge(0)?;
+                    set.raw_set(self.response_to_lua(member)?, true)?;
+                }
+                ("set", Value::Table(set))
+            }
+            Response::Text(text) => {
+                let fields = [("format", self.string(b"txt")?), ("string", self.string(text.as_bytes())?)];
+                ("verbatim_string", Value::Table(lua.create_table_from(fields)?))
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(Value::Table(lua.create_table_from([(tag, value)])?)))
     }
 
     /// The arguments of `redis.call`. `None` unless all are strings or numbers.
@@ -143,6 +186,7 @@ impl<'a> Converter<'a> {
     pub fn lua_to_response(&mut self, value: Value, depth: usize) -> Result<Response, Abort> {
         self.charge(0)?;
         Ok(match value {
+            Value::Boolean(flag) if self.is_resp3 => Response::Integer(flag.into()),
             Value::Boolean(true) => Response::Integer(1),
             Value::Integer(number) => Response::Integer(number),
             // Redis casts without a range check, which gives this value on x86.
@@ -169,10 +213,22 @@ impl<'a> Converter<'a> {
             return Ok(Response::Status(status));
         }
 
+        let double = |number| Score::new(number).map_or(Response::bulk("nan"), Response::Double);
         match table.raw_get("double")? {
-            Value::Integer(number) => return Ok(Response::Bulk((number as f64).to_string().into())),
-            Value::Number(number) => return Ok(Response::Bulk(self.bytes(number.to_string().as_bytes())?)),
+            Value::Integer(number) => return Ok(double(number as f64)),
+            Value::Number(number) => return Ok(double(number)),
             _ => {}
+        }
+
+        if let Value::String(digits) = table.raw_get("big_number")? {
+            let digits = Vec::from_iter(digits.as_bytes().iter().map(|byte| if b"\r\n".contains(byte) { b' ' } else { *byte }));
+            return Ok(Response::Bulk(self.bytes(&digits)?));
+        }
+        if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+            && let Value::String(_) = verbatim.raw_get("format")?
+            && let Value::String(text) = verbatim.raw_get("string")?
+        {
+            return Ok(Response::Bulk(self.bytes(&text.as_bytes())?));
         }
 
         if let Value::Table(map) = table.raw_get("map")? {

@@ -1,7 +1,7 @@
 //! A Lua 5.1 interpreter, which runs one script at a time.
 
-use super::cache::{Script, compile_error};
-use super::run::Invocation;
+use super::cache::{LIBRARY_CHUNK_NAME, SCRIPT_CHUNK_NAME, Script};
+use super::run::{Caller, Invocation};
 use super::values::{Converter, FORMAT, line_of};
 use super::{Abort, Lane, Meter, brackets, library};
 use crate::limits::{RESP_LIGHT_SCRIPT_BYTES_MAX, RESP_LIGHT_SCRIPT_RUN_MS_MAX};
@@ -9,38 +9,48 @@ use crate::message::key_name;
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use mlua::{Function, HookTriggers, IntoLuaMulti, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The instructions between two checks of the time. One can take milliseconds, on a long string.
 const HOOK_INSTRUCTIONS: u32 = 100;
-/// The name of a script in Lua's messages.
-pub(super) const CHUNK_NAME: &str = "@user_script";
+
+/// The code that a call runs.
+pub(super) struct Entry<'a> {
+    pub script: &'a Arc<Script>,
+    /// The name in error messages: a script's digest, or a function's name.
+    pub name: &'a str,
+    /// The position of the function among those that its library registers, from 1. `None` for a script.
+    pub function: Option<usize>,
+}
 
 pub(in crate::ops::redis::session) struct Vm {
     lua: Lua,
-    /// The prelude's entry point.
+    /// The prelude's entry points.
     run: Function,
+    inspect: Function,
     /// The globals of scripts.
     environment: Table,
     /// Functions by the SHA-256 of their source.
     compiled: Table,
-    /// The parser does not protect this string from the collector, and would use it after it is freed (CVE-2025-49844).
-    _chunk_name: LuaString,
+    /// The parser does not protect these strings from the collector, and would use one after it is freed (CVE-2025-49844).
+    _chunk_names: [LuaString; 2],
 }
 
 impl Vm {
     pub(super) fn new() -> mlua::Result<Vm> {
         let lua = Lua::new_with(StdLib::MATH | StdLib::STRING | StdLib::TABLE, LuaOptions::new())?;
-        let _chunk_name = lua.create_string(CHUNK_NAME)?;
+        let _chunk_names = [lua.create_string(SCRIPT_CHUNK_NAME)?, lua.create_string(LIBRARY_CHUNK_NAME)?];
         let compiled = lua.create_table()?;
         lua.set_named_registry_value(FORMAT, lua.globals().get::<Table>("string")?.get::<Function>("format")?)?;
 
         // The prelude starts the collector again, once its own name is no longer at risk.
         lua.gc_stop();
-        let (run, environment) = lua.load(include_str!("prelude.lua")).set_name("=prelude").call(library::natives(&lua)?)?;
+        let (run, inspect, environment) =
+            lua.load(include_str!("prelude.lua")).set_name("=prelude").call(library::natives(&lua)?)?;
 
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), |lua, _| {
             if let Some(invocation) = lua.app_data_ref::<Rc<Invocation>>() {
@@ -49,7 +59,7 @@ impl Vm {
             }
             Ok(VmState::Continue)
         })?;
-        Ok(Vm { lua, run, environment, compiled, _chunk_name })
+        Ok(Vm { lua, run, inspect, environment, compiled, _chunk_names })
     }
 
     /// Returns the interpreter if it leaves enough memory for another script. This also bounds its cache of compiled scripts.
@@ -62,7 +72,7 @@ impl Vm {
     }
 
     /// Compiles a script, unless it has done so before. The inner error is one of syntax.
-    pub(super) fn compile(&self, script: &Script, meter: &Meter) -> Result<Result<Function, Response>, Abort> {
+    pub(super) fn compile(&self, script: &Script, meter: &Meter) -> Result<Result<Function, String>, Abort> {
         let digest = self.lua.create_string(script.sha256)?;
         if let Some(function) = self.compiled.raw_get(&digest)? {
             return Ok(Ok(function));
@@ -75,7 +85,7 @@ impl Vm {
         }
 
         let load = |code: &[u8]| {
-            let chunk = self.lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
+            let chunk = self.lua.load(code).set_name(script.chunk_name()).set_mode(ChunkMode::Text);
             chunk.set_environment(self.environment.clone()).into_function()
         };
         let mut loaded = load(script.code());
@@ -84,7 +94,7 @@ impl Vm {
         }
 
         let function = match loaded {
-            Err(mlua::Error::SyntaxError { message, .. }) => return Ok(Err(compile_error(line_of(message.as_bytes())))),
+            Err(mlua::Error::SyntaxError { message, .. }) => return Ok(Err(line_of(message.as_bytes()))),
             result => result?,
         };
         if meter.elapsed() < Duration::from_millis(RESP_LIGHT_SCRIPT_RUN_MS_MAX) {
@@ -95,32 +105,60 @@ impl Vm {
         Ok(Ok(function))
     }
 
-    /// Runs a compiled script, and returns its reply. After an [`Abort`] the interpreter must be dropped.
-    pub(super) fn run(&self, function: Function, invocation: Invocation, args: &[Bytes]) -> Result<Response, Abort> {
-        let invocation = Rc::new(invocation);
-        let meter = &invocation.meter;
+    /// Runs the compiled source of an entry, and returns its reply. After an [`Abort`] the interpreter must be dropped.
+    ///
+    /// With `lists_arguments`, `redis.call` takes a few more arguments, but `return redis.call(…)` loses the line of an error.
+    pub(super) fn run(
+        &self,
+        chunk: Function,
+        entry: &Entry,
+        caller: &Caller,
+        meter: &Meter,
+        args: &[Bytes],
+        lists_arguments: bool,
+    ) -> Result<Response, Abort> {
+        let invocation = Invocation::new(entry.script.clone(), meter, Some(caller.clone()));
 
         let mut converter = Converter::new(&self.lua, meter);
-        let keys = converter.list(&invocation.keys, |converter, key| converter.string(key_name(key)))?;
+        let keys = converter.list(&caller.keys, |converter, key| converter.string(key_name(key)))?;
         let args = converter.list(args, |converter, arg| converter.string(arg))?;
 
-        self.lua.set_app_data(invocation.clone());
-        self.lua.set_memory_limit(meter.memory_max)?;
-        let ended = self.run.call::<(Value, Option<LuaString>)>((function, keys, args, meter.lane == Lane::Heavy));
-        self.lua.set_memory_limit(0)?;
-        self.lua.remove_app_data::<Rc<Invocation>>();
-
-        let reply = match ended? {
-            (result, None) => Converter::new(&self.lua, meter).lua_to_response(result, 0)?,
-            (_, Some(error)) => {
-                let message = line_of(&error.as_bytes());
+        let inputs = (chunk, entry.function, keys, args, lists_arguments, caller.db.is_serial());
+        let reply = match self.enter(&self.run, &invocation, inputs)? {
+            Ok(result) => invocation.converter(&self.lua).lua_to_response(result, 0)?,
+            Err(message) => {
                 let line = invocation.error_line.get().unwrap_or(0);
-                Response::verbatim_error(format!("{message} script: {}, on {CHUNK_NAME}:{line}.", invocation.script.sha1))
+                Response::verbatim_error(format!("{message} script: {}, on {}:{line}.", entry.name, entry.script.chunk_name()))
             }
         };
         match reply {
             Response::Error(error) if invocation.has_diverged.get() => Err(Abort::Failed(error)),
             reply => Ok(reply),
         }
+    }
+
+    /// Runs a compiled library without a caller. Returns a table for each function that it registers, or else its error.
+    pub(super) fn inspect(&self, chunk: Function, library: &Arc<Script>, meter: &Meter) -> Result<Result<Table, String>, Abort> {
+        match self.enter(&self.inspect, &Invocation::new(library.clone(), meter, None), chunk)? {
+            Ok(registered) => Ok(Ok(self.lua.unpack(registered)?)),
+            Err(message) => Ok(Err(message)),
+        }
+    }
+
+    /// Calls an entry point of the prelude within the limits of an invocation. The inner error is that of the script.
+    fn enter(
+        &self,
+        entry: &Function,
+        invocation: &Rc<Invocation>,
+        inputs: impl IntoLuaMulti,
+    ) -> mlua::Result<Result<Value, String>> {
+        self.lua.set_app_data(invocation.clone());
+        self.lua.set_memory_limit(invocation.meter.memory_max)?;
+        let ended = entry.call::<(Value, Option<LuaString>)>(inputs);
+        self.lua.set_memory_limit(0)?;
+        self.lua.remove_app_data::<Rc<Invocation>>();
+
+        let (result, error) = ended?;
+        Ok(error.map_or(Ok(result), |error| Err(line_of(&error.as_bytes()))))
     }
 }

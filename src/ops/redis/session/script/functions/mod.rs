@@ -1,5 +1,113 @@
-use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::session::shared::Shared;
+//! Function libraries: FUNCTION and FCALL, at the serial port.
+//!
+//! The cluster stores only the sources of its libraries; see [`crate::ops::libraries`]. Before a batch with a call, its sequencer
+//! checks their version, and keeps them in a `catalog`. A call then runs as a script does, in a new instance of its library.
+//!
+//! Only the top level of a library tells which functions it has, and Lua must not run on a connection's thread. So `manage` asks
+//! a sequencer for everything that depends on the functions.
 
-/// Brings this peer's libraries up to date, before a batch that calls a function. `backend` has all rights.
-pub(in crate::ops::redis::session) async fn refresh(_: &Shared, _: &impl RedisBackend) {}
+mod catalog;
+mod library;
+mod manage;
+
+pub(in crate::ops::redis::session) use catalog::{Catalogs, refresh};
+pub(crate) use library::library_name;
+pub(in crate::ops::redis::session) use manage::{is_change, manage};
+
+use super::vm::Entry;
+use super::{Abort, Detached, Meter};
+use crate::ops::libraries::Libraries;
+use crate::ops::redis::arguments::parse_integer;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::response::{CommandFuture, Response};
+use crate::ops::redis::session::command::{Args, Command, declared_keys};
+use crate::ops::redis::session::property::Flag;
+use crate::ops::redis::session::shared::{Environment, Shared};
+use crate::ops::redis::unsupported;
+use bytes::Bytes;
+use catalog::Catalog;
+use std::future::ready;
+use std::rc::Rc;
+
+/// Why a command on libraries has no result.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    /// The command or its library is invalid, at every peer. The text is that of an `ERR`.
+    #[error("{0}")]
+    Invalid(String),
+    /// The request has reached one of its limits.
+    #[error(transparent)]
+    Aborted(#[from] Abort),
+}
+
+impl Failure {
+    fn invalid(text: impl Into<String>) -> Failure {
+        Failure::Invalid(text.into())
+    }
+}
+
+/// Adds a library as FUNCTION LOAD does, and returns its name or the text of the error. This runs the top level of all libraries.
+pub(crate) fn install(libraries: &mut Libraries, source: Bytes, replace: bool) -> Result<String, String> {
+    let mut catalog = Catalog::new(libraries, &Catalog::default());
+    let name = catalog.load(&source, replace, None).map_err(|failure| failure.to_string())?;
+    libraries.sources.insert(name.clone(), source);
+    Ok(name)
+}
+
+/// `FUNCTION`, `FCALL` and `FCALL_RO`.
+pub(super) fn start<B: RedisBackend>(env: &Environment, db: Rc<Database<B>>, command: &Command<B>, args: Args) -> CommandFuture {
+    let Some(client) = env.serial.clone() else { return Box::pin(ready(Err(Response::error(unsupported::SERIAL_ONLY)))) };
+    if command.runs_script() {
+        return client.run_function(db, args);
+    }
+
+    let shared = env.shared.clone();
+    Box::pin(async move { manage(&shared, &client, &db, &args).await })
+}
+
+/// Runs a call, or the sequencer's part of FUNCTION, in a batch.
+pub(super) fn run_staged(
+    shared: &Shared,
+    db: &Rc<Database<Detached>>,
+    meter: &Meter,
+    command: &Command<Detached>,
+    args: &[Bytes],
+) -> Result<Response, Abort> {
+    let catalog = shared.catalogs.current()?;
+    let outcome = if command.runs_script() {
+        call(shared, db, meter, &catalog, command.has(Flag::ReadOnlyScript), args)
+    } else {
+        manage::answer(&catalog, meter, args)
+    };
+
+    match outcome {
+        Ok(reply) => Ok(reply),
+        Err(Failure::Invalid(text)) => Ok(Response::invalid(text)),
+        Err(Failure::Aborted(abort)) => Err(abort),
+    }
+}
+
+/// `FCALL function numkeys key … arg …`.
+fn call(
+    shared: &Shared,
+    db: &Rc<Database<Detached>>,
+    meter: &Meter,
+    catalog: &Catalog,
+    is_read_only: bool,
+    args: &[Bytes],
+) -> Result<Response, Failure> {
+    let (library, function) = catalog.find(&args[1], meter)?.ok_or_else(|| Failure::invalid("Function not found"))?;
+    if parse_integer(&args[2]).is_err() {
+        return Err(Failure::invalid("Bad number of keys provided"));
+    }
+    if let Err(error) = declared_keys(args) {
+        return Ok(error);
+    }
+    if is_read_only && function.may_write() {
+        return Err(Failure::invalid("Can not execute a script with write flag using *_ro command."));
+    }
+
+    let entry = Entry { script: &library.script, name: &function.name, function: Some(function.position) };
+    super::call(shared, db, meter, &entry, !function.may_write(), args)?.map_err(Failure::Invalid)
+}
