@@ -20,6 +20,7 @@ mod fairness;
 mod field_expiry;
 #[cfg(target_os = "linux")]
 mod full_memory;
+mod functions;
 mod geo;
 mod hashes;
 mod hot_keys;

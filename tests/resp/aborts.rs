@@ -28,7 +28,6 @@ async fn a_script_is_undone_unless_it_catches_the_failure_or_redis_has_it_too() 
     for port in PORTS {
         let mut redis = Redis::connect(cluster.peers[0].address_of(port)).await;
         for body in [
-            "redis.setresp(3)",
             "redis.set_repl(redis.REPL_NONE)",
             "cjson.new()",
             "loadstring('return 1')",
@@ -42,14 +41,14 @@ async fn a_script_is_undone_unless_it_catches_the_failure_or_redis_has_it_too() 
             "redis.call('del', 'k') redis.call('zadd', 'k', 1, 'a') redis.call('zadd', 'k', '0x10', 'a')",
             "redis.call('publish', ('c'):rep(2000), 'x')",
             "return redis.pcall('sort', 'k')",
-            "if not pcall(redis.setresp, 3) then error('in other words') end",
+            "if not pcall(redis.set_repl, 0) then error('in other words') end",
         ] {
             let (reply, has_written) = write_and(&mut redis, body).await;
             assert!(reply.starts_with('-') && !has_written, "{body}: {reply}");
         }
 
         for body in [
-            "pcall(redis.setresp, 3)",
+            "pcall(redis.set_repl, 0)",
             "redis.pcall('sort', 'k')",
             "if cjson.new then cjson.new() end",
             "error(redis.call('get', 'k').err or 'its own')",
