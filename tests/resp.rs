@@ -77,6 +77,7 @@ mod sorting;
 mod spread;
 mod threads;
 mod tracking;
+mod transfers;
 mod valkey;
 mod web_application;
 mod wrong_type;

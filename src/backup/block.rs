@@ -13,6 +13,8 @@ pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
 pub(crate) const FORMAT_DATABASES: u32 = 3;
 /// The format of a backup that has serial databases.
 pub(crate) const FORMAT_SERIAL: u32 = 4;
+/// The format of a backup that has function libraries, or hashes whose fields expire.
+pub(crate) const FORMAT_LIBRARIES: u32 = 5;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
@@ -95,7 +97,7 @@ impl<R: Read> BlockReader<R> {
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
             _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, format @ FORMAT..=FORMAT_SERIAL)) => Ok(BlockReader { format, ..blocks }),
+            Ok((_, format @ FORMAT..=FORMAT_LIBRARIES)) => Ok(BlockReader { format, ..blocks }),
             Ok((_, format)) => Err(ReadError::Newer(format)),
             Err(error) => Err(error),
         }

@@ -1,9 +1,9 @@
 //! Reads and validates the records of an untrusted backup.
 
-use super::block::{BlockReader, FORMAT_SERIAL};
-use super::record::{CANCEL, DATA, END, KEY, SERIAL, START};
+use super::block::{BlockReader, FORMAT_LIBRARIES, FORMAT_SERIAL};
+use super::record::{CANCEL, DATA, END, KEY, LIBRARY, SERIAL, START};
 use super::{Losses, Origin, ReadError, Totals};
-use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{DatabaseId, KeySnapshot, Manifest, SnapshotError, Verifier, is_internal_key};
 use crate::ring::ClusterId;
 use crate::serial::{Dataset, FormatError, Replay};
@@ -43,6 +43,8 @@ pub struct Reader<R> {
     pending: VecDeque<Manifest>,
     verifier: Verifier,
     serial: BTreeMap<DatabaseId, Replay>,
+    libraries: Vec<Bytes>,
+    library_bytes: usize,
 }
 
 /// Why a record of an intact block is invalid.
@@ -60,6 +62,8 @@ enum BadRecord {
     ObjectChecksum,
     #[error("a serial database is invalid: {0}")]
     Serial(#[from] FormatError),
+    #[error("a function library is empty, or they are too large")]
+    Library,
     #[error("its last record is invalid")]
     End,
     #[error("it should have {keys} keys and {objects} large objects")]
@@ -89,6 +93,8 @@ impl<R: Read> Reader<R> {
             pending: VecDeque::new(),
             verifier: Verifier::starting_at(0),
             serial: BTreeMap::new(),
+            libraries: Vec::new(),
+            library_bytes: 0,
         })
     }
 
@@ -108,8 +114,13 @@ impl<R: Read> Reader<R> {
     /// If the backup is unfinished or damaged here. All earlier records are intact.
     pub fn read(&mut self) -> Result<Record, ReadError> {
         let (mut tag, mut body) = self.stream.record()?;
-        while tag == SERIAL && self.pending.is_empty() && self.format() >= FORMAT_SERIAL {
-            self.serial_part(body).map_err(|bad| self.damaged(bad.to_string()))?;
+        while self.pending.is_empty() {
+            let collected = match tag {
+                SERIAL if self.format() >= FORMAT_SERIAL => self.serial_part(body),
+                LIBRARY if self.format() >= FORMAT_LIBRARIES => self.library(body),
+                _ => break,
+            };
+            collected.map_err(|bad| self.damaged(bad.to_string()))?;
             (tag, body) = self.stream.record()?;
         }
 
@@ -131,6 +142,11 @@ impl<R: Read> Reader<R> {
         self.serial.iter().map(|(database, replay)| (*database, &replay.dataset))
     }
 
+    /// The sources of the function libraries, which are not validated. Requires: [`Reader::read`] has returned [`Record::End`].
+    pub(crate) fn libraries(&self) -> &[Bytes] {
+        &self.libraries
+    }
+
     /// A second reader that continues from here. `open_at` gives it the same backup from a byte offset on.
     ///
     /// Requires: the last record was a key.
@@ -143,6 +159,8 @@ impl<R: Read> Reader<R> {
             pending: self.pending.clone(),
             verifier: Verifier::starting_at(0),
             serial: self.serial.clone(),
+            libraries: self.libraries.clone(),
+            library_bytes: self.library_bytes,
         }
     }
 
@@ -180,6 +198,15 @@ impl<R: Read> Reader<R> {
     fn serial_part(&mut self, mut part: Bytes) -> Result<(), BadRecord> {
         let database = part.try_get_u8().ok().and_then(|number| DatabaseId::new(number.into())).ok_or(BadRecord::Key)?;
         self.serial.entry(database).or_default().push(&part)?;
+        Ok(())
+    }
+
+    fn library(&mut self, source: Bytes) -> Result<(), BadRecord> {
+        self.library_bytes += source.len();
+        if source.is_empty() || self.library_bytes > VALUE_BYTES_MAX {
+            return Err(BadRecord::Library);
+        }
+        self.libraries.push(source);
         Ok(())
     }
 

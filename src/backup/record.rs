@@ -10,6 +10,7 @@ pub(super) const DATA: u8 = 3;
 pub(super) const CANCEL: u8 = 4;
 pub(super) const END: u8 = 5;
 pub(super) const SERIAL: u8 = 6;
+pub(super) const LIBRARY: u8 = 7;
 
 /// The source of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,6 +84,11 @@ impl Encoder {
     /// Adds the next part of the snapshot of a serial database.
     pub(crate) fn serial_part(&mut self, database: DatabaseId, part: &[u8]) {
         self.push(SERIAL, &[&[database.index() as u8], part]);
+    }
+
+    /// Adds the source of a function library.
+    pub(crate) fn library(&mut self, source: &[u8]) {
+        self.push(LIBRARY, &[source]);
     }
 
     /// Counts the keys of a serial database whose parts have been added.

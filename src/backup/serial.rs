@@ -1,9 +1,10 @@
-//! Reads a serial database from copies of data directories.
+//! Reads a serial database, or the function libraries, from copies of data directories.
 
 use super::{Copies, CopiesError};
 use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::message::journal_key::JournalKey;
+use crate::message::library_key::LibraryKey;
 use crate::serial::{self, Catalog, Dataset, Head, Replay};
 use crate::storage::Disk;
 use bytes::Bytes;
@@ -47,6 +48,11 @@ impl<D: Disk> Copies<D> {
         Ok((replay.dataset, is_whole))
     }
 
+    /// The stored form of the function libraries, and whether a corrupt record may hide a later one.
+    pub(crate) fn read_libraries(&mut self) -> Result<(Option<Bytes>, bool), CopiesError> {
+        self.newest_value(&LibraryKey::Sources.to_bytes())
+    }
+
     /// Takes only entries from the register. Any other write is under its key before it is acknowledged.
     fn read_tail(&self, database: DatabaseId) -> Tail {
         let head_key = JournalKey::Head.of(database);
@@ -78,8 +84,13 @@ impl<D: Disk> Copies<D> {
     }
 
     fn journal_value(&mut self, database: DatabaseId, key: JournalKey) -> Result<Option<Bytes>, CopiesError> {
-        let (snapshot, _) = self.read(&key.of(database), 0)?;
-        Ok(snapshot.live().iter().max_by_key(|version| version.time).map(|version| version.value.clone()))
+        Ok(self.newest_value(&key.of(database))?.0)
+    }
+
+    /// Also returns whether a record of the key is corrupt.
+    fn newest_value(&mut self, key: &Bytes) -> Result<(Option<Bytes>, bool), CopiesError> {
+        let (snapshot, is_corrupt) = self.read(key, 0)?;
+        Ok((snapshot.live().iter().max_by_key(|version| version.time).map(|version| version.value.clone()), is_corrupt))
     }
 }
 

@@ -8,7 +8,8 @@ use crate::auth::is_bucket_key;
 use crate::client::Admin;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL, PROTOCOL_JOURNAL_TAIL};
 use crate::message::expiry_limit::ExpiryLimit;
-use crate::message::journal_key::PROTOCOL_SERIAL;
+use crate::message::journal_key::{PROTOCOL_JOURNAL_2, PROTOCOL_SERIAL};
+use crate::message::library_key::PROTOCOL_LIBRARIES;
 use crate::message::{Body, DatabaseId, Failure, FailureKind, KeySnapshot, PROTOCOL_ATTRIBUTES, Value};
 use crate::ops::s3::{Attributes, Configuration, StoredFeature};
 use crate::vclock::{KeyType, Outline, Typed};
@@ -16,6 +17,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 const SORTED_SETS: StoredFeature = StoredFeature { name: "sorted sets", protocol: 6 };
 const DATABASES: StoredFeature = StoredFeature { name: "databases other than 0", protocol: 6 };
+const FIELD_EXPIRIES: StoredFeature = StoredFeature { name: "TTLs of hash fields", protocol: PROTOCOL_JOURNAL_2 };
+const LIBRARIES: StoredFeature = StoredFeature { name: "function libraries", protocol: PROTOCOL_LIBRARIES };
 
 /// The kinds of data that a cluster can hold.
 #[derive(Clone, Copy)]
@@ -48,6 +51,24 @@ impl Compatibility {
         self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_JOURNAL_TAIL)
     }
 
+    pub fn may_have_libraries(self) -> bool {
+        self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_LIBRARIES)
+    }
+
+    pub fn check_libraries(self) -> Result<(), Failure> {
+        self.require(LIBRARIES)
+    }
+
+    pub fn check_field_expiries(self) -> Result<(), Failure> {
+        self.require(FIELD_EXPIRIES)
+    }
+
+    /// Fails unless the cluster can hold all that a backup of format 5 may have.
+    pub fn check_libraries_and_field_expiries(self) -> Result<(), Failure> {
+        let protocol = LIBRARIES.protocol.max(FIELD_EXPIRIES.protocol);
+        self.require(StoredFeature { name: "the backup's function libraries or TTLs of hash fields", protocol })
+    }
+
     pub fn expiry_limit(self) -> ExpiryLimit {
         ExpiryLimit::of_protocol(self.protocol)
     }
@@ -72,7 +93,10 @@ impl Compatibility {
         }
 
         let feature = if DatabaseId::of(key).is_default() { find_feature() } else { Some(DATABASES) };
-        let Some(StoredFeature { name, protocol }) = feature else { return Ok(()) };
+        feature.map_or(Ok(()), |feature| self.require(feature))
+    }
+
+    fn require(self, StoredFeature { name, protocol }: StoredFeature) -> Result<(), Failure> {
         let remedy = match self.protocol {
             Some(required) if required >= protocol => return Ok(()),
             Some(_) => "upgrade every peer, run `henge cluster upgrade`, and repeat this command",

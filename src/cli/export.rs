@@ -6,7 +6,7 @@ mod line;
 mod loss;
 
 use super::compatibility::Compatibility;
-use super::key_filter::KeyFilterFlags;
+use super::key_filter::{KeyFilter, KeyFilterFlags};
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
 use super::patience::Patience;
@@ -14,7 +14,7 @@ use super::request_flags::parse_quorum;
 use super::serial::SerialSource;
 use super::tally::Tally;
 use super::transfer::check_written;
-use super::{Exit, GlobalArgs, output};
+use super::{Exit, GlobalArgs, libraries, output};
 use crate::gateway::json::KeyJson;
 use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ pub struct Args {
     /// Lines for `henge load`, or commands for `redis-cli --pipe` [default: jsonl, and resp with --serial]
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// Export the serial databases instead of the other keys
+    /// Export the serial databases and the function libraries instead of the other keys
     #[arg(long)]
     serial: bool,
 }
@@ -158,12 +158,18 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 async fn copy(fetcher: Fetcher, args: &Args, global: &GlobalArgs, mut sink: Sink<'_>) -> Result<(), Stop> {
     let patience = Patience::new(args.patience, sink.progress);
     let source = SerialSource { client: &fetcher.client, filter: &fetcher.filter, patience: &patience };
-    let used =
-        source.databases(Compatibility::of_cluster(global).await, args.r).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+    let compatibility = Compatibility::of_cluster(global).await;
+    let used = source.databases(compatibility, args.r).await.map_err(|failure| Stop::Cluster(failure.into()))?;
 
     if args.serial {
         if let Some(failure) = used.denial {
             return Err(Stop::Cluster(failure.into()));
+        }
+        if fetcher.filter == KeyFilter::AllDatabases && compatibility.may_have_libraries() {
+            let sources = libraries::read_sources(&fetcher.client, &patience, args.r).await;
+            for source in sources.map_err(|failure| Stop::Cluster(failure.into()))? {
+                sink.write(&commands::of_library(source))?;
+            }
         }
         copy_serial(&source, &used.readable, &mut sink).await?;
     } else {

@@ -31,6 +31,7 @@ mod input_value;
 mod key_filter;
 mod key_path;
 mod layout;
+mod libraries;
 pub(crate) mod load;
 pub mod load_input;
 pub mod load_lines;

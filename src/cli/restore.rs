@@ -12,6 +12,7 @@ use super::backup::summary::{self, Summary, quoted};
 use super::clock::RemoteClock;
 use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
+use super::libraries::LibraryReport;
 use super::output;
 use super::patience::Patience;
 use super::serial::SerialTarget;
@@ -171,6 +172,10 @@ impl Target {
                             result => result?,
                         }
                     },
+                    Item::Libraries(sources) => {
+                        tally.libraries = LibraryReport::write(&self.client, &self.patience, &sources, &[], self.mode).await?;
+                    }
+                    Item::Refusal(failure) => return Err(failure),
                     Item::Skipped(key, result) => tally.add(&key, result),
                     Item::OtherDatabases(databases) => tally.other_databases = databases,
                     Item::End(read) => end = Some(read),
@@ -234,9 +239,7 @@ fn verify(input: impl Read) -> Result<Summary, ReadError> {
                 snapshot.validate().map_err(|error| reader.damaged(format!("key {}: {error}", quoted(&key))))?
             }
             Record::Data(_) | Record::Cancel => {}
-            Record::End(totals, losses) => {
-                return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
-            }
+            Record::End(totals, losses) => return Ok(Summary::of(&reader, totals, losses)),
         }
     }
 }

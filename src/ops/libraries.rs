@@ -7,7 +7,7 @@ use super::{Backend, Consistency, Part, Read, unexpected_reply};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::library_key::LibraryKey;
 use crate::message::operation::Edit;
-use crate::message::{Body, Condition, Detail, Expiry, FailureKind, KeyStep, RequestError, TransactionRequest, Value};
+use crate::message::{Body, Condition, Detail, Expiry, FailureKind, KeyStep, Quorum, RequestError, TransactionRequest, Value};
 use crate::serial;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -53,11 +53,22 @@ impl Libraries {
 
 /// The version after every acknowledged change. This is a plain read of a majority, so it needs no sync.
 pub(crate) async fn current_version(backend: &impl Backend) -> Result<LibrariesVersion, RequestError> {
-    let read = Read { consistency: Consistency::Strict, ..Read::of(LibraryKey::Version.to_bytes()) };
+    read_plain(backend, LibraryKey::Version, Quorum::Default).await.map(LibrariesVersion)
+}
+
+/// The libraries according to `r` owners, for a reader that needs no version and may have to do without a majority.
+#[cfg(feature = "cli")]
+pub(crate) async fn read_from(backend: &impl Backend, r: Quorum) -> Result<Libraries, RequestError> {
+    let sources = read_plain(backend, LibraryKey::Sources, r).await?;
+    Ok(sources.as_ref().map(Libraries::decode).transpose()?.unwrap_or_default())
+}
+
+async fn read_plain(backend: &impl Backend, key: LibraryKey, r: Quorum) -> Result<Option<Bytes>, RequestError> {
+    let read = Read { r, consistency: Consistency::Strict, ..Read::of(key.to_bytes()) };
     match read.send(backend).await {
-        Ok(lookup) => Ok(LibrariesVersion(lookup.into_found().and_then(|found| bytes_of(found.value)))),
+        Ok(lookup) => Ok(lookup.into_found().and_then(|found| bytes_of(found.value))),
         // Only an older peer refuses the key, and its cluster cannot have libraries.
-        Err(failure) if failure.kind == FailureKind::BadRequest => Ok(LibrariesVersion::default()),
+        Err(failure) if failure.kind == FailureKind::BadRequest && !failure.is_permission_denied() => Ok(None),
         Err(failure) => Err(failure),
     }
 }

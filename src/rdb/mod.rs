@@ -7,6 +7,7 @@
 //! Values have no length, so one of an unknown type ends the reading. The crate `rdb` is no alternative: it drops streams and the
 //! expiries of hash fields without a word.
 
+mod field_expiries;
 mod input;
 mod output;
 mod packed;
@@ -16,16 +17,21 @@ mod stream;
 mod tests;
 mod value;
 
+pub(crate) use field_expiries::FieldExpiries;
 pub(crate) use value::{Contents, Unsupported};
 
+use crate::limits::VALUE_BYTES_MAX;
+use crate::serial::Item;
 use bytes::Bytes;
-use input::Input;
+use input::{ELEMENT_BYTES, Input};
 use std::io::{self, Read};
 
 /// The length of the magic and the version.
 pub(crate) const HEADER_BYTES: usize = 9;
 /// Earlier versions of the format, those before Redis 2.6, end without a checksum.
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
+/// The memory of libraries beyond which they cannot fit the one value that stores them all.
+const LIBRARIES_BUDGET_BYTES: u64 = 2 * VALUE_BYTES_MAX as u64;
 
 mod opcode {
     pub const KEY_METADATA: u8 = 243;
@@ -84,19 +90,31 @@ pub(crate) struct Entry {
     /// Unix milliseconds.
     pub expiry_ms: Option<u64>,
     pub contents: Result<Contents, Unsupported>,
+    pub field_expiries: FieldExpiries,
 }
 
 impl Entry {
+    /// True if the key's expiry has passed, or [`Entry::remove_expired_fields`] has left nothing of it.
     pub fn has_expired(&self, wall_ms: u64) -> bool {
         self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms)
+            || self.contents.as_ref().is_ok_and(Contents::is_empty_collection)
+    }
+
+    pub fn remove_expired_fields(&mut self, wall_ms: u64) {
+        if let Ok(contents) = &mut self.contents {
+            self.field_expiries.remove_expired(contents, wall_ms);
+        }
+    }
+
+    /// The key as a serial database holds it. Requires: it is not an empty collection.
+    pub fn into_item(self) -> Result<Item, Unsupported> {
+        self.contents?.into_item(self.field_expiries, self.expiry_ms)
     }
 }
 
 /// Data of a snapshot, or missing from it, that is not a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Note {
-    #[error("the snapshot has Redis functions, which henge does not run")]
-    Functions,
     #[error("the snapshot has data of modules besides their keys, such as search indexes, which is left out")]
     ModuleData,
     #[error("the snapshot has no checksum, so damage to its values cannot be detected")]
@@ -115,6 +133,9 @@ pub(crate) struct Reader<'a> {
     pub saved_ms: u64,
     /// Notes on the snapshot, each once, in the order of the file.
     pub notes: Vec<Note>,
+    /// The sources of the function libraries that have been read.
+    pub libraries: Result<Vec<Bytes>, Unsupported>,
+    library_bytes: u64,
 }
 
 /// True if a file that starts with these bytes is a snapshot.
@@ -125,9 +146,9 @@ pub(crate) fn is_snapshot(head: &[u8]) -> bool {
 /// Reads a snapshot to its end. The last bytes alone prove nothing, since zeros there also mean that it has no checksum.
 pub(crate) fn check(source: impl Read + Send) -> Result<(), Error> {
     /// Enough for a property, and for the name of a key in an error. Larger values are passed over without being decoded.
-    const VALUE_BYTES_MAX: u64 = 512;
+    const BUDGET_BYTES: u64 = 512;
 
-    let mut reader = Reader::open(source, VALUE_BYTES_MAX)?;
+    let mut reader = Reader::open(source, BUDGET_BYTES)?;
     while reader.read()?.is_some() {}
     Ok(())
 }
@@ -153,7 +174,17 @@ impl<'a> Reader<'a> {
         };
 
         let header = parse_header(&head).ok_or(Error::NotASnapshot)?;
-        Ok(Reader { input, header, database: 0, is_finished: false, is_append_only_base: false, saved_ms: 0, notes: Vec::new() })
+        Ok(Reader {
+            input,
+            header,
+            database: 0,
+            is_finished: false,
+            is_append_only_base: false,
+            saved_ms: 0,
+            notes: Vec::new(),
+            libraries: Ok(Vec::new()),
+            library_bytes: 0,
+        })
     }
 
     /// The next key, or `None` once the checksum has been verified. Do not call it again after an error.
@@ -174,10 +205,7 @@ impl<'a> Reader<'a> {
                     self.note(Note::ClusterNode);
                 }
                 opcode::PROPERTY => _ = self.read_property()?,
-                opcode::FUNCTIONS => {
-                    self.input.string()?;
-                    self.note(Note::Functions);
-                }
+                opcode::FUNCTIONS => self.read_library()?,
                 opcode::MODULE_DATA => {
                     self.input.skip_numbers(1)?;
                     value::module_fields(&mut self.input)?;
@@ -207,9 +235,22 @@ impl<'a> Reader<'a> {
         if self.is_append_only_base { Err(Error::AppendOnlyBase) } else { Ok(()) }
     }
 
+    fn read_library(&mut self) -> Result<(), Error> {
+        let source = self.input.string()?;
+        self.library_bytes += ELEMENT_BYTES + source.len() as u64;
+
+        if self.input.is_over_budget() || self.library_bytes > LIBRARIES_BUDGET_BYTES {
+            self.libraries = Err(Unsupported::TooLarge);
+        } else if let Ok(sources) = &mut self.libraries {
+            sources.push(source);
+        }
+        Ok(())
+    }
+
     fn read_key(&mut self, code: u8, expiry_ms: Option<u64>) -> Result<Entry, Error> {
         let name = self.input.string()?;
-        let Some(contents) = value::read(&mut self.input, code, self.header.dialect)? else {
+        let mut field_expiries = FieldExpiries::default();
+        let Some(contents) = value::read(&mut self.input, code, self.header.dialect, &mut field_expiries)? else {
             let key = format!("\"{}\" of database {}", name[..name.len().min(100)].escape_ascii(), self.database);
             return Err(Error::UnknownType { key, code });
         };
@@ -223,7 +264,7 @@ impl<'a> Reader<'a> {
                 contents = Err(Unsupported::MemberExpiry);
             }
         }
-        Ok(Entry { database: self.database, name, expiry_ms, contents })
+        Ok(Entry { database: self.database, name, expiry_ms, contents, field_expiries })
     }
 
     /// Returns the name of the property.
@@ -263,7 +304,7 @@ pub fn count_snapshot_keys(snapshot: &[u8], value_bytes_max: u64) -> Option<usiz
     let mut reader = Reader::open(snapshot, value_bytes_max).ok()?;
     let mut count = 0;
     while let Some(entry) = reader.read().ok()? {
-        count += usize::from(entry.contents.and_then(|contents| contents.into_item(entry.expiry_ms)).is_ok());
+        count += usize::from(entry.into_item().is_ok());
     }
     Some(count)
 }

@@ -3,7 +3,7 @@
 use super::opcode;
 use super::packed::END;
 use super::stream::UNKNOWN_COUNT;
-use super::value::code;
+use super::value::{VALKEY_NO_EXPIRY, code};
 use crate::serial::Value;
 use crate::serial::stream::{Fields, Group, Stream, StreamId};
 use bytes::{BufMut, Bytes};
@@ -48,6 +48,14 @@ pub(super) fn encode(value: &Value) -> Result<Vec<u8>, AmbiguousLength> {
         Value::Set(members) => {
             output.begin(code::SET, members.len());
             members.iter().for_each(|(name, ())| output.string(&name));
+        }
+        Value::Hash(fields) if fields.earliest_expiry_ms().is_some() => {
+            output.begin(code::VALKEY_EXPIRING_HASH, fields.len());
+            for (name, value, expiry_ms) in fields.expiring_fields() {
+                output.string(&name);
+                output.string(&value);
+                output.0.put_i64_le(expiry_ms.map_or(VALKEY_NO_EXPIRY, |expiry_ms| expiry_ms.try_into().unwrap_or(i64::MAX)));
+            }
         }
         Value::Hash(fields) => {
             output.begin(code::HASH, fields.len());

@@ -6,8 +6,7 @@
 //! ```
 
 use super::input::Input;
-use super::{Contents, Dialect, Error, Unsupported, opcode, output, value};
-use crate::ops::libraries::LIBRARIES_BYTES_MAX;
+use super::{Contents, Dialect, Error, FieldExpiries, LIBRARIES_BUDGET_BYTES, Unsupported, opcode, output, value};
 use crate::serial::Value;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
@@ -18,7 +17,12 @@ const VERSION_OF_REDIS_7: u16 = 10;
 const VERSION_OF_VALKEY_9: u16 = 80;
 
 pub(crate) fn encode(value: &Value) -> Result<Vec<u8>, output::AmbiguousLength> {
-    let version = if let Value::Stream(_) = value { VERSION_OF_REDIS_7 } else { VERSION_OF_REDIS_5 };
+    let version = match value {
+        // Redis and Valkey refuse each other's encodings of these.
+        Value::Hash(fields) if fields.earliest_expiry_ms().is_some() => VERSION_OF_VALKEY_9,
+        Value::Stream(_) => VERSION_OF_REDIS_7,
+        _ => VERSION_OF_REDIS_5,
+    };
     Ok(seal(output::encode(value)?, version))
 }
 
@@ -44,8 +48,7 @@ fn unseal(payload: &[u8]) -> Result<(&[u8], u16), Unsupported> {
 
 /// The source of each library. Sources that could not be stored together are too large.
 pub(crate) fn decode_libraries(payload: &[u8]) -> Result<Vec<Bytes>, Unsupported> {
-    // The budget also counts compressed bytes, and the memory of each string.
-    let mut input = Input::new(unseal(payload)?.0, 2 * LIBRARIES_BYTES_MAX as u64);
+    let mut input = Input::new(unseal(payload)?.0, LIBRARIES_BUDGET_BYTES);
     let mut sources = Vec::new();
 
     while let Ok(code) = input.byte() {
@@ -61,18 +64,20 @@ pub(crate) fn decode_libraries(payload: &[u8]) -> Result<Vec<Bytes>, Unsupported
 }
 
 /// A value that would take more than `value_bytes_max` of memory is too large.
-pub(crate) fn decode(payload: &[u8], value_bytes_max: u64) -> Result<Contents, Unsupported> {
+pub(crate) fn decode(payload: &[u8], value_bytes_max: u64) -> Result<(Contents, FieldExpiries), Unsupported> {
     let ([code, encoded @ ..], version) = unseal(payload)? else { return Err(Unsupported::Damaged) };
 
     let dialect = if version >= VERSION_OF_VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
     let mut input = Input::new(encoded, value_bytes_max);
-    let contents = value::read(&mut input, *code, dialect).map_err(|_| Unsupported::Damaged)?.ok_or(Unsupported::Type(*code))??;
+    let mut field_expiries = FieldExpiries::default();
+    let read = value::read(&mut input, *code, dialect, &mut field_expiries);
+    let contents = read.map_err(|_| Unsupported::Damaged)?.ok_or(Unsupported::Type(*code))??;
 
     if input.is_over_budget() {
         return Err(Unsupported::TooLarge);
     }
     let is_whole = skip_property(&mut input).is_ok() && matches!(input.available(), Ok(0));
-    if is_whole && !contents.is_empty_collection() { Ok(contents) } else { Err(Unsupported::Damaged) }
+    if is_whole && !contents.is_empty_collection() { Ok((contents, field_expiries)) } else { Err(Unsupported::Damaged) }
 }
 
 /// KeyDB appends `mvcc-tstamp`, which only orders the writes of its active replicas.
@@ -91,6 +96,7 @@ pub fn survives_dump(unsigned_payload: &[u8], value_bytes_max: u64) -> Option<bo
         return Some(decode_libraries(&encode_libraries(&sources)) == Ok(sources));
     }
 
-    let item = decode(&payload, value_bytes_max).ok()?.into_item(None).ok()?;
-    Some(decode(&encode(&item.value).ok()?, u64::MAX).and_then(|contents| contents.into_item(None)) == Ok(item))
+    let into_item = |(contents, field_expiries): (Contents, FieldExpiries)| contents.into_item(field_expiries, None);
+    let item = decode(&payload, value_bytes_max).and_then(into_item).ok()?;
+    Some(decode(&encode(&item.value).ok()?, u64::MAX).and_then(into_item) == Ok(item))
 }

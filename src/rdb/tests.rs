@@ -56,12 +56,15 @@ fn a_value_is_whole_or_too_large_whatever_the_budget() {
 }
 
 #[test]
-fn a_hash_is_read_only_if_no_field_expires() {
+fn a_hash_has_the_expiries_of_its_fields() {
     for snapshot in UNSUPPORTED {
         let entries = read_all(snapshot, u64::MAX).unwrap();
         let contents = |name: &str| &entries.iter().find(|entry| entry.name == name).unwrap().contents;
 
-        assert_eq!([contents("expiring"), contents("expiring-large")], [&Err(Unsupported::FieldExpiry); 2]);
+        let expiring = entries.iter().filter(|entry| !entry.field_expiries.is_empty());
+        let mut names = Vec::from_iter(expiring.map(|entry| &entry.name));
+        names.sort();
+        assert_eq!(names, ["expiring", "expiring-large"]);
         assert_eq!(contents("persisted"), &Ok(Contents::Hash(vec![("f".into(), "v".into())])));
     }
 }

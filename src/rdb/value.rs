@@ -1,5 +1,6 @@
 //! The value of a key, in each of its encodings.
 
+use super::field_expiries::{ExpiringField, FieldExpiries};
 use super::input::{ELEMENT_BYTES, Input};
 use super::packed::Packing::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::{Dialect, Error, stream};
@@ -38,6 +39,9 @@ pub(super) mod code {
     pub const KEYDB_CRON_JOB: u8 = 64;
 }
 
+/// The expiry of a field that has none.
+pub(super) const VALKEY_NO_EXPIRY: i64 = -1;
+
 #[derive(PartialEq, Debug)]
 pub(crate) enum Contents {
     String(Bytes),
@@ -56,9 +60,7 @@ pub(crate) enum Contents {
 pub(crate) enum Unsupported {
     #[error("it has the type {0} of a Redis module")]
     Module(String),
-    #[error("some of its fields expire, and henge expires only whole keys")]
-    FieldExpiry,
-    #[error("some of its members expire, and henge expires only whole keys")]
+    #[error("some of its members expire through EXPIREMEMBER of KeyDB, which henge lacks")]
     MemberExpiry,
     #[error("it is a cron job of KeyDB")]
     CronJob,
@@ -75,9 +77,6 @@ pub(crate) enum Unsupported {
     #[error("serial databases have no JSON documents")]
     Document,
 }
-
-/// A field of a hash, and whether it expires.
-type ExpiringField = ((Bytes, Bytes), bool);
 
 impl Contents {
     pub fn is_empty_collection(&self) -> bool {
@@ -116,13 +115,19 @@ impl Contents {
     }
 
     /// The key that those changes create. Requires: it is not an empty collection.
-    pub fn into_item(self, expiry_ms: Option<u64>) -> Result<Item, Unsupported> {
-        Ok(Item::build(self.into_changes()?, expiry_ms).expect("each change refers only to what an earlier one has created"))
+    pub fn into_item(self, field_expiries: FieldExpiries, expiry_ms: Option<u64>) -> Result<Item, Unsupported> {
+        let changes = self.into_changes()?.into_iter().chain(field_expiries.into_change());
+        Ok(Item::build(changes, expiry_ms).expect("each change refers only to what an earlier one has created"))
     }
 }
 
-/// `None` if the type is unknown.
-pub(super) fn read(input: &mut Input<'_>, code: u8, dialect: Dialect) -> Result<Option<Result<Contents, Unsupported>>, Error> {
+/// `None` if the type is unknown. The expiries of a hash's fields go to `expiries`.
+pub(super) fn read(
+    input: &mut Input<'_>,
+    code: u8,
+    dialect: Dialect,
+    expiries: &mut FieldExpiries,
+) -> Result<Option<Result<Contents, Unsupported>>, Error> {
     let contents = match (code, dialect) {
         (code::STRING, _) => Contents::String(input.string()?),
         (code::LIST, _) => Contents::List(input.sequence(Input::string)?),
@@ -147,9 +152,9 @@ pub(super) fn read(input: &mut Input<'_>, code: u8, dialect: Dialect) -> Result<
         (code::STREAM_4, Dialect::Redis) => stream::read(input, 4)?,
         (code::STREAM_5, Dialect::Redis) => stream::read(input, 5)?,
 
-        (code::VALKEY_EXPIRING_HASH, Dialect::Valkey) => return Ok(Some(permanent_hash(input.sequence(valkey_field)?))),
-        (code::EXPIRING_HASH, Dialect::Redis) => return Ok(Some(permanent_hash(expiring_fields(input)?))),
-        (code::EXPIRING_HASH_LISTPACK, Dialect::Redis) => return Ok(Some(permanent_hash(packed_expiring_fields(input)?))),
+        (code::VALKEY_EXPIRING_HASH, Dialect::Valkey) => expiries.take_from(input.sequence(valkey_field)?),
+        (code::EXPIRING_HASH, Dialect::Redis) => expiries.take_from(expiring_fields(input)?),
+        (code::EXPIRING_HASH_LISTPACK, Dialect::Redis) => expiries.take_from(packed_expiring_fields(input)?),
         (code::MODULE, _) => return module(input).map(Some),
         (code::KEYDB_CRON_JOB, Dialect::Redis) => return skip_cron_job(input).map(|()| Some(Err(Unsupported::CronJob))),
         _ => return Ok(None),
@@ -217,28 +222,33 @@ fn list_node(input: &mut Input<'_>) -> Result<Vec<Bytes>, Error> {
     }
 }
 
-/// A hash keeps the encoding for expiries after the last one has been removed.
-fn permanent_hash(fields: Vec<ExpiringField>) -> Result<Contents, Unsupported> {
-    let fields = fields.into_iter().map(|(field, expires)| if expires { Err(Unsupported::FieldExpiry) } else { Ok(field) });
-    fields.collect::<Result<_, _>>().map(Contents::Hash)
-}
-
 fn valkey_field(input: &mut Input<'_>) -> Result<ExpiringField, Error> {
-    Ok((field(input)?, i64::from_le_bytes(input.array()?) != -1))
+    let (name, value) = field(input)?;
+    let expiry_ms = match i64::from_le_bytes(input.array()?) {
+        VALKEY_NO_EXPIRY => None,
+        expiry_ms => Some(expiry_ms.try_into().unwrap_or(0)),
+    };
+    Ok((name, value, expiry_ms))
 }
 
-/// Reads a hash whose fields may expire. Its encoding starts with the earliest expiry.
+/// Reads a hash whose fields may expire. It starts with the earliest expiry, and those of its fields count from 1 at that time.
 fn expiring_fields(input: &mut Input<'_>) -> Result<Vec<ExpiringField>, Error> {
-    input.time_ms()?;
+    let earliest_ms = input.time_ms()?;
     input.sequence(|input| {
-        let expires = input.number()? != 0;
-        Ok((field(input)?, expires))
+        let expiry_ms = input.number()?.checked_sub(1).map(|offset_ms| earliest_ms.saturating_add(offset_ms));
+        let (name, value) = field(input)?;
+        Ok((name, value, expiry_ms))
     })
 }
 
+/// Unlike in [`expiring_fields`], the expiries are absolute. Both have 0 for none.
 fn packed_expiring_fields(input: &mut Input<'_>) -> Result<Vec<ExpiringField>, Error> {
     input.time_ms()?;
-    Ok(groups(input, Listpack)?.into_iter().map(|[name, value, expiry]| ((name, value), expiry != "0")).collect())
+    let fields = groups(input, Listpack)?.into_iter().map(|[name, value, digits]| {
+        let expiry_ms: u64 = str::from_utf8(&digits).ok()?.parse().ok()?;
+        Some((name, value, (expiry_ms != 0).then_some(expiry_ms)))
+    });
+    fields.collect::<Option<_>>().ok_or_else(|| input.damaged("the expiry of a field is not a number"))
 }
 
 fn skip_cron_job(input: &mut Input<'_>) -> Result<(), Error> {

@@ -140,8 +140,8 @@ async fn a_dry_run_names_the_served_commands_that_a_port_lacks() {
     assert_contains(first, &["cannot take 1 key", "LPUSH (1 call)", "--resp-allow: RENAME (1 call)."]);
     assert!(serial.contains("takes all keys") && !serial.contains("lacks"), "{serial}");
 
-    servers.redis.call("GEOADD places 0 0 here").await;
-    assert_contains(&servers.shell("henge load $URL --dry-run", 4).await.stdout, &["served: GEOADD (1 call)."]);
+    servers.redis.call("MOVE b 1").await;
+    assert_contains(&servers.shell("henge load $URL --dry-run", 4).await.stdout, &["served: MOVE (1 call)."]);
 }
 
 #[tokio::test]

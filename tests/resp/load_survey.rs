@@ -26,7 +26,7 @@ const SUBCOMMANDS: [(&str, &str); 11] = [
 /// them up in the table.
 const UNCOUNTED_SUBCOMMANDS: [(&str, &str, &str); 6] = [
     ("client|no-touch", "on", "+OK"),
-    ("client|reply", "off", "-ERR"),
+    ("client|reply", "on", "+OK"),
     ("client|setinfo", "lib-name a", "+OK"),
     ("config|rewrite", "", "-ERR"),
     ("latency|graph", "fork", "-ERR"),
@@ -85,9 +85,9 @@ async fn a_dry_run_names_exactly_the_subcommands_that_henge_refuses() {
         }
     }
 
-    let report = dry_run(&servers, "$URL", 4).await;
+    let report = dry_run(&servers, "$URL", 0).await;
     let missing = &report["serial_port"]["missing_commands"];
-    assert_eq!(missing, &json!({ "client|caching": 1, "client|tracking": 1, "pubsub|shardchannels": 1, "pubsub|shardnumsub": 1 }));
+    assert_eq!(missing, &json!({}));
     for (name, reply) in &replies {
         let is_named = missing.get(name).is_some() || report["administrative_commands"].get(name).is_some();
         assert_eq!(is_named, reply.starts_with('-'), "{name}: {reply}");
@@ -105,7 +105,9 @@ async fn a_dry_run_names_exactly_the_subcommands_that_henge_refuses() {
     let supported = servers.shell(&format!("redis-cli -u redis://{address} COMMAND LIST"), 0).await.stdout;
     for name in servers.shell("redis COMMAND LIST", 0).await.stdout.lines() {
         let Some((command, subcommand)) = name.split_once('|') else { continue };
-        if subcommand != "help" && supported.lines().any(|line| line == command) {
+        // The tests of these commands compare their subcommands with Valkey's.
+        let has_own_tests = ["acl", "function", "object"].contains(&command);
+        if subcommand != "help" && !has_own_tests && supported.lines().any(|line| line == command) {
             assert!(replies.iter().any(|(called, _)| called == name), "add {name} to SUBCOMMANDS");
         }
     }
@@ -119,8 +121,8 @@ async fn the_commands_of_administrators_and_tools_count_against_neither_port() {
         assert!(!servers.redis.call(call).await.starts_with('-'), "{call}");
     }
     let report = servers.shell("henge load $URL; henge load $URL --dry-run", 0).await.stdout;
-    assert_contains(&report, &["Both ports lack", "LASTSAVE (1 call)", "MEMORY DOCTOR (1 call)", "OBJECT ENCODING (1 call)"]);
-    assert!(!report.contains("It lacks") && !report.contains("Not checked") && !report.contains("FUNCTION LIST"), "{report}");
+    assert_contains(&report, &["Both ports lack", "LASTSAVE (1 call)", "MEMORY DOCTOR (1 call)"]);
+    assert!(!report.contains("It lacks") && !report.contains("Not checked") && !report.contains("FUNCTION DUMP"), "{report}");
 
     // Without COMMAND, the server does not say which commands are an administrator's.
     assert_replies(&mut servers.redis, &[("ACL SETUSER default -command -config -function", "+OK")]).await;

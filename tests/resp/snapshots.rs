@@ -94,9 +94,9 @@ async fn a_load_stops_at_the_memory_limit_of_the_serial_databases() {
 async fn nothing_is_left_out_silently() {
     let Some(mut servers) = Servers::start("snapshots-unsupported").await else { return };
     let output = servers.shell("henge load $F/redis-8.8-unsupported.rdb --serial", 4).await;
-    let reasons = ["key expiring: some of its fields expire", "(database 16): henge has only", "henge reserves", "Redis functions"];
+    let reasons = ["(database 16): henge has only", "henge reserves"];
     assert_contains(&output.stderr, &reasons);
-    assert_contains(&output.stdout, &["7 keys: 3 acknowledged, 4 unsupported"]);
+    assert_contains(&output.stdout, &["7 keys: 5 acknowledged, 2 unsupported", "function libraries: 1 created"]);
 
     let mut serial = servers.connect(Frontend::Serial).await;
     assert_replies(&mut serial, &[("XAUTOCLAIM released g other 60000 0", "[0-0 [[1-1 [f v]]] []]"), ("FLUSHALL", "+OK")]).await;

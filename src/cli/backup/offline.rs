@@ -1,13 +1,14 @@
 //! Turns copies of data directories into a backup, one partition at a time.
 
 use super::Args;
-use super::sink::Sink;
+use super::sink::{SerialData, Sink};
 use super::summary::{self, KEYS_LISTED, Summary, quoted};
 use crate::auth::{BUCKETS_ROOT, is_bucket_key};
 use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::{Exit, output};
 use crate::message::{KeySnapshot, Manifest, Verifier};
+use crate::ops::libraries::Libraries;
 use crate::ring::database::DATABASES_PREFIX;
 use crate::server::file_disk::FileDisk;
 use crate::storage::{StoppedStore, StoppedStoreError};
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 const PARTIAL_ADVICE: &str = "no backup was made: add the directories of the other peers, or accept the loss with --allow-partial";
 
-pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, u64), Exit> {
+pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64), Exit> {
     let prefix = filter.prefix();
     let mut copies = open_all(&args.from_dir)?;
 
@@ -34,20 +35,9 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
         ));
     }
 
-    let mut journals = Vec::new();
-    for database in filter.databases() {
-        journals.extend(copies.has_journal(database)?.then_some(database));
-    }
-
-    if filter == KeyFilter::AllDatabases && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty())
-    {
-        filter = KeyFilter::DEFAULT_DATABASE;
-    }
-
     let progress = summary::progress(Some(partitions as u64));
     let started_ms = wall_ms();
     let origin = Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() };
-    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), &journals, &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
     let mut accept_damage = |damage: String| {
         if !args.allow_partial {
@@ -59,6 +49,12 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
         }
         Ok(())
     };
+
+    let serial_data = read_serial_data(&mut copies, &filter, &mut accept_damage)?;
+    let has_only_default = filter == KeyFilter::AllDatabases
+        && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty());
+    let filter = if has_only_default { KeyFilter::DEFAULT_DATABASE } else { filter };
+    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), serial_data, &progress)?;
 
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =
@@ -81,14 +77,35 @@ pub(super) async fn run(args: &Args, mut filter: KeyFilter) -> Result<(Summary, 
         progress.inc(1);
     }
 
-    for database in journals {
+    sink.finish(losses).await
+}
+
+fn read_serial_data(
+    copies: &mut Copies<FileDisk>,
+    filter: &KeyFilter,
+    accept_damage: &mut dyn FnMut(String) -> Result<(), Exit>,
+) -> Result<SerialData, Exit> {
+    let mut data = SerialData::default();
+    for database in filter.databases() {
+        if !copies.has_journal(database)? {
+            continue;
+        }
         let (dataset, is_whole) = copies.read_serial(database)?;
         if !is_whole {
             accept_damage(format!("serial database {database} lacks its latest changes: no directory has all of its journal"))?;
         }
-        sink.serial_database(database, &filter.extract(dataset)).await?;
+        data.databases.push((database, filter.extract(dataset)));
     }
-    sink.finish(losses).await
+
+    if *filter == KeyFilter::AllDatabases {
+        let (stored, is_corrupt) = copies.read_libraries()?;
+        let decoded = stored.as_ref().map(Libraries::decode).transpose();
+        if is_corrupt || decoded.is_err() {
+            accept_damage("the function libraries are damaged: no directory has an intact record of their latest version".into())?;
+        }
+        data.libraries = decoded.ok().flatten().unwrap_or_default().sources.into_values().collect();
+    }
+    Ok(data)
 }
 
 fn open_all(paths: &[PathBuf]) -> Result<Copies<FileDisk>, Exit> {

@@ -2,7 +2,7 @@
 
 use super::Args;
 use super::pace::Pace;
-use super::sink::Sink;
+use super::sink::{SerialData, Sink};
 use super::summary::{self, Summary, quoted};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
@@ -10,7 +10,7 @@ use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::serial::{SerialSource, UsedDatabases};
-use crate::cli::{Exit, GlobalArgs, output};
+use crate::cli::{Exit, GlobalArgs, libraries, output};
 use crate::client::Client;
 use crate::client::download::Download;
 use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum, RequestError};
@@ -70,7 +70,28 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         output::eprint_line("note: any keys of serial databases are left out, unless the token covers their whole database");
     }
 
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, compatibility.may_have_attributes(), &journals, &progress)?;
+    let mut losses = Losses::default();
+    let mut serial_data = SerialData::default();
+    for database in journals {
+        let read = serial.salvage(database, compatibility, args.r).await;
+        let (dataset, damage) = read.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
+        if let Some(damage) = damage {
+            let problem = format!("only a part of serial database {database} is readable: {damage}");
+            if args.replaces_file() {
+                let advice = "a partial backup does not replace a file, so name a new one";
+                return Err(Exit::new(Exit::DAMAGED, format!("no backup was made: {problem}; {advice}")));
+            }
+            progress.suspend(|| output::eprint_line(format!("henge: warning: {problem}")));
+            losses.damaged_keys += 1;
+        }
+        serial_data.databases.push((database, dataset));
+    }
+    if filter == KeyFilter::AllDatabases && compatibility.may_have_libraries() {
+        let read = libraries::read_sources(&source.client, &source.patience, args.r).await;
+        serial_data.libraries = read.map_err(|failure| failed("read the function libraries", failure))?;
+    }
+
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, compatibility.may_have_attributes(), serial_data, &progress)?;
 
     let list = |scan| {
         let source = source.clone();
@@ -105,21 +126,6 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         source.write_next(&mut reads, &mut sink).await?;
     }
 
-    let mut losses = Losses::default();
-    for database in journals {
-        let read = serial.salvage(database, compatibility, args.r).await;
-        let (dataset, damage) = read.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
-        if let Some(damage) = damage {
-            let problem = format!("only a part of serial database {database} is readable: {damage}");
-            if args.replaces_file() {
-                let advice = "a partial backup does not replace a file, so name a new one";
-                return Err(Exit::new(Exit::DAMAGED, format!("no backup was made: {problem}; {advice}")));
-            }
-            progress.suspend(|| output::eprint_line(format!("henge: warning: {problem}")));
-            losses.damaged_keys += 1;
-        }
-        sink.serial_database(database, &dataset).await?;
-    }
     sink.finish(losses).await
 }
 

@@ -2,7 +2,7 @@
 
 use super::summary::{Summary, is_milestone};
 use crate::backup::{
-    BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_DATABASES, FORMAT_SERIAL, Losses, Origin,
+    BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL, Losses, Origin,
 };
 use crate::cli::Exit;
 use crate::cli::key_filter::KeyFilter;
@@ -12,11 +12,20 @@ use crate::cli::output_file::{CommitError, OutputFile, STDOUT};
 use crate::limits::SERIAL_FRAGMENT_BYTES;
 use crate::message::{DatabaseId, KeySnapshot};
 use crate::serial::Dataset;
+use bytes::Bytes;
 use indicatif::ProgressBar;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+
+/// The data of the serial port. It is read before any other key, since it decides the format.
+#[derive(Default)]
+pub(super) struct SerialData {
+    pub databases: Vec<(DatabaseId, Dataset)>,
+    /// The source of each function library.
+    pub libraries: Vec<Bytes>,
+}
 
 /// Dropping it before [`Sink::finish`] leaves no file, or an unfinished stream.
 pub(super) struct Sink {
@@ -24,6 +33,7 @@ pub(super) struct Sink {
     origin: Origin,
     format: u32,
     encoder: Encoder,
+    serial: SerialData,
     progress: ProgressBar,
     /// Bytes of records passed to the thread.
     sent: u64,
@@ -39,10 +49,12 @@ impl Sink {
         origin: Origin,
         filter: &KeyFilter,
         allows_attributes: bool,
-        serial_databases: &[DatabaseId],
+        serial: SerialData,
         progress: &ProgressBar,
     ) -> Result<Sink, Exit> {
-        let format = if !serial_databases.is_empty() {
+        let format = if !serial.libraries.is_empty() || serial.databases.iter().any(|(_, dataset)| dataset.needs_format_2()) {
+            FORMAT_LIBRARIES
+        } else if !serial.databases.is_empty() {
             FORMAT_SERIAL
         } else if filter.leaves_default() {
             FORMAT_DATABASES
@@ -61,6 +73,7 @@ impl Sink {
             encoder: Encoder::new(&origin),
             origin,
             format,
+            serial,
             progress: progress.clone(),
             sent: 0,
             sender,
@@ -90,7 +103,7 @@ impl Sink {
         self.send_whole_blocks().await
     }
 
-    pub async fn serial_database(&mut self, database: DatabaseId, dataset: &Dataset) -> Result<(), Exit> {
+    async fn serial_database(&mut self, database: DatabaseId, dataset: &Dataset) -> Result<(), Exit> {
         for part in dataset.to_parts(SERIAL_FRAGMENT_BYTES) {
             self.encoder.serial_part(database, &part);
             self.send_whole_blocks().await?;
@@ -104,8 +117,16 @@ impl Sink {
         self.encoder.cancel();
     }
 
-    /// Ends the backup and makes it durable. Also returns its size in bytes.
+    /// Adds the data of the serial port, ends the backup and makes it durable. Also returns its size in bytes.
     pub async fn finish(mut self, losses: Losses) -> Result<(Summary, u64), Exit> {
+        let SerialData { databases, libraries } = std::mem::take(&mut self.serial);
+        for (database, dataset) in databases {
+            self.serial_database(database, &dataset).await?;
+        }
+        for source in &libraries {
+            self.encoder.library(source);
+        }
+
         self.encoder.end(losses);
         let rest = std::mem::take(self.encoder.buffer());
 
@@ -115,7 +136,10 @@ impl Sink {
         let bytes = self.join().await?;
 
         self.progress.finish_and_clear();
-        Ok((Summary { format: self.format, origin: self.origin, totals: self.encoder.totals(), losses }, bytes))
+        Ok((
+            Summary { format: self.format, origin: self.origin, totals: self.encoder.totals(), libraries: libraries.len(), losses },
+            bytes,
+        ))
     }
 
     async fn send_whole_blocks(&mut self) -> Result<(), Exit> {

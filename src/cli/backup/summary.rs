@@ -1,11 +1,12 @@
 //! Progress and summary output of `backup` and `restore`.
 
-use crate::backup::{Losses, Origin, Totals};
+use crate::backup::{Losses, Origin, Reader, Totals};
 use crate::cli::layout::plural;
 use crate::cli::output::{bytes_text, key_text};
 use crate::message::{database_suffix, key_name};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
+use std::io::Read;
 use std::time::Duration;
 
 /// Keys beyond this number are counted but not listed.
@@ -16,10 +17,17 @@ pub(in crate::cli) struct Summary {
     pub format: u32,
     pub origin: Origin,
     pub totals: Totals,
+    /// The number of function libraries.
+    pub libraries: usize,
     pub losses: Losses,
 }
 
 impl Summary {
+    /// The summary of a backup that has been read to its last record, which has these counts.
+    pub fn of(reader: &Reader<impl Read>, totals: Totals, losses: Losses) -> Summary {
+        Summary { format: reader.format(), origin: reader.origin().clone(), totals, libraries: reader.libraries().len(), losses }
+    }
+
     /// `3 keys with prefix "a" and 1 large object (2.0 MiB)`
     pub fn contents(&self) -> String {
         let mut text = plural(self.totals.keys, "key");
@@ -33,7 +41,11 @@ impl Summary {
             text +=
                 &format!(", including {} ({})", plural(self.totals.objects, "large object"), bytes_text(self.totals.object_bytes));
         }
-        text
+        match self.libraries {
+            0 => text,
+            1 => text + ", and 1 function library",
+            count => format!("{text}, and {count} function libraries"),
+        }
     }
 
     /// Describes what a partial backup lacks.
@@ -50,10 +62,10 @@ impl Summary {
     }
 
     fn to_json(&self) -> Value {
-        let Summary { format, origin, totals, losses } = self;
+        let Summary { format, origin, totals, libraries, losses } = self;
         json!({
             "format": format, "cluster": origin.cluster.to_string(), "started_ms": origin.started_ms,
-            "prefix": key_text(&origin.prefix),
+            "prefix": key_text(&origin.prefix), "libraries": libraries,
             "keys": totals.keys, "objects": totals.objects, "object_bytes": totals.object_bytes,
             "missing_partitions": losses.missing_partitions, "damaged_keys": losses.damaged_keys,
         })

@@ -6,10 +6,15 @@ use crate::ops::redis::to_item;
 use crate::serial::stream::{Delivery, History, StreamChange};
 use crate::serial::{Item, KeyChange, Value};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 pub(super) fn select(database: DatabaseId) -> Vec<u8> {
     encode_command(words(format_args!("SELECT {database}")))
+}
+
+pub(super) fn of_library(source: Bytes) -> Vec<u8> {
+    encode_command([words("FUNCTION LOAD REPLACE"), vec![source]].concat())
 }
 
 /// The commands that recreate a key. They begin with a delete, so that a load can be repeated.
@@ -21,13 +26,27 @@ pub(super) fn of_item(name: &[u8], item: &Item) -> impl Iterator<Item = Vec<u8>>
     });
 
     let key = Bytes::copy_from_slice(name);
-    let all = [("DEL", Vec::new())].into_iter().chain(creation.into_iter().flatten()).chain(item.changes().map(command));
+    let all = [("DEL", Vec::new())].into_iter().chain(creation.into_iter().flatten()).chain(item.changes().flat_map(commands));
     all.map(move |(name, arguments)| encode_command([words(name), vec![key.clone()], arguments].concat()))
 }
 
 /// A value of the sharded port, with the type that TYPE reports. An `expiry_ms` of 0 means never.
 pub(super) fn of_value(name: &[u8], value: &message::Value, expiry_ms: u64) -> Vec<u8> {
     of_item(name, &to_item(value, (expiry_ms != 0).then_some(expiry_ms))).flatten().collect()
+}
+
+/// Like [`command`], for a change that may take several.
+fn commands(change: KeyChange) -> Vec<(&'static str, Vec<Bytes>)> {
+    let KeyChange::ExpireFields(fields) = change else { return vec![command(change)] };
+
+    let mut names_by_expiry: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
+    for (name, expiry_ms) in fields {
+        if let Some(expiry_ms) = expiry_ms {
+            names_by_expiry.entry(expiry_ms).or_default().push(name);
+        }
+    }
+    let arguments = |expiry_ms, names: Vec<Bytes>| [words(format_args!("{expiry_ms} FIELDS {}", names.len())), names].concat();
+    names_by_expiry.into_iter().map(|(expiry_ms, names)| ("HPEXPIREAT", arguments(expiry_ms, names))).collect()
 }
 
 /// The name of the command that makes a change, and its arguments after the key.

@@ -2,7 +2,7 @@
 
 use super::bookmark::{Bookmark, FileCursor};
 use crate::auth::is_bucket_key;
-use crate::backup::{ReadError, Reader, Record};
+use crate::backup::{FORMAT_LIBRARIES, ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
 use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
@@ -46,6 +46,10 @@ pub(super) enum Item {
     Large(Box<LargeKey>),
     /// The selected keys of a serial database.
     Serial(DatabaseId, Dataset),
+    /// The sources of the function libraries.
+    Libraries(Vec<Bytes>),
+    /// The backup has data that the cluster cannot hold. No key precedes this item.
+    Refusal(Failure),
     /// A key that the cluster cannot hold. No data follows.
     Skipped(Bytes, Result<Restored, Failure>),
     /// See [`Record::Data`].
@@ -200,6 +204,13 @@ struct PendingBatch {
 impl Batcher {
     fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, filter: &KeyFilter) -> Result<Summary, ReadError> {
         let mut reader = Reader::open(source)?;
+        if reader.format() >= FORMAT_LIBRARIES
+            && *filter == KeyFilter::AllDatabases
+            && let Err(failure) = self.compatibility.check_libraries_and_field_expiries()
+        {
+            self.send(Item::Refusal(failure))?;
+        }
+
         let mut is_selected = false;
         let mut other_databases = BTreeSet::new();
         loop {
@@ -222,6 +233,10 @@ impl Batcher {
                 Record::Data(piece) => self.send(Item::Data(piece))?,
                 Record::Cancel => self.send(Item::Cancel)?,
                 Record::End(totals, losses) => {
+                    // Jobs may need their functions as soon as they exist.
+                    if *filter == KeyFilter::AllDatabases && !reader.libraries().is_empty() {
+                        self.send(Item::Libraries(reader.libraries().to_vec()))?;
+                    }
                     for (database, dataset) in
                         reader.serial_databases().filter(|(it, _)| filter.databases().any(|other| other == *it))
                     {
@@ -233,7 +248,7 @@ impl Batcher {
                         }
                     }
                     self.send(Item::OtherDatabases(other_databases))?;
-                    return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
+                    return Ok(Summary::of(&reader, totals, losses));
                 }
             }
         }
@@ -249,10 +264,12 @@ impl Batcher {
     }
 
     fn send_serial(&self, database: DatabaseId, dataset: Dataset) -> io::Result<()> {
-        if self.compatibility.may_have_serial_databases() {
-            return self.send(Item::Serial(database, dataset));
-        }
-        dataset.keys().iter().try_for_each(|(name, _)| self.send(Item::Skipped(database.key(&name), Err(needs_upgrade().into()))))
+        let failure: Failure = match self.compatibility.check_field_expiries() {
+            _ if !self.compatibility.may_have_serial_databases() => needs_upgrade().into(),
+            Err(failure) if dataset.needs_format_2() => failure,
+            _ => return self.send(Item::Serial(database, dataset)),
+        };
+        dataset.keys().iter().try_for_each(|(name, _)| self.send(Item::Skipped(database.key(&name), Err(failure.clone()))))
     }
 
     fn add(&mut self, key: Bytes, packed: Bytes) -> io::Result<()> {

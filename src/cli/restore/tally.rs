@@ -2,6 +2,7 @@
 
 use crate::cli::backup::summary::{KEYS_LISTED, Summary, is_milestone, quoted};
 use crate::cli::layout::{nonzero, plural};
+use crate::cli::libraries::LibraryReport;
 use crate::cli::{Exit, output};
 use crate::message::{DatabaseId, Failure, Restored};
 use indicatif::ProgressBar;
@@ -18,6 +19,7 @@ pub(super) struct Tally {
     first_rejected: Vec<(Vec<u8>, Failure)>,
     /// The databases that are not selected, but have keys with the prefix.
     pub other_databases: BTreeSet<DatabaseId>,
+    pub libraries: LibraryReport,
 }
 
 impl Tally {
@@ -29,6 +31,7 @@ impl Tally {
             first_conflicts: Vec::new(),
             first_rejected: Vec::new(),
             other_databases: BTreeSet::new(),
+            libraries: LibraryReport::default(),
         }
     }
 
@@ -61,6 +64,7 @@ impl Tally {
                 "created": created, "replaced": replaced, "unchanged": unchanged, "conflicts": conflicts, "expired": expired,
                 "rejected": self.rejected, "conflicting_keys": conflicting_keys, "finished": summary.is_some(), "seconds": seconds,
                 "rejected_keys": self.first_rejected.iter().map(rejection).collect::<Vec<_>>(), "backup": null,
+                "libraries": self.libraries,
                 "conflicting_dbs": self.first_conflicts.iter().map(|key| DatabaseId::of(key).index()).collect::<Vec<_>>(),
             });
             return output::print_line(summary.map_or_else(|| line.to_string(), |summary| summary.json(line.clone())));
@@ -72,6 +76,8 @@ impl Tally {
         for (key, failure) in &self.first_rejected {
             output::eprint_line(format!("key {}: {failure}", quoted(key)));
         }
+
+        self.libraries.print("created")?;
 
         let counts = nonzero(&[
             (created, "created"),
@@ -85,10 +91,10 @@ impl Tally {
         output::print_line(format!("{}{counts}; {seconds:.1} s", plural(self.keys(), "key")))
     }
 
-    /// Fails unless every key now matches the backup.
+    /// Fails unless every key and library now matches the backup.
     pub fn check(&self) -> Result<(), Exit> {
         match (self.rejected, self.counts[Restored::Conflict as usize]) {
-            (0, 0) => Ok(()),
+            (0, 0) => self.libraries.check(),
             (0, conflicts) => {
                 let message = format!("{} not restored: use --overwrite to replace existing keys", plural(conflicts, "key"));
                 Err(Exit::new(Exit::CONDITION_FAILED, message))

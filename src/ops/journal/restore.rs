@@ -35,7 +35,7 @@ impl<B: Backend> Journal<'_, B> {
             results.push(result);
 
             if matches!(result, Restored::Created | Restored::Replaced) {
-                for change in [KeyChange::Delete].into_iter().chain(item.changes()) {
+                for change in [KeyChange::Delete].into_iter().chain(item.at(wall_ms).iter().flat_map(Item::changes)) {
                     let effect = Effect::Key(key.clone(), change);
                     bytes += effect.bytes();
                     record.effects.push(effect);
@@ -119,8 +119,8 @@ impl<B: Backend> Journal<'_, B> {
 }
 
 fn compare(current: Option<&Item>, restored: &Item, mode: RestoreMode, wall_ms: u64) -> Restored {
-    match current.filter(|current| !current.has_expired(wall_ms)) {
-        _ if restored.has_expired(wall_ms) => Restored::Expired,
+    let Some(restored) = restored.at(wall_ms) else { return Restored::Expired };
+    match current.and_then(|current| current.at(wall_ms)) {
         None => Restored::Created,
         Some(current) if current == restored => Restored::Unchanged,
         Some(_) if mode == RestoreMode::Replace => Restored::Replaced,

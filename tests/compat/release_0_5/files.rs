@@ -4,7 +4,7 @@ use super::serial;
 use crate::compat::release_0_4::{buckets, contents, databases};
 use crate::compat::release_files::{self, Release, back_up_offline, saved, unpack};
 use crate::harness::s3::{Credentials, S3};
-use crate::harness::{Folder, Frontend, Peer, henge};
+use crate::harness::{Folder, Frontend, Peer, assert_contains, henge};
 use henge::auth::{Grant, Rights};
 
 const RELEASE: Release = Release { version: "0.5.0", keys: contents::keys, grants, has_spread_chunks: true };
@@ -46,6 +46,18 @@ async fn the_cluster_serves_its_databases_and_buckets_to_its_credentials() {
 
     let reader = henge::connect(&peer.address).token(text_of("with-expiry.token")).await.unwrap();
     assert_eq!(reader.get("{0}base:database").await.unwrap().unwrap(), "0");
+
+    // The release could read neither function libraries nor the TTLs of fields, and the cluster has not been upgraded.
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+    let (backup, snapshot) = (format!("{fixtures}/backup-5/backup.henge"), format!("{fixtures}/rdb/valkey-9.1-unsupported.rdb"));
+    for command in [&["restore", &backup][..], &["load", &snapshot, "--serial"]] {
+        let refused = henge(&[&["--peer", &peer.address], command].concat()).await;
+        assert_contains(&refused.stderr, &["henge cluster upgrade"]);
+        assert!(
+            refused.code == Some(4) && !refused.stdout.contains("acknowledged") && !refused.stdout.contains("created"),
+            "{refused:?}"
+        );
+    }
     cluster.check_events();
 }
 

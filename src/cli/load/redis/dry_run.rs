@@ -4,9 +4,11 @@ use super::connection::Connection;
 use super::record::{serial_item, sharded_port_record};
 use super::selection::Selection;
 use super::served::{Calls, MissingCommands};
+use super::snapshot::Sources;
 use super::summary::{Findings, print_notes};
 use super::{Batch, Exit, KeyName, Sink};
 use crate::cli::layout::{plural, table};
+use crate::cli::libraries::LibraryReport;
 use crate::cli::output::{bytes_text, print_line};
 use crate::cli::serial_capacity::advised_memory;
 use crate::cli::size::format_size;
@@ -29,6 +31,9 @@ pub(super) struct Survey {
     sharded_port: Fit,
     serial_port: Fit,
     missing_commands: MissingCommands,
+    libraries: LibraryReport,
+    /// Why the function libraries as a whole do not fit the serial port.
+    library_problem: Option<String>,
     /// The subjects that the report cannot cover, each with the reason.
     pub unchecked: BTreeSet<String>,
     /// `None` for a snapshot.
@@ -63,7 +68,8 @@ struct Fit {
 impl Sink for Survey {
     async fn take(&mut self, batch: Batch) -> Result<(), Exit> {
         let batch = self.selection.apply(batch);
-        for entry in batch.entries {
+        for mut entry in batch.entries {
+            entry.remove_expired_fields(batch.source_ms);
             if entry.has_expired(batch.source_ms) {
                 self.expired += 1;
             } else {
@@ -82,6 +88,13 @@ impl Survey {
     /// Adds the commands that a server has served to those of earlier servers.
     pub async fn add_server(&mut self, connection: &mut Connection) -> Result<(), Exit> {
         self.missing_commands.add_server(connection, &mut self.unchecked).await
+    }
+
+    pub fn add_libraries(&mut self, sources: Sources) {
+        match sources.map_err(|reason| reason.to_string()).and_then(|sources| LibraryReport::survey(&sources)) {
+            Ok(report) => self.libraries = report,
+            Err(reason) => self.library_problem = Some(format!("The serial port cannot take the Redis functions: {reason}.")),
+        }
     }
 
     fn add(&mut self, entry: Entry) {
@@ -119,6 +132,8 @@ impl Survey {
                 "serial_port": serial_port,
                 "restricted_commands": commands.restricted,
                 "administrative_commands": commands.administrative,
+                "libraries": self.libraries,
+                "library_problem": self.library_problem,
                 "unchecked": self.unchecked,
                 "follow": self.follow,
                 "notes": notes,
@@ -129,7 +144,10 @@ impl Survey {
         }
 
         let fits_sharded_port = self.sharded_port.misfits.count() == 0 && commands.sharded_port.is_empty();
-        let fits_serial_port = self.serial_port.misfits.count() == 0 && commands.serial_port.is_empty();
+        let fits_serial_port = self.serial_port.misfits.count() == 0
+            && commands.serial_port.is_empty()
+            && self.libraries.rejected() == 0
+            && self.library_problem.is_none();
         if !fits_sharded_port && !fits_serial_port {
             return Err(Exit::new(Exit::REFUSED, "neither port can take all keys and commands"));
         }
@@ -149,6 +167,10 @@ impl Survey {
             print_line(format!("Already expired: {}.", plural(self.expired, "key")))?;
         }
         self.print_ports()?;
+        self.libraries.print("valid, for the serial port only")?;
+        if let Some(problem) = &self.library_problem {
+            print_line(problem)?;
+        }
 
         if let Some(verdict) = &self.follow {
             print_line(escaped(&verdict.advice))?;

@@ -49,6 +49,7 @@ impl Digest {
         }
         let of_value = (hasher.finish() as u16).to_le_bytes();
 
+        entry.field_expiries.hash(&mut hasher);
         entry.expiry_ms.map(|at_ms| at_ms / precision_ms).hash(&mut hasher);
         Digest { of_value, of_both: (hasher.finish() as u32).to_le_bytes() }
     }
@@ -192,8 +193,10 @@ mod tests {
 
     #[test]
     fn a_digest_covers_the_type_the_elements_and_the_expiry() {
-        let digest =
-            |contents, expiry_ms| Digest::of(&Entry { database: 0, name: "a".into(), expiry_ms, contents: Ok(contents) }, 1);
+        let digest = |contents, expiry_ms| {
+            let field_expiries = Default::default();
+            Digest::of(&Entry { database: 0, name: "a".into(), expiry_ms, contents: Ok(contents), field_expiries }, 1)
+        };
         let original = digest(Contents::List(vec!["ab".into()]), None);
         assert_eq!(original, digest(Contents::List(vec!["ab".into()]), None));
         assert_ne!(original, digest(Contents::Set(vec!["ab".into()]), None));

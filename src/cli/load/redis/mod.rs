@@ -132,6 +132,7 @@ impl KeyName {
 impl Batch {
     fn push(&mut self, entry: Entry) {
         self.bytes += size_of::<Entry>() + entry.name.len() + entry.contents.as_ref().map_or(0, Contents::bytes);
+        self.bytes += entry.field_expiries.bytes();
         self.entries.push(entry);
     }
 
@@ -181,15 +182,21 @@ pub(super) async fn load_snapshot(
         let end = pump(read, &mut survey).await?;
         progress.finish_and_clear();
         end.check("there is no report")?;
+        survey.add_libraries(end.libraries);
         return survey.report(&end.notes, global.json);
     }
 
     let mut destination = Destination::connect(args, global, &progress, &selection, None).await?;
+    destination.preview(&args.file).await?;
     let end = pump(read, &mut destination).await?;
+
+    // Only the checksum at the end shows that a library is intact.
+    let copied = if end.error.is_none() { destination.take_libraries(end.libraries.clone()).await } else { Ok(()) };
     progress.finish_and_clear();
 
     destination.summary.print(&end.notes, end.error.as_ref(), global.json)?;
     end.check("the summary covers only the keys that were read")?;
+    copied?;
     destination.summary.check()
 }
 
@@ -216,6 +223,10 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
         let mut survey = survey_source(&mut source, &selection, &progress).await?;
         progress.finish_and_clear();
         survey.unchecked.extend(unchecked);
+        match source.libraries().await? {
+            Some(sources) => survey.add_libraries(sources),
+            None => _ = survey.unchecked.insert("Redis functions, since the server refuses FUNCTION DUMP".into()),
+        }
         notes.extend(source.final_notes().await?);
         return survey.report(&Vec::from_iter(notes), global.json);
     }
@@ -226,9 +237,13 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
         destination.expiry_slack_ms = destination.expiry_slack_ms.max(server.expiry_slack_ms());
     }
 
+    copy_libraries(&mut source, &mut destination).await?;
     let result = if args.redis.follow {
         // On the heap, since this future is large, and every command would otherwise carry it on the stack.
-        Box::pin(follow::run(&mut source, &mut destination, &progress, patience, global.json)).await
+        match Box::pin(follow::run(&mut source, &mut destination, &progress, patience, global.json)).await {
+            Ok(()) if args.redis.serial => copy_libraries(&mut source, &mut destination).await,
+            result => result,
+        }
     } else {
         copy_once(&mut source, &mut destination, &progress).await
     };
@@ -253,6 +268,14 @@ async fn survey_source(source: &mut Source, selection: &Selection, progress: &Pr
     let mut scan = source.begin_scan().await?;
     pump(async |sender| source.scan(&mut scan, sender, progress).await, &mut survey).await?;
     Ok(survey)
+}
+
+async fn copy_libraries(source: &mut Source, destination: &mut Destination) -> Result<(), Exit> {
+    let Some(sources) = source.libraries().await? else {
+        destination.summary.note("any Redis functions are left out, since the server refuses FUNCTION DUMP".into());
+        return Ok(());
+    };
+    destination.take_libraries(sources).await
 }
 
 async fn copy_once(source: &mut Source, destination: &mut Destination, progress: &ProgressBar) -> Result<(), Exit> {

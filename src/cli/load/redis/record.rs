@@ -16,6 +16,7 @@ use bytes::Bytes;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 const EXCEEDS_LIMITS: &str = "the value or one of its members is too large for the sharded port";
+const FIELDS_EXPIRE: &str = "some of its fields expire, and the sharded port expires only whole keys";
 
 impl KeyName {
     /// Names it for a message.
@@ -58,6 +59,7 @@ pub(super) fn sharded_port_record(entry: &Entry) -> Result<Record, String> {
     let key = KeyName::of(entry).sharded_port_key()?;
     let content = match &entry.contents {
         Ok(Contents::String(bytes)) if bytes.len() > RESP_COMMAND_BYTES_MAX => Err(string_too_long()),
+        Ok(_) if !entry.field_expiries.is_empty() => Err(try_serial(FIELDS_EXPIRE)),
         Ok(document @ Contents::Document(_)) => content(document),
         Ok(contents) => content(contents).map_err(|reason| try_serial(&reason)),
         Err(Unsupported::TooLarge) => Err(try_serial(EXCEEDS_LIMITS)),
@@ -73,8 +75,7 @@ pub(super) fn serial_item(entry: Entry) -> Result<(DatabaseId, Item), String> {
         return Err(string_too_long());
     }
 
-    let item = entry.contents.and_then(|contents| contents.into_item(entry.expiry_ms));
-    Ok((database, item.map_err(|unsupported| unsupported.to_string())?))
+    Ok((database, entry.into_item().map_err(|unsupported| unsupported.to_string())?))
 }
 
 fn try_serial(reason: &str) -> String {

@@ -69,7 +69,11 @@ impl Selection {
     }
 
     pub fn covers_whole_database(&self, database: u64) -> bool {
-        self.covers_database(database) && self.include.is_empty() && self.exclude.is_empty()
+        self.covers_database(database) && self.covers_all_names()
+    }
+
+    pub fn covers_all_names(&self) -> bool {
+        self.include.is_empty() && self.exclude.is_empty()
     }
 
     pub fn covers_name(&self, name: &[u8]) -> bool {

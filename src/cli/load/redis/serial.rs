@@ -5,17 +5,21 @@ use super::destination::compare_expiries;
 use super::record::serial_item;
 use super::summary::Summary;
 use crate::cli::clock::RemoteClock;
+use crate::cli::compatibility::Compatibility;
 use crate::cli::patience::Patience;
 use crate::client::Client;
 use crate::message::{DatabaseId, Failure};
 use crate::ops::journal::{Journal, RECORD_BYTES};
 use crate::rdb::Entry;
 use crate::serial::stream::{Group, Stream};
-use crate::serial::{Dataset, Effect, Head, Item, KeyChange, Value};
+use crate::serial::{Dataset, Effect, Head, Item, KeyChange, Members, Value};
+use bytes::Bytes;
+use std::collections::BTreeMap;
 
 pub(super) struct SerialPort {
     client: Client,
     clock: RemoteClock,
+    compatibility: Compatibility,
     patience: Patience,
     /// Where each journal ended after the last write.
     heads: [Head; DatabaseId::COUNT],
@@ -55,9 +59,28 @@ fn convert(entry: Entry, summary: &mut Summary) -> Option<(KeyName, DatabaseId, 
     Some((key, database, item))
 }
 
+/// Fields that expire by `wall_ms` may be missing on either side, and the expiries of the others may differ by `slack_ms`.
+fn is_same(found: &Value, expected: &Value, wall_ms: u64, slack_ms: u64) -> bool {
+    match (found, expected) {
+        _ if found == expected => true,
+        (Value::Stream(found), Value::Stream(expected)) => is_same_stream(found, expected),
+        (Value::Hash(found), Value::Hash(expected)) => {
+            has_fields_of(found, expected, wall_ms, slack_ms) && has_fields_of(expected, found, wall_ms, slack_ms)
+        }
+        _ => false,
+    }
+}
+
+fn has_fields_of(hash: &Members<Bytes>, other: &Members<Bytes>, wall_ms: u64, slack_ms: u64) -> bool {
+    let fields = BTreeMap::from_iter(hash.expiring_fields().map(|(name, value, expiry_ms)| (name, (value, expiry_ms))));
+    other.expiring_fields().all(|(name, value, expiry_ms)| match fields.get(&name) {
+        Some((own_value, own_expiry_ms)) => *own_value == value && compare_expiries(expiry_ms, *own_expiry_ms, slack_ms).is_ok(),
+        None => expiry_ms.is_some_and(|expiry_ms| expiry_ms <= wall_ms + slack_ms),
+    })
+}
+
 /// Redis does not replicate a read that delivers nothing new, although that creates its consumer, and changes times and counts.
-fn is_same(found: &Value, expected: &Value) -> bool {
-    let (Value::Stream(found), Value::Stream(expected)) = (found, expected) else { return found == expected };
+fn is_same_stream(found: &Stream, expected: &Stream) -> bool {
     let deliveries = |stream: &Stream| {
         let owners = |group: &Group| Vec::from_iter(group.pending.iter().map(|(id, delivery)| (id, delivery.consumer)));
         Vec::from_iter(stream.groups.iter().map(|(name, group)| (name, group.cursor.last_id, owners(&group))))
@@ -66,17 +89,23 @@ fn is_same(found: &Value, expected: &Value) -> bool {
 }
 
 impl SerialPort {
-    pub fn new(client: Client, clock: RemoteClock, patience: Patience) -> SerialPort {
-        SerialPort { client, clock, patience, heads: Default::default(), copy: None }
+    pub fn new(client: Client, clock: RemoteClock, compatibility: Compatibility, patience: Patience) -> SerialPort {
+        SerialPort { client, clock, compatibility, patience, heads: Default::default(), copy: None }
     }
 
     pub async fn write(
         &mut self,
-        entries: Vec<Entry>,
+        mut entries: Vec<Entry>,
         missing: Vec<KeyName>,
         summary: &mut Summary,
         done: &mut Vec<KeyName>,
     ) -> Result<(), Failure> {
+        if let Err(failure) = self.compatibility.check_field_expiries() {
+            for entry in entries.extract_if(.., |entry| !entry.field_expiries.is_empty()) {
+                summary.unsupported.add(&KeyName::of(&entry), &failure.message);
+            }
+        }
+
         let mut entries = entries.into_iter();
         let mut deletes = missing.into_iter().filter_map(|key| Some((key.serial_database().ok()?, key, None)));
         let mut by_database: [Pending; DatabaseId::COUNT] = Default::default();
@@ -118,15 +147,19 @@ impl SerialPort {
     pub async fn verify(&mut self, entries: Vec<Entry>, slack_ms: u64, summary: &mut Summary) -> Result<(), Failure> {
         for entry in entries {
             let Some((key, database, item)) = convert(entry, summary) else { continue };
-            let result = match self.read(database).await?.get(&key.name) {
-                Some(found) if is_same(&found.value, &item.value) => compare_expiries(item.expiry_ms, found.expiry_ms, slack_ms),
+            let found = self.read(database).await?.get(&key.name);
+            let wall_ms = self.clock.latest_ms();
+            let result = match found {
+                Some(found) if is_same(&found.value, &item.value, wall_ms, slack_ms) => {
+                    compare_expiries(item.expiry_ms, found.expiry_ms, slack_ms)
+                }
                 Some(_) => Err("it has another value".into()),
                 None => Err("not found".into()),
             };
 
             match result {
                 Ok(()) => summary.matching += 1,
-                Err(_) if item.has_expired(self.clock.latest_ms()) => summary.expired += 1,
+                Err(_) if item.has_expired(wall_ms) => summary.expired += 1,
                 Err(difference) => summary.mismatched.add(&key, &difference),
             }
         }

@@ -26,13 +26,13 @@ const ADMINISTRATIVE: [&[&str]; 9] = [
     // Debugging.
     &["client|trackinginfo", "client|unblock", "debug", "lolwut", "pfdebug", "pfselftest", "script|debug", "script|show"],
     // Tools that copy keys.
-    &["client|import-source", "function|dump", "migrate"],
+    &["client|import-source", "migrate"],
     // Before Redis 7, a stray HTTP request counts as one of these.
     &["host_", "post"],
 ];
 
 /// A load sends these itself, so their calls say nothing about the server's other clients.
-const SENT_BY_LOADS: [&str; 3] = ["function|list", "psync", "replconf"];
+const SENT_BY_LOADS: [&str; 4] = ["function|dump", "function|list", "psync", "replconf"];
 
 /// The number of calls of each command, by its name in lower case. Subcommands have names such as `client|tracking`.
 pub(super) type Calls = BTreeMap<String, u64>;
@@ -58,7 +58,7 @@ impl MissingCommands {
         if served.is_empty() {
             unchecked.insert("the commands that the application uses, since the server withholds INFO commandstats".into());
         } else if served.contains_key("client") && !served.keys().any(|name| name.contains('|')) {
-            unchecked.insert("subcommands such as CLIENT TRACKING, since a server counts them only from Redis 7 on".into());
+            unchecked.insert("subcommands such as CLIENT PAUSE, since a server counts them only from Redis 7 on".into());
         }
 
         let replication = connection.try_call("INFO replication").await?;
@@ -87,13 +87,14 @@ impl MissingCommands {
 
         let command = find_row(name);
         let is_missing = |is_serial| command.is_none_or(|command| command.refusal(is_serial).is_some());
-        if is_missing(false) && is_missing(true) && (has_admin_flag || is_administrative(name)) {
+        let is_for_tools = has_admin_flag || is_administrative(name);
+        if is_missing(false) && is_missing(true) && is_for_tools {
             count_in(&mut self.administrative);
             return;
         }
 
         for (is_serial, missing) in [(false, &mut self.sharded_port), (true, &mut self.serial_port)] {
-            if is_missing(is_serial) {
+            if is_missing(is_serial) && !is_for_tools {
                 count_in(missing);
             }
         }
@@ -112,6 +113,11 @@ fn successful_calls(line: &str) -> Option<(String, u64)> {
 
 /// The row of henge's table that has this command or subcommand.
 fn find_row(name: &str) -> Option<&'static Command<LocalClient>> {
+    // henge knows these, but has no such statistics to report.
+    if matches!(name, "object|freq" | "object|idletime") {
+        return None;
+    }
+
     let Some((container, subcommand)) = name.split_once('|') else { return Command::find(name.as_bytes()) };
     Command::<LocalClient>::find(container.as_bytes()).filter(|command| command.subcommands.contains(&subcommand))
 }
@@ -128,10 +134,10 @@ mod tests {
     /// `tests/resp/load_survey.rs` checks the handlers of these, but cannot have Redis 7.0 count them.
     #[test]
     fn the_table_agrees_with_the_handlers_of_uncounted_subcommands() {
-        for name in ["client|no-touch", "client|setinfo", "script|kill"] {
+        for name in ["client|no-touch", "client|reply", "client|setinfo", "script|kill"] {
             assert!(find_row(name).is_some(), "{name}");
         }
-        for name in ["client|reply", "config|rewrite", "latency|graph"] {
+        for name in ["config|rewrite", "latency|graph"] {
             assert!(find_row(name).is_none(), "{name}");
         }
     }

@@ -2,14 +2,19 @@
 
 use super::{Batch, Exit, append_only};
 use crate::rdb;
+use bytes::Bytes;
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::os::unix::fs::FileExt;
 use tokio::sync::{mpsc, oneshot};
 
+/// The source of each function library, or why they cannot be read.
+pub(super) type Sources = Result<Vec<Bytes>, rdb::Unsupported>;
+
 /// The findings at the end of a snapshot, or at the place where it cannot be read any further.
 pub(super) struct End {
     pub notes: Vec<String>,
+    pub libraries: Sources,
     pub error: Option<rdb::Error>,
 }
 
@@ -39,7 +44,7 @@ pub(super) async fn read(mut reader: rdb::Reader<'static>, sender: mpsc::Sender<
 
         // The receivers have gone if the load has failed.
         _ = sender.blocking_send(batch);
-        _ = finish.send(End { notes: reader.notes.iter().map(ToString::to_string).collect(), error });
+        _ = finish.send(End { notes: reader.notes.iter().map(ToString::to_string).collect(), libraries: reader.libraries, error });
     });
     finished.await.map_err(|_| Exit::new(Exit::USAGE, "the reading of the snapshot has failed"))
 }

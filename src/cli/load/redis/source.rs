@@ -5,11 +5,12 @@ use super::endpoint::Endpoint;
 use super::feed::{Feed, Pace};
 use super::selection::Selection;
 use super::server::Server;
+use super::snapshot::Sources;
 use super::{Batch, Exit, Options};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use indicatif::ProgressBar;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use tokio::sync::mpsc;
 
 /// The most memory for the changes that wait at all servers. As many again may be in the round that is being copied.
@@ -74,6 +75,21 @@ impl Source {
 
     pub fn count_keys(&self) -> u64 {
         self.servers.iter().map(|server| server.continuity.selected_keys()).fold(0, u64::saturating_add)
+    }
+
+    /// The function libraries of all servers, each once. `None` if a server withholds them.
+    pub async fn libraries(&mut self) -> Result<Option<Sources>, Exit> {
+        let mut sources = BTreeSet::new();
+        for server in &mut self.servers {
+            match server.libraries().await? {
+                Some(Ok(own)) => sources.extend(own),
+                other => return Ok(other),
+            }
+        }
+
+        // A server that has restarted may have lost them.
+        self.check().await?;
+        Ok(Some(Ok(Vec::from_iter(sources))))
     }
 
     /// How the reading has gone.

@@ -2,6 +2,7 @@
 
 use super::{Exit, KeyName};
 use crate::cli::layout::{nonzero, plural};
+use crate::cli::libraries::LibraryReport;
 use crate::cli::output::{bytes_text, eprint_line, print_line};
 use crate::cli::serial_capacity::advised_memory;
 use crate::cli::size::format_size;
@@ -34,6 +35,7 @@ pub(super) struct Summary {
     pub unsupported: Findings,
     pub rejected: Findings,
     pub mismatched: Findings,
+    pub libraries: LibraryReport,
     /// The memory that the keys take in serial databases, if it is known.
     pub serial_memory_bytes: Option<u64>,
 }
@@ -99,6 +101,7 @@ impl Summary {
             unsupported: Findings::default(),
             rejected: Findings::default(),
             mismatched: Findings::default(),
+            libraries: LibraryReport::default(),
             serial_memory_bytes: None,
         }
     }
@@ -163,13 +166,14 @@ impl Summary {
                 "rejected": self.rejected.json(), "unsupported": self.unsupported.json(),
                 "replaced": { "count": self.replaced.count, "first": self.replaced.first },
                 "unchanged": self.unchanged, "unconfirmed": self.unconfirmed,
-                "serial_memory_bytes": self.serial_memory_bytes, "notes": notes,
+                "serial_memory_bytes": self.serial_memory_bytes, "libraries": self.libraries, "notes": notes,
                 "input_error": input_error.map(ToString::to_string), "seconds": seconds,
             }));
         }
 
         print_notes(&notes);
         self.print_findings();
+        self.libraries.print("created")?;
 
         let verb = if self.is_verification { "matched" } else { "acknowledged" };
         let successes =
@@ -185,10 +189,10 @@ impl Summary {
         print_line(format!("{}: {counts}{replaced}; {seconds:.1} s{}", plural(self.keys, "key"), memory.unwrap_or_default()))
     }
 
-    /// Fails if any key has a problem.
+    /// Fails if any key or library has a problem.
     pub fn check(&self) -> Result<(), Exit> {
         match nonzero(&self.failures()) {
-            None => Ok(()),
+            None => self.libraries.check(),
             Some(failures) if self.is_verification => Err(Exit::new(Exit::REFUSED, format!("verification failed: {failures}"))),
             Some(failures) if self.mismatched.count() + self.unconfirmed > 0 => {
                 let advice = "--verify names the keys that only henge has; delete those that came from this server";

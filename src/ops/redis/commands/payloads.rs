@@ -9,7 +9,7 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::reply_budget::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::response::{CommandResult, Response, bounded, syntax_error};
-use crate::rdb::{Contents, Unsupported, payload};
+use crate::rdb::{Contents, FieldExpiries, Unsupported, payload};
 use bytes::Bytes;
 
 /// `DUMP key`.
@@ -42,15 +42,18 @@ pub(crate) async fn restore(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
         ttl_ms => Expiry::After(ttl_ms.unsigned_abs().min(REDIS_TTL_MS_MAX)),
     };
 
-    if db.restore(&args[1], decode(db, &args[3]).await?, expiry, may_replace).await? {
-        Ok(Response::OK)
+    let (contents, field_expiries) = decode(db, &args[3]).await?;
+    let is_restored = if field_expiries.is_empty() {
+        db.restore(&args[1], contents, expiry, may_replace).await?
     } else {
-        Err(ErrorCode::BusyKey.reply("Target key name already exists."))
-    }
+        db.restore_expiring_hash(&args[1], contents, field_expiries, expiry, may_replace)?
+    };
+
+    if is_restored { Ok(Response::OK) } else { Err(ErrorCode::BusyKey.reply("Target key name already exists.")) }
 }
 
 /// A payload may be compressed, so its size says little about the memory that its value takes.
-async fn decode(db: &Database<impl RedisBackend>, encoded: &[u8]) -> Result<Contents, Response> {
+async fn decode(db: &Database<impl RedisBackend>, encoded: &[u8]) -> Result<(Contents, FieldExpiries), Response> {
     let mut decoded = payload::decode(encoded, (UNRESERVED_BYTES_MAX + encoded.len()) as u64);
     if decoded == Err(Unsupported::TooLarge) {
         let bytes_max = db.value_bytes_max();
@@ -59,10 +62,10 @@ async fn decode(db: &Database<impl RedisBackend>, encoded: &[u8]) -> Result<Cont
     }
 
     match decoded {
-        Ok(Contents::String(bytes)) if bytes.len() > RESP_COMMAND_BYTES_MAX => {
+        Ok((Contents::String(bytes), _)) if bytes.len() > RESP_COMMAND_BYTES_MAX => {
             Err(Response::error(format!("string exceeds maximum allowed size ({RESP_COMMAND_BYTES_MAX} bytes)")))
         }
-        Ok(contents) => Ok(contents),
+        Ok(decoded) => Ok(decoded),
         Err(Unsupported::Checksum) => Err(Response::invalid("DUMP payload version or checksum are wrong")),
         Err(Unsupported::Damaged) => Err(Response::invalid("Bad data format")),
         Err(unsupported) => Err(Response::error(format!("the value cannot be restored: {unsupported}"))),

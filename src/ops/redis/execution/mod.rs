@@ -35,6 +35,7 @@ pub(super) mod quorums;
 pub(super) mod random;
 mod rename;
 mod replace;
+mod restore_fields;
 pub(super) mod scan;
 pub(super) mod sets;
 pub(super) mod sorted_sets;

@@ -1,6 +1,8 @@
 //! The cluster's side of a load or a verification, at either port.
 
 mod comparison;
+mod functions;
+mod preview;
 
 use super::ledger::{Digest, KeyState, Ledger};
 use super::listing::Lister;
@@ -52,6 +54,9 @@ pub(super) struct Destination {
     pub expiry_slack_ms: u64,
     /// Unlimited, unless the keys are written to serial databases.
     capacity: SerialCapacity,
+    compatibility: Compatibility,
+    /// The function libraries that the source had when they were last copied.
+    library_sources: Vec<Bytes>,
 }
 
 enum Port {
@@ -96,7 +101,7 @@ impl Destination {
             if !args.verify {
                 capacity = SerialCapacity::fetch(&client).await;
             }
-            Port::Serial(Box::new(SerialPort::new(client, clock, patience)))
+            Port::Serial(Box::new(SerialPort::new(client, clock, compatibility, patience)))
         } else {
             return Err(Failure::from(needs_upgrade()).into());
         };
@@ -114,6 +119,8 @@ impl Destination {
             has_found_changes: false,
             expiry_slack_ms: 0,
             capacity,
+            compatibility,
+            library_sources: Vec::new(),
         })
     }
 
@@ -240,6 +247,9 @@ impl Sink for Destination {
         }
 
         let now_ms = self.clock.earliest_ms();
+        for entry in &mut entries {
+            entry.remove_expired_fields(now_ms);
+        }
         missing.extend(entries.extract_if(.., |entry| entry.has_expired(now_ms)).map(|entry| KeyName::of(&entry)));
         if !self.deletes {
             self.summary.expired += missing.drain(..).len() as u64;

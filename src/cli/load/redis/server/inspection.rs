@@ -1,8 +1,10 @@
 //! Tells whether a server is fit to be loaded, and what its user should know.
 
 use super::super::reply::Reply;
+use super::super::snapshot::Sources;
 use super::super::{Exit, notifications};
 use super::Server;
+use crate::rdb::payload;
 use std::collections::BTreeSet;
 
 impl Server {
@@ -34,15 +36,6 @@ impl Server {
             notes.push("the server has keys in other databases than the selected one, which are left out".into());
         }
 
-        match self.link.try_call("FUNCTION LIST").await? {
-            Reply::Array(libraries) if !libraries.is_empty() => {
-                notes.push("the server has Redis functions, which henge does not run".into());
-            }
-            // Functions came with PEXPIRETIME, in Redis 7.
-            Reply::Error(_) if self.has_absolute_expiries => refuses("FUNCTION LIST", "Redis functions"),
-            _ => {}
-        }
-
         match self.link.run(async |connection| notifications::letters(connection).await).await?.as_deref() {
             None => refuses("CONFIG GET", "keyspace notifications"),
             Some("") => {}
@@ -61,6 +54,16 @@ impl Server {
             }
         }
         Ok(notes)
+    }
+
+    /// The function libraries. `None` if the server withholds them.
+    pub async fn libraries(&mut self) -> Result<Option<Sources>, Exit> {
+        Ok(match self.link.try_call("FUNCTION DUMP").await? {
+            Reply::Bytes(encoded) => Some(payload::decode_libraries(&encoded)),
+            // Functions came with PEXPIRETIME, in Redis 7.
+            _ if self.has_absolute_expiries => None,
+            _ => Some(Ok(Vec::new())),
+        })
     }
 
     /// How the reading has gone.

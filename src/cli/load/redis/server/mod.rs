@@ -15,7 +15,7 @@ use super::reply::Reply;
 use super::selection::Selection;
 use super::{BATCH_BYTES, Batch, Exit, KeyName, member_expiries};
 use crate::cli::clock::RemoteClock;
-use crate::rdb::{Contents, Entry, Unsupported, payload};
+use crate::rdb::{Contents, Entry, FieldExpiries, Unsupported, payload};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use std::collections::{BTreeMap, HashSet};
@@ -189,7 +189,14 @@ impl Server {
             match pipeline {
                 Pipeline::Keys(names) => self.fetch(database, names, batch).await?,
                 Pipeline::NoRoom(name) => {
-                    batch.push(Entry { database, name: name.clone(), expiry_ms: None, contents: Err(Unsupported::NoRoomAtSource) });
+                    let contents = Err(Unsupported::NoRoomAtSource);
+                    batch.push(Entry {
+                        database,
+                        name: name.clone(),
+                        expiry_ms: None,
+                        contents,
+                        field_expiries: FieldExpiries::default(),
+                    });
                 }
             }
             if batch.is_full() {
@@ -217,11 +224,16 @@ impl Server {
                 (Reply::Integer(-2), _) | (Reply::Integer(_), Reply::Null) => batch.push_missing(key),
                 (Reply::Integer(expiry), Reply::Bytes(encoded)) => {
                     let expiry_ms = u64::try_from(*expiry).ok().map(in_cluster_time);
-                    let contents = payload::decode(encoded, self.value_bytes_max);
+                    let (contents, mut field_expiries) = match payload::decode(encoded, self.value_bytes_max) {
+                        Ok((contents, field_expiries)) => (Ok(contents), field_expiries),
+                        Err(unsupported) => (Err(unsupported), FieldExpiries::default()),
+                    };
+                    field_expiries.shift(shift_ms);
+
                     if let Some(feed) = &mut self.feed {
                         feed.pace(&key, contents.as_ref().map_or(encoded.len(), Contents::bytes));
                     }
-                    batch.push(Entry { database, name: key.name, expiry_ms, contents });
+                    batch.push(Entry { database, name: key.name, expiry_ms, contents, field_expiries });
                 }
                 (Reply::Integer(_), other) => return Err(self.explain("DUMP", other).await),
                 (other, _) => return Err(self.explain(&format!("{expiry_command} of key {}", key.label()), other).await),
