@@ -53,6 +53,7 @@ const TOP_LEVELS: &[&str] = &[
 
 const SCRIPTS: &[&str] = &[
     "redis.setresp(4)",
+    "redis.setresp(3) return {true, false, {big_number = '123'}, {verbatim_string = {format = 'mkd', string = 'x'}}}",
     "return {server == redis, type(server.VALKEY_VERSION_NUM), type(server.SERVER_NAME), true, false}",
     "return {{double = 1.5}, {double = 1e300}, {verbatim_string = {string = 'x'}}}",
     "\nreturn redis.call('incr', 'h')",

@@ -35,6 +35,12 @@ pub enum Response {
     Object(Box<Manifest>, Range<u64>),
     /// A verbatim string for multi-line text; a bulk string in RESP 2.
     Text(String),
+    /// A boolean that a script has made; 0 or 1 in RESP 2.
+    Boolean(bool),
+    /// A big number that a script has made, without line breaks; a bulk string in RESP 2.
+    BigNumber(Bytes),
+    /// A verbatim string that a script has made, with its format; a bulk string in RESP 2.
+    Verbatim([u8; 3], Bytes),
     /// A missing value.
     Null,
     /// A missing array.
@@ -138,9 +144,9 @@ impl Response {
 
         let payload: usize = match self {
             Response::Simple(_) | Response::Integer(_) | Response::Null | Response::NullArray | Response::Unread(..) => 0,
-            Response::Double(_) => FRAME,
+            Response::Double(_) | Response::Boolean(_) => FRAME,
             Response::Error(error) => error.message.len(),
-            Response::Bulk(bytes) => bytes.len(),
+            Response::Bulk(bytes) | Response::BigNumber(bytes) | Response::Verbatim(_, bytes) => bytes.len(),
             Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
             Response::Text(text) | Response::Status(text) => text.len(),
             Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),

@@ -47,6 +47,8 @@ impl Replies {
             | Response::Pairs(_)
             | Response::Set(_)
             | Response::Text(_)
+            | Response::BigNumber(_)
+            | Response::Verbatim(..)
             | Response::Status(_)
                 if self.bytes > RESP_RESPONSE_BYTES_MAX =>
             {

@@ -111,6 +111,7 @@ impl<'a> Converter<'a> {
             Response::Bulk(bytes) => self.string(bytes),
             Response::Text(text) => self.string(text.as_bytes()),
             Response::Object(..) => Err(Abort::LargeObject),
+            Response::Boolean(_) | Response::BigNumber(_) | Response::Verbatim(..) => unreachable!("only scripts make these"),
             Response::Pushes(_) => unreachable!("scripts cannot subscribe"),
             Response::Unread(..) => unreachable!("scripts form no runs"),
             Response::Held(..) => unreachable!("the pops of scripts are not held"),
@@ -186,7 +187,7 @@ impl<'a> Converter<'a> {
     pub fn lua_to_response(&mut self, value: Value, depth: usize) -> Result<Response, Abort> {
         self.charge(0)?;
         Ok(match value {
-            Value::Boolean(flag) if self.is_resp3 => Response::Integer(flag.into()),
+            Value::Boolean(flag) if self.is_resp3 => Response::Boolean(flag),
             Value::Boolean(true) => Response::Integer(1),
             Value::Integer(number) => Response::Integer(number),
             // Redis casts without a range check, which gives this value on x86.
@@ -222,13 +223,14 @@ impl<'a> Converter<'a> {
 
         if let Value::String(digits) = table.raw_get("big_number")? {
             let digits = Vec::from_iter(digits.as_bytes().iter().map(|byte| if b"\r\n".contains(byte) { b' ' } else { *byte }));
-            return Ok(Response::Bulk(self.bytes(&digits)?));
+            return Ok(Response::BigNumber(self.bytes(&digits)?));
         }
         if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
-            && let Value::String(_) = verbatim.raw_get("format")?
+            && let Value::String(format) = verbatim.raw_get("format")?
             && let Value::String(text) = verbatim.raw_get("string")?
         {
-            return Ok(Response::Bulk(self.bytes(&text.as_bytes())?));
+            let format = std::array::from_fn(|index| format.as_bytes().get(index).copied().unwrap_or(b' '));
+            return Ok(Response::Verbatim(format, self.bytes(&text.as_bytes())?));
         }
 
         if let Value::Table(map) = table.raw_get("map")? {

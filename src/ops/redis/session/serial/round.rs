@@ -139,7 +139,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             mutant!(StaleLibraries, calls_function &= self.own_position == 0);
             if calls_function {
                 let shared = self.shared.clone();
-                Box::pin(self.await_peer(functions::refresh(&shared, self.journal.backend))).await;
+                Box::pin(self.await_peer(functions::refresh(&shared, self.journal.backend, self.journal.database))).await;
             }
 
             self.dismiss_abandoned();

@@ -2,7 +2,7 @@
 
 use super::Failure;
 use super::library::{Function, Library, parse_header};
-use crate::message::RequestError;
+use crate::message::{DatabaseId, RequestError};
 use crate::ops::libraries::{self, Libraries, LibrariesVersion};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -26,8 +26,8 @@ pub(in crate::ops::redis::session) struct Catalogs {
     begun: Cell<u64>,
     /// Of the successful refresh that began last. It is current for every refresh that began before.
     latest: RefCell<Refreshed>,
-    /// The failed refresh that began last.
-    failed: RefCell<Option<(u64, RequestError)>>,
+    /// The failure of each database's last refresh.
+    failures: RefCell<BTreeMap<DatabaseId, RequestError>>,
 }
 
 #[derive(Clone, Default)]
@@ -39,32 +39,29 @@ struct Refreshed {
 }
 
 /// Brings this peer's libraries up to date, before a batch that calls a function. `backend` has all rights.
-pub(in crate::ops::redis::session) async fn refresh(shared: &Shared, backend: &impl RedisBackend) {
+pub(in crate::ops::redis::session) async fn refresh(shared: &Shared, backend: &impl RedisBackend, database: DatabaseId) {
     let catalogs = &shared.catalogs;
     let number = catalogs.begun.get() + 1;
     catalogs.begun.set(number);
+    catalogs.failures.borrow_mut().remove(&database);
+
     match catalogs.fetch(backend).await {
         Ok((version, catalog)) if number > catalogs.latest.borrow().number => {
             shared.scripts().are_libraries_silent = !catalog.0.values().any(|library| library.script.names_publish);
             catalogs.latest.replace(Refreshed { number, version, catalog });
         }
-        Err(failure) if catalogs.failed.borrow().as_ref().is_none_or(|(other, _)| number > *other) => {
-            catalogs.failed.replace(Some((number, failure)));
-        }
-        _ => {}
+        Ok(_) => {}
+        Err(failure) => _ = catalogs.failures.borrow_mut().insert(database, failure),
     }
 }
 
 impl Catalogs {
-    /// The libraries for the running batch.
-    pub(super) fn current(&self) -> Result<Rc<Catalog>, Abort> {
-        let latest = self.latest.borrow();
-        if let Some((number, failure)) = &*self.failed.borrow()
-            && *number > latest.number
-        {
+    /// The libraries for the running batch of a database.
+    pub(super) fn current(&self, database: DatabaseId) -> Result<Rc<Catalog>, Abort> {
+        if let Some(failure) = self.failures.borrow().get(&database) {
             Abort::screen(Response::from(failure.clone()))?;
         }
-        Ok(latest.catalog.clone())
+        Ok(self.latest.borrow().catalog.clone())
     }
 
     async fn fetch(&self, backend: &impl RedisBackend) -> Result<(LibrariesVersion, Rc<Catalog>), RequestError> {

@@ -74,7 +74,7 @@ pub(super) fn run_staged(
     command: &Command<Detached>,
     args: &[Bytes],
 ) -> Result<Response, Abort> {
-    let catalog = shared.catalogs.current()?;
+    let catalog = shared.catalogs.current(db.selected)?;
     let outcome = if command.runs_script() {
         call(shared, db, meter, &catalog, command.has(Flag::ReadOnlyScript), args)
     } else {
