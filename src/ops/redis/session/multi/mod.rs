@@ -454,7 +454,7 @@ pub(super) fn wrap_in_block<B: RedisBackend>(
     command: &Command<B>,
     args: &Args,
 ) -> Option<CommandFuture> {
-    if !command.has(Flag::AlwaysBlock) && !is_linearizable_compound(db, command, args) {
+    if !command.needs_block(args) && !is_linearizable_compound(db, command, args) {
         return None;
     }
     Some(Box::pin(run_as_block(env.clone(), db.clone(), args.clone(), None)))
