@@ -1,12 +1,10 @@
 //! The geo commands at both ports, compared with Valkey 9.
 
-use crate::harness::{Cluster, Frontend, free_ports, tools, until};
+use super::valkey::Valkey;
+use crate::harness::{Cluster, Frontend};
 use crate::resp_client::Redis;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-use std::process::Stdio;
-use tokio::net::TcpStream;
-use tokio::process::Command;
 
 const LATITUDE_MAX: f64 = 85.051_128_78;
 
@@ -57,7 +55,7 @@ impl Pair {
     async fn compare(&mut self, command: &str) {
         let command = command.replace('$', "{geo}");
         let (valkey, henge) = tokio::join!(self.valkey.call(&command), self.henge.call(&command));
-        if valkey != henge {
+        if !agree(&valkey, &henge) {
             self.mismatches.push(format!("{command:.300}\n  Valkey {valkey:.600}\n  henge  {henge:.600}"));
         }
     }
@@ -90,6 +88,17 @@ impl Pair {
     }
 }
 
+/// Valkey prints a coordinate with 17 decimal places, and henge with the fewest digits that give the same double.
+fn agree(valkey: &str, henge: &str) -> bool {
+    let are_same = |(theirs, ours): (&str, &str)| {
+        let is_coordinate = theirs.split_once('.').is_some_and(|(_, decimals)| decimals.len() > 4);
+        let rounded = |word: &str| word.parse::<f64>().ok().map(|number| format!("{number:.17}"));
+        theirs == ours || (is_coordinate && rounded(theirs).is_some() && rounded(theirs) == rounded(ours))
+    };
+    let separators = [' ', '[', ']'];
+    valkey.matches(separators).eq(henge.matches(separators)) && valkey.split(separators).zip(henge.split(separators)).all(are_same)
+}
+
 fn random_point(rng: &mut ChaCha8Rng, (longitude, latitude, degrees): (f64, f64, f64)) -> String {
     let longitude = (longitude + rng.random_range(-degrees..degrees) + 180.0).rem_euclid(360.0) - 180.0;
     let latitude = rng.random_range((latitude - degrees).max(-LATITUDE_MAX)..(latitude + degrees).min(LATITUDE_MAX));
@@ -98,21 +107,13 @@ fn random_point(rng: &mut ChaCha8Rng, (longitude, latitude, degrees): (f64, f64,
 
 #[tokio::test]
 async fn the_geo_commands_behave_as_in_valkey() {
-    if !tools::available("sh", &["-c", "valkey-server --version | grep -F v=9."]) {
-        return;
-    }
     let ports = [Frontend::Resp, Frontend::Serial];
     let cluster = Cluster::new("resp-geo", 3).serving(&ports).flags(&["--sync", "never"]).form().await;
-    let port = free_ports(1).to_string();
-    let mut command = Command::new("valkey-server");
-    command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
-    let _server = command.stdout(Stdio::null()).kill_on_drop(true).spawn().expect("valkey-server starts");
-    let address = format!("127.0.0.1:{port}");
-    until("valkey-server listens", async || TcpStream::connect(&address).await.ok()).await;
+    let Some(valkey) = Valkey::start(&cluster).await else { return };
 
     for port in ports {
         let henge = Redis::connect(cluster.peers[0].address_of(port)).await;
-        let mut pair = Pair { valkey: Redis::connect(&address).await, henge, mismatches: Vec::new() };
+        let mut pair = Pair { valkey: valkey.connect().await, henge, mismatches: Vec::new() };
         pair.valkey.call("FLUSHALL").await;
         for command in CASES.iter().flat_map(|case| case.split("; ")) {
             pair.compare(command).await;
@@ -127,7 +128,7 @@ async fn the_geo_commands_behave_as_in_valkey() {
             client.resp3 = true;
             client.call("HELLO 3").await;
         }
-        for command in ["GEOPOS $p z", "GEOHASH $p 1 z", "GEODIST $p 1 2", "GEORADIUSBYMEMBER $p 1 1 m WITHDIST WITHHASH"] {
+        for command in ["GEOPOS $p 1 z", "GEOHASH $p 1 z", "GEODIST $p 1 2", "GEORADIUSBYMEMBER $p 1 1 m WITHDIST WITHHASH"] {
             pair.compare(command).await;
         }
         assert!(pair.mismatches.is_empty(), "{}", pair.mismatches.join("\n"));

@@ -153,8 +153,7 @@ pub(super) fn distance_reply(distance: f64) -> Response {
     Response::Bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000).into())
 }
 
-/// Each coordinate has up to 17 decimal places.
 pub(super) fn coordinates_reply(point: Point) -> Response {
-    let decimal = |degrees: f64| format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.').to_owned();
-    Response::Array([point.longitude, point.latitude].map(|degrees| Response::Bulk(decimal(degrees).into())).into())
+    let double = |degrees: f64| Response::Double(Score::new(degrees).expect("a coordinate is a number"));
+    Response::Array(vec![double(point.longitude), double(point.latitude)])
 }
