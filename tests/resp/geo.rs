@@ -76,7 +76,7 @@ impl Pair {
             let area = match round % 3 {
                 0 => format!("FROMMEMBER {round} {shape}"),
                 1 => format!("FROMLONLAT {} {shape}", random_point(rng, region)),
-                _ => format!("BYPOLYGON 5 {}", [(); 5].map(|()| random_point(rng, region)).join(" ")),
+                _ => format!("BYPOLYGON 5 {}", [(); 5].map(|()| random_vertex(rng, region)).join(" ")),
             };
             let order = ["ASC", "DESC", "COUNT 5", "DESC COUNT 3"][rng.random_range(0..4)];
             self.compare(&format!("GEOSEARCH $p {area} {order} WITHDIST WITHHASH WITHCOORD")).await;
@@ -103,6 +103,12 @@ fn random_point(rng: &mut ChaCha8Rng, (longitude, latitude, degrees): (f64, f64,
     let longitude = (longitude + rng.random_range(-degrees..degrees) + 180.0).rem_euclid(360.0) - 180.0;
     let latitude = rng.random_range((latitude - degrees).max(-LATITUDE_MAX)..(latitude + degrees).min(LATITUDE_MAX));
     format!("{longitude} {latitude}")
+}
+
+/// Valkey misses places in a polygon that has vertices on both sides of the antimeridian.
+fn random_vertex(rng: &mut ChaCha8Rng, region: (f64, f64, f64)) -> String {
+    let point = random_point(rng, region);
+    if region.0.abs() == 180.0 { point.trim_start_matches('-').to_owned() } else { point }
 }
 
 #[tokio::test]
