@@ -1,5 +1,6 @@
-"""redis-py's client-side cache in Sentinel mode. The arguments are the serial ports of three peers, as HOST:PORT/PROCESS_ID."""
+"""redis-py's client-side cache, across a failover. The arguments are the serial ports of three peers, as HOST:PORT/PROCESS_ID."""
 
+import contextlib
 import os
 import signal
 import sys
@@ -40,8 +41,18 @@ def follows(reader, peer, writer, value):
     assert gets_at(peer()) - before < 100
 
 
-sentinel = redis.Sentinel(list(processes), sentinel_kwargs={"retry": None})
-reader = sentinel.master_for("mymaster", protocol=3, cache_config=CacheConfig())
+class FirstLivePeer(redis.Connection):
+    """Does the job of a load balancer."""
+
+    def _connect(self):
+        for address in processes:
+            self.host, self.port = address
+            with contextlib.suppress(OSError):
+                return super()._connect()
+        raise ConnectionRefusedError
+
+
+reader = redis.Redis.from_pool(redis.ConnectionPool(connection_class=FirstLivePeer, protocol=3, cache_config=CacheConfig()))
 until(lambda: reader.get("price") is None)
 
 
@@ -51,7 +62,7 @@ def peer():
 
 
 first = peer()
-writer = redis.Redis(*next(other for other in processes if other != first))
+writer = redis.Redis(*list(processes)[-1])
 follows(reader, peer, writer, b"1")
 follows(reader, peer, writer, b"2")
 

@@ -58,7 +58,7 @@ impl Options<'_> {
         let mode = match (self.is_broadcast, self.is_opt_in, self.is_opt_out) {
             (true, false, false) => Mode::Broadcast,
             (true, ..) => return Err(Response::invalid("OPTIN and OPTOUT are not compatible with BCAST")),
-            (false, true, true) => return Err(Response::invalid("You can't use both OPTIN and OPTOUT")),
+            (false, true, true) => return Err(Response::invalid("You can't specify both OPTIN mode and OPTOUT mode")),
             (false, true, false) => Mode::OptIn,
             (false, false, true) => Mode::OptOut,
             (false, false, false) => Mode::Reads,
