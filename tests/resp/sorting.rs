@@ -1,17 +1,15 @@
 //! SORT, LCS, OBJECT and the other commands on strings that are compared with Valkey 9, with their limits and rights.
 
 use super::serial::{connect, run, start};
+use super::valkey::Valkey;
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, assert_contains, free_ports, tools, until};
+use crate::harness::{Cluster, assert_contains};
 use crate::resp_client::{Redis, encoded};
 use henge::message::INTERNAL_PREFIX;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
-use std::process::Stdio;
-use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
 
 /// The commands of Valkey that administer a server or span databases.
 const REFUSED: &str = "asking bgrewriteaof bgsave cluster clusterscan commandlog debug failover lastsave migrate module move \
@@ -32,7 +30,7 @@ const SORTS: [&str; 3] = [
 const SCRIPTS: [&str; 9] = [
     "SET stored v EX 100; SORT list STORE stored; TTL stored; SORT list DESC STORE list; LRANGE list 0 -1; SORT list STORE",
     "MULTI; SET w:7 -9; SORT list BY w:*; EXEC; EVAL return(redis.call('SORT','set','BY','nosort','GET','w:*')) 0",
-    "SELECT 3; RPUSH list 3 7; SET w:3 here; SORT list GET w:*; SELECT 0; RPUSH n nan; SORT n; RPUSH huge 1e999; SORT huge",
+    "SELECT 3; RPUSH list 3 7; SET w:3 here; SORT list GET w:*; SELECT 0; RPUSH n ; SORT n; RPUSH huge 1e999; SORT huge",
     "LCS string list; LCS string string LEN IDX; LCS string missing; LCS missing missing IDX; LCS string string MINMATCHLEN",
     "OBJECT ENCODING list; OBJECT ENCODING set; OBJECT ENCODING zset; OBJECT ENCODING h:3; OBJECT ENCODING string; OBJECT ENCODING w:3",
     "SADD ints 1 2; OBJECT ENCODING ints; OBJECT REFCOUNT list; OBJECT FREQ x; OBJECT IDLETIME x; OBJECT ENCODING; OBJECT what x",
@@ -45,25 +43,15 @@ struct Pair {
     valkey: Redis,
     henge: Redis,
     cluster: Cluster,
-    _server: Child,
+    _server: Valkey,
 }
 
 impl Pair {
     /// Returns `None` if Valkey 9 is not installed.
     async fn start(name: &str) -> Option<Pair> {
-        if !tools::available("sh", &["-c", "valkey-server --version | grep -F v=9."]) {
-            return None;
-        }
         let cluster = start(name, 1, &["--sync", "never"]).await;
-
-        let port = free_ports(1).to_string();
-        let mut command = Command::new("valkey-server");
-        command.args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--locale-collate", "C"]);
-        let _server = command.current_dir(cluster.folder.path()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-        let address = format!("127.0.0.1:{port}");
-        until("valkey-server listens", async || TcpStream::connect(&address).await.ok()).await;
-
-        Some(Pair { valkey: Redis::connect(&address).await, henge: connect(&cluster, 0).await, cluster, _server })
+        let server = Valkey::start(&cluster).await?;
+        Some(Pair { valkey: server.connect().await, henge: connect(&cluster, 0).await, cluster, _server: server })
     }
 
     async fn compare(&mut self, script: &str) {

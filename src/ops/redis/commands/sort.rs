@@ -180,10 +180,7 @@ impl Options<'_> {
             return Ok(Weight::Text(text));
         }
 
-        let number = match text {
-            Some(text) if !text.is_empty() => parse_score(text.trim_ascii_start()),
-            _ => Ok(Score::default()),
-        };
+        let number = text.map_or(Ok(Score::default()), |text| parse_score(&text));
         number.map(Weight::Number).map_err(|_| Response::invalid("One or more scores can't be converted into double"))
     }
 }
