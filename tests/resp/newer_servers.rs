@@ -86,6 +86,7 @@ async fn digests_bit_operators_and_references_of_groups_work_as_in_redis_8() {
         ("BITOP ANDOR r y x z; BITFIELD r GET u8 0 GET u8 8", "[:52 :0]"),
         ("BITOP ONE r x y z; BITFIELD r GET u8 0 GET u8 8", "[:3 :54]"),
         ("BITOP DIFF r x", "-ERR BITOP DIFF must be called with at least two source keys."),
+        ("XDEL s 4; XREAD STREAMS s +", "[[s [[3-0 [f v]]]]]"),
         ("XDELEX s IDS 3 2 2 9", "[:1 :-1 :-1]"),
         ("XDELEX s IDS 1 2; XPENDING s h", "[:1 2-0 2-0 [[c 1]]]"),
         ("XDELEX s DELREF IDS 1 2; XPENDING s h", "[:0 nil nil nil]"),
