@@ -1,17 +1,15 @@
 //! The TTLs of hash fields at the serial port.
 
 use super::serial::{connect, fill, integer_reply, start};
+use super::valkey::Valkey;
 use super::{assert_replies, last_reply};
-use crate::harness::{Frontend, assert_contains, free_ports, get, tools, until};
+use crate::harness::{Frontend, assert_contains, get, until};
 use crate::resp_client::Redis;
 use henge::client::{Client, Read};
 use henge::message::{Get, INTERNAL_PREFIX, Value};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
-use std::process::Stdio;
-use tokio::net::TcpStream;
-use tokio::process::Command;
 
 const FILL: &str = "DEL h missing; SET string v; HSET h a 1 b 2 t 3; HPEXPIREAT h 4000000000499 FIELDS 1 t";
 const STATE: &str = "HMGET h a b t new; HPEXPIRETIME h FIELDS 4 a b t new; EXISTS h missing; PEXPIRETIME h";
@@ -70,18 +68,9 @@ impl Observed {
 
 #[tokio::test]
 async fn replies_and_events_are_those_of_valkey() {
-    if !tools::available("sh", &["-c", "valkey-server --version | grep -F v=9."]) {
-        return;
-    }
     let cluster = start("fields-differential", 1, &["--sync", "never"]).await;
-    let port = free_ports(1).to_string();
-    let mut command = Command::new("valkey-server");
-    command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
-    let _server = command.stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-    let address = format!("127.0.0.1:{port}");
-    until("valkey-server listens", async || TcpStream::connect(&address).await.ok()).await;
-
-    let mut valkey = Observed::connect(&address).await;
+    let Some(server) = Valkey::start(&cluster).await else { return };
+    let mut valkey = Observed::connect(&server.address).await;
     let mut henge = Observed::connect(cluster.peers[0].address_of(Frontend::Serial)).await;
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let mut differences = Vec::new();
