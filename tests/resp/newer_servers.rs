@@ -95,15 +95,8 @@ async fn digests_bit_operators_and_references_of_groups_work_as_in_redis_8() {
         ("XDELEX s IDS 2 1", "-ERR The `numids` parameter must match the number of arguments"),
         ("XACK s g 1 2 3; XTRIM s MAXLEN 0 ACKED; XRANGE s - +", "[[2-0 [f v]] [4-0 [f v]]]"),
         ("XADD s DELREF MAXLEN 3 5 f v; XPENDING s g", "[:1 3-0 3-0 [[c 1]]]"),
-        ("XREADGROUP GROUP g d CLAIM 9999999 STREAMS s >", "[[s [[4-0 [f v] :0 :0]]]]"),
-        ("XREADGROUP GROUP g d COUNT 2 CLAIM 0 STREAMS s >; XPENDING s g", "[:3 1-0 3-0 [[c 1] [d 2]]]"),
     ] {
         assert_eq!(last_reply(&mut redis, &format!("{fill}; {script}")).await, expected, "{script}");
     }
-
-    // Unlike in Redis, the wait ends without the entry that has become due. The next read claims it.
-    let claim = "XREADGROUP GROUP h d BLOCK 0 CLAIM 50 STREAMS s >";
-    let first = last_reply(&mut redis, &format!("{fill}; {claim}")).await;
-    assert_contains(&if first == "nil" { redis.call(claim).await } else { first }, &["[2-0 [f v] :"]);
     cluster.check_events();
 }

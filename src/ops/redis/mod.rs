@@ -59,8 +59,8 @@ pub(crate) use session::serial::browse::{DatabaseView, ValueReader};
 pub(crate) use session::serial::{
     ALARM_PERCENT, DatabaseUsage, Import, ImportedEntry, PROTOCOL_SHARED_MEMORY, SerialUsage, bytes_to_reserve,
 };
-pub use session::serial::{ClientHandle, 
-    Invalidation, Invalidations, MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel,
+pub use session::serial::{
+    ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel,
 };
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;

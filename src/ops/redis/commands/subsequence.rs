@@ -97,7 +97,18 @@ struct Table {
 impl Table {
     fn of(first: &[u8], second: &[u8]) -> Result<Table, Response> {
         let row_words = second.len().div_ceil(WORD_BITS);
-        if (first.len() + BYTE_VALUES).saturating_mul(row_words * WORD_BITS) > RESP_LCS_CELLS_MAX {
+
+        // Each byte value of the first string has a row, with the places at which the second string has it.
+        let mut row_of = [None; BYTE_VALUES];
+        let mut values = 0;
+        for byte in first {
+            if row_of[usize::from(*byte)].is_none() {
+                row_of[usize::from(*byte)] = Some(values);
+                values += 1;
+            }
+        }
+
+        if (first.len() + values + 1).saturating_mul(row_words * WORD_BITS) > RESP_LCS_CELLS_MAX {
             return Err(Response::error(format!(
                 "strings of {} and {} bytes are too long for LCS, whose table has at most {RESP_LCS_CELLS_MAX} cells: compare them \
                  in the client",
@@ -106,17 +117,18 @@ impl Table {
             )));
         }
 
-        // A row for each byte value, with the places at which the second string has it.
-        let mut places = vec![0_u64; BYTE_VALUES * row_words];
+        let mut places = vec![0_u64; values * row_words];
         for (index, byte) in second.iter().enumerate() {
-            places[usize::from(*byte) * row_words + index / WORD_BITS] |= 1 << (index % WORD_BITS);
+            if let Some(row) = row_of[usize::from(*byte)] {
+                places[row * row_words + index / WORD_BITS] |= 1 << (index % WORD_BITS);
+            }
         }
 
         let mut words = Vec::with_capacity((first.len() + 1) * row_words);
         words.resize(row_words, u64::MAX);
-        for byte in first {
+        for row in first.iter().filter_map(|byte| row_of[usize::from(*byte)]) {
             let mut carry = 0;
-            for equal in &places[usize::from(*byte) * row_words..][..row_words] {
+            for equal in &places[row * row_words..][..row_words] {
                 let above = words[words.len() - row_words];
                 let sum = u128::from(above) + u128::from(above & equal) + carry;
                 carry = sum >> WORD_BITS;

@@ -1,7 +1,7 @@
 //! The commands that read entries, alone or as a consumer of a group.
 
 use super::ids::{parse_end, parse_id, parse_start};
-use super::{GroupName, ReplyBudget, SEEN_INTERVAL_MS, change, check_name, entry_replies, entry_reply, number_reply};
+use super::{GroupName, ReplyBudget, SEEN_INTERVAL_MS, change, check_name, entry_replies, entry_reply};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::execution::wait::{Awaited, Wait};
 use crate::ops::redis::execution::workspace::Workspace;
@@ -9,8 +9,6 @@ use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_er
 use crate::serial::Value;
 use crate::serial::stream::{Delivery, Fields, Stream, StreamChange, StreamId};
 use bytes::Bytes;
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -54,16 +52,13 @@ struct ReadOptions<'a> {
     /// The names of the group and the consumer.
     group: Option<[&'a Bytes; 2]>,
     needs_ack: bool,
-    /// The argument of CLAIM.
-    idle_ms_min: Option<u64>,
     /// The indexes of the keys. As many ids follow them.
     keys: Range<usize>,
 }
 
 impl ReadOptions<'_> {
     fn parse(args: &[Bytes]) -> Result<ReadOptions<'_>, Response> {
-        let mut options =
-            ReadOptions { count: usize::MAX, wait: None, group: None, needs_ack: true, idle_ms_min: None, keys: 0..0 };
+        let mut options = ReadOptions { count: usize::MAX, wait: None, group: None, needs_ack: true, keys: 0..0 };
         let mut rest = &args[1..];
         loop {
             let mut next = || rest.split_off_first().ok_or_else(syntax_error);
@@ -74,7 +69,6 @@ impl ReadOptions<'_> {
                 b"BLOCK" => options.wait = Some(parse_wait(next()?)?),
                 b"GROUP" => options.group = Some([check_name(next()?)?, check_name(next()?)?]),
                 b"NOACK" => options.needs_ack = false,
-                b"CLAIM" => options.idle_ms_min = Some(parse_idle_time(next()?)?),
                 b"STREAMS" => break,
                 _ => return Err(syntax_error()),
             }
@@ -104,11 +98,6 @@ fn parse_wait(timeout_ms: &[u8]) -> Result<Wait, Response> {
     Ok(Wait { timeout: (ms > 0).then(|| Duration::from_millis(ms)), awaited: Vec::new(), resolved: Vec::new() })
 }
 
-fn parse_idle_time(ms: &[u8]) -> Result<u64, Response> {
-    let ms = parse_integer(ms).map_err(|_| Response::invalid("min-idle-time is not an integer or out of range"))?;
-    u64::try_from(ms).map_err(|_| Response::invalid("min-idle-time must be a positive integer"))
-}
-
 /// The indexes of the keys of XREAD or XREADGROUP. Empty if the command is invalid.
 pub fn read_keys(args: &[Bytes]) -> Range<usize> {
     ReadOptions::parse(args).map_or(0..0, |options| options.keys)
@@ -125,8 +114,8 @@ fn entries_after(stream: &Stream, id: StreamId) -> impl Iterator<Item = (StreamI
 /// `XREAD [COUNT count] [BLOCK ms] STREAMS key … id …`. The id `$` awaits new entries, and `+` reads the last one.
 pub fn xread(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut options = ReadOptions::parse(args)?;
-    if options.group.is_some() || !options.needs_ack || options.idle_ms_min.is_some() {
-        return Err(Response::invalid("GROUP, NOACK and CLAIM are options of XREADGROUP"));
+    if options.group.is_some() || !options.needs_ack {
+        return Err(Response::invalid("GROUP and NOACK are options of XREADGROUP"));
     }
 
     let mut found = Vec::new();
@@ -155,7 +144,7 @@ pub fn xread(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     Ok(options.finish(workspace, found))
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [CLAIM min-idle-time] [NOACK] STREAMS key … id …`.
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key … id …`.
 pub fn xreadgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut options = ReadOptions::parse(args)?;
     let [name, consumer] = options.group.ok_or_else(|| Response::invalid("Missing GROUP option for XREADGROUP"))?;
@@ -174,10 +163,9 @@ pub fn xreadgroup(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let mut found = Vec::new();
     let mut budget = ReplyBudget::default();
     for (group, after) in reads {
-        let entries = match (after, options.idle_ms_min) {
-            (None, None) => deliver_new(workspace, group, consumer, options.count, options.needs_ack)?,
-            (None, Some(idle_ms_min)) => deliver_idle_and_new(workspace, group, consumer, idle_ms_min, &mut options)?,
-            (Some(after), _) => deliver_again(workspace, group, consumer, after, options.count)?,
+        let entries = match after {
+            None => deliver_new(workspace, group, consumer, &options)?,
+            Some(after) => deliver_again(workspace, group, consumer, after, options.count)?,
         };
         budget.add(&entries);
         if after.is_some() || !entries.is_empty() {
@@ -194,12 +182,11 @@ fn deliver_new(
     workspace: &mut Workspace,
     name: GroupName<'_>,
     consumer: &Bytes,
-    count: usize,
-    needs_ack: bool,
+    options: &ReadOptions<'_>,
 ) -> Result<Vec<Response>, Response> {
     let time_ms = workspace.time_ms();
     let (stream, group) = name.find(workspace)?;
-    let entries = Vec::from_iter(entries_after(&stream, group.cursor.last_id).take(count));
+    let entries = Vec::from_iter(entries_after(&stream, group.cursor.last_id).take(options.count));
 
     let is_recent = group.consumers.get(consumer).is_some_and(|known| time_ms.saturating_sub(known.seen_ms) < SEEN_INTERVAL_MS);
     if entries.is_empty() && is_recent {
@@ -210,60 +197,13 @@ fn deliver_new(
     let mut cursor = group.cursor;
     for (id, _) in &entries {
         cursor = stream.advance(cursor, *id);
-        if needs_ack {
+        if options.needs_ack {
             let delivery = Delivery { consumer: consumer.clone(), time_ms, count: 1 };
             change(workspace, name.key, StreamChange::SetPending { group: name.name.clone(), id: *id, delivery });
         }
     }
     change(workspace, name.key, StreamChange::SetGroup { group: name.name.clone(), cursor });
     Ok(entry_replies(entries.into_iter()))
-}
-
-/// Claims the entries that have been idle for longest, and fills the reply with new ones. Each entry is followed by its idle time
-/// and the number of its earlier deliveries.
-fn deliver_idle_and_new(
-    workspace: &mut Workspace,
-    name: GroupName<'_>,
-    consumer: &Bytes,
-    idle_ms_min: u64,
-    options: &mut ReadOptions<'_>,
-) -> Result<Vec<Response>, Response> {
-    let time_ms = workspace.time_ms();
-    let (stream, group) = name.find(workspace)?;
-    let pending = group.pending.iter().filter(|(id, _)| stream.entries.contains(id));
-    let mut by_age = BinaryHeap::from_iter(pending.map(|(id, delivery)| Reverse((delivery.time_ms, id, delivery.count))));
-
-    let mut replies = Vec::new();
-    while replies.len() < options.count
-        && let Some(Reverse((delivered_ms, id, deliveries))) = by_age.pop()
-    {
-        let idle_ms = time_ms.saturating_sub(delivered_ms);
-        if idle_ms < idle_ms_min {
-            // Only a change wakes a blocked client. So it times out when this entry is due, and claims it with its next command.
-            if let Some(wait) = &mut options.wait {
-                wait.timeout = Some(wait.timeout.unwrap_or(Duration::MAX).min(Duration::from_millis(idle_ms_min - idle_ms)));
-            }
-            break;
-        }
-
-        if replies.is_empty() {
-            name.see(workspace, consumer);
-        }
-        let delivery = Delivery { consumer: consumer.clone(), time_ms, count: deliveries.saturating_add(1) };
-        change(workspace, name.key, StreamChange::SetPending { group: name.name.clone(), id, delivery });
-        replies.push(with_history(entry_reply(id, stream.entries.get(&id)), idle_ms, deliveries));
-    }
-
-    let new = deliver_new(workspace, name, consumer, options.count - replies.len(), options.needs_ack)?;
-    replies.extend(new.into_iter().map(|entry| with_history(entry, 0, 0)));
-    Ok(replies)
-}
-
-fn with_history(mut entry: Response, idle_ms: u64, deliveries: u64) -> Response {
-    if let Response::Array(parts) = &mut entry {
-        parts.extend([idle_ms, deliveries].map(number_reply));
-    }
-    entry
 }
 
 /// The consumer's pending entries after an id.

@@ -11,6 +11,8 @@ use crate::serial::stream::{History, Stream, StreamChange, StreamId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
+/// An approximate trim with ACKED may look at this many entries, even if it is to remove fewer.
+const EXAMINED_ENTRIES_MIN: usize = 100;
 /// An approximate trim removes only what would be whole nodes in Redis, since readers rely on the slack. These are the default
 /// limits of a node there.
 pub(super) const NODE_ENTRIES: usize = 100;
@@ -108,7 +110,17 @@ impl Options {
     fn unreferenced(&self, stream: &Stream, count: usize) -> Vec<StreamId> {
         let last_read = last_read_by_all(stream);
         let is_kept = |id: &StreamId| *id > last_read || matches!(self.threshold, Some(Threshold::FirstId(first)) if *id >= first);
-        stream.entries.keys().take_while(|id| !is_kept(id)).filter(|id| !is_pending(stream, *id)).take(count).collect()
+
+        // A producer trims with every entry, and must not go through the whole backlog of the consumers each time.
+        let examined_max = if self.is_approximate { count.max(EXAMINED_ENTRIES_MIN) } else { usize::MAX };
+        stream
+            .entries
+            .keys()
+            .take(examined_max)
+            .take_while(|id| !is_kept(id))
+            .filter(|id| !is_pending(stream, *id))
+            .take(count)
+            .collect()
     }
 
     fn excess(&self, stream: &Stream) -> usize {

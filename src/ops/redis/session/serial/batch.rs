@@ -16,6 +16,7 @@ use crate::broken::mutant;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::RequestError;
 use crate::message::channel::ChannelCall;
+use crate::message::journal_key::PROTOCOL_JOURNAL_2;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -39,8 +40,6 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_millis(20);
 /// A batch may be full long before the end of its queue, so it reserves room for only this many results.
 const RESERVED_RESULTS_MAX: usize = 1_024;
-/// The first cluster protocol whose peers read journal format 2.
-const PROTOCOL_FORMAT_2: u16 = 8;
 const NEEDS_UPGRADE: &str = "TTLs of hash fields need a newer cluster: upgrade every peer, and run `henge cluster upgrade`";
 
 /// The work that a batch may do.
@@ -227,7 +226,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             results: Results::default(),
             room: sequencer.room(),
             next_hold: HoldId { position: sequencer.copy.position(), number: sequencer.runtime().random_fraction().to_bits() },
-            is_upgraded: sequencer.journal.backend.cluster_protocol() >= Some(PROTOCOL_FORMAT_2),
+            is_upgraded: sequencer.journal.backend.cluster_protocol() >= Some(PROTOCOL_JOURNAL_2),
             observed_effects: 0,
             fetched: Fetched::default(),
             last_db: None,
