@@ -29,7 +29,11 @@ async fn an_admin_sees_the_commands_of_all_peers_without_passwords_until_its_tok
     assert_replies(&mut monitor, &[(&admin, "+OK"), ("MONITOR", "+OK")]).await;
 
     let hidden = format!("{app}; HELLO 2 AUTH default {0}; AUHT {0}; CONFIG SET requirepass {0}", &app[5..]);
-    last_reply(&mut client, &format!("{hidden}; SELECT 3; MULTI; SET k v; EXEC; EVAL return(redis.call('GET','k')) 0")).await;
+    last_reply(
+        &mut client,
+        &format!("{hidden}; SELECT 3; MULTI; SET k v; EXEC; EVAL redis.pcall('AUTH',1);redis.call('GET','k') 0"),
+    )
+    .await;
     let expected = [
         "0 127.0.0.1 AUTH (redacted)",
         "0 127.0.0.1 HELLO 2 AUTH (redacted) (redacted)",
@@ -37,7 +41,7 @@ async fn an_admin_sees_the_commands_of_all_peers_without_passwords_until_its_tok
         "3 127.0.0.1 MULTI",
         "3 127.0.0.1 SET k v",
         "3 127.0.0.1 EXEC",
-        "3 127.0.0.1 EVAL return(redis.call('GET','k')) 0",
+        "3 127.0.0.1 EVAL redis.pcall('AUTH',1);redis.call('GET','k') 0",
         "3 lua GET k",
     ];
     assert_eq!(lines(&mut monitor, expected.len()).await, expected);

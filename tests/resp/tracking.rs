@@ -14,7 +14,8 @@ const SCRIPTS: &[&str] = &[
     "a CLIENT TRACKING ON; a EVAL return(redis.call('GET',KEYS[1])) 2 k j; b MSET k 1 j 1; a MULTI; a GET k; a INCR k; a EXEC",
     "a CLIENT TRACKING ON OPTIN; a GET k; a CLIENT CACHING YES; a CLIENT TRACKINGINFO; a GET j; a GET i; b MSET k 1 j 1 i 1; \
      a CLIENT CACHING YES; a MULTI; a PTTL k; a GET j; a EXEC; a GET i; b MSET i 2 j 2 k 2; a CLIENT CACHING NO",
-    "a CLIENT TRACKING ON OPTOUT; a CLIENT CACHING NO; a GET k; a GET j; b MSET k 1 j 1; a CLIENT TRACKING ON OPTIN",
+    "a CLIENT TRACKING ON OPTOUT; a CLIENT CACHING NO; a GET k; a GET j; b MSET k 1 j 1; a CLIENT TRACKING ON OPTIN; \
+     a CLIENT CACHING NO; a GET; a GET i; b SET i 1",
     "a CLIENT TRACKING ON BCAST PREFIX x: PREFIX y:; b MSET x:1 1 x:2 1 z 1; b SELECT 5; b SET y:1 1; a CLIENT TRACKINGINFO; \
      a CLIENT TRACKING ON BCAST PREFIX x; a CLIENT TRACKING ON; a CLIENT TRACKING OFF; b SET x:1 2; a CLIENT GETREDIR",
     "c SUBSCRIBE __redis__:invalidate; d CLIENT TRACKING ON REDIRECT $c; d CLIENT GETREDIR; d HGET k f; b HSET k f 1; d GET j; \
@@ -166,6 +167,11 @@ async fn tracking_and_unblocking_stay_within_a_token_and_a_full_table_invalidate
     let mut reader = tracking(&cluster, 0, "ON").await;
     reader.call(&format!("EXISTS{}", String::from_iter((0..1_000).map(|number| format!(" key:{number}"))))).await;
     assert_contains(&reader.next().await.unwrap(), &[">[invalidate"]);
+
+    let mut reader = tracking(&cluster, 0, "ON").await;
+    let script = "for i = 1, 1000 do redis.call('EXISTS', KEYS[1], KEYS[2]) end";
+    assert_eq!(reader.call_args(&["EVAL", script, "2", &"a".repeat(1_000), &"b".repeat(1_000)]).await, "null");
+    assert_eq!(reader.next().await.unwrap(), ">[invalidate null]");
 }
 
 #[tokio::test]

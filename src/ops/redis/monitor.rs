@@ -4,7 +4,7 @@
 
 use super::backend::RedisBackend;
 use crate::message::channel::{ChannelCall, Published};
-use crate::message::{DatabaseId, INTERNAL_PREFIX};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, key_name};
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::fmt::Write;
@@ -100,8 +100,9 @@ impl Feed {
             let messages = payloads.await.into_iter().map(|text| Published { channel: self.channel.clone(), payload: text.into() });
 
             let starts = self.starts.load(SeqCst);
-            let receivers = backend.call_channels(ChannelCall::Publish(messages.collect())).await.unwrap_or_default().counts;
-            if receivers.iter().all(|count| *count == 0) {
+            // This fails only if the peer has stopped.
+            let Ok(receivers) = backend.call_channels(ChannelCall::Publish(messages.collect())).await else { continue };
+            if receivers.counts.iter().all(|count| *count == 0) {
                 // This fails if a new monitor has asked meanwhile.
                 _ = self.starts.compare_exchange(starts, 0, SeqCst, SeqCst);
             }
@@ -121,7 +122,7 @@ impl ScriptCalls {
     pub(super) fn push(&mut self, args: &[Bytes]) {
         let calls = self.0.get_or_insert_default();
         if calls.lines.len() < SCRIPT_BYTES_MAX {
-            calls.lines += &quote_all(&Vec::from_iter(args.iter().map(|arg| &arg[..])));
+            calls.lines += &quote_all(&Vec::from_iter(args.iter().map(|arg| key_name(arg))));
             calls.lines.push('\n');
         } else {
             calls.omitted += 1;

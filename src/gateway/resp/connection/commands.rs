@@ -68,9 +68,11 @@ impl Connection {
                 *rejected += 1;
                 // The session must still see where a transaction starts and ends.
                 self.session.commands.multi.skip(if let Frame::Command(args, _) = &frame { &args[0] } else { b"" });
+                self.session.commands.end_caching_choice();
             }
             (Frame::Oversized(limit), None) => {
                 self.session.commands.multi.abort();
+                self.session.commands.end_caching_choice();
                 self.queue_notice(Response::error(format!("{limit}")))
             }
             (Frame::Command(args, bytes), None) => self.start(args, bytes),

@@ -42,6 +42,7 @@ pub(super) mod sorted_sets;
 pub(super) mod staging;
 pub(super) mod strings;
 mod take;
+pub(super) mod tracked_reads;
 mod update;
 pub(super) mod values;
 pub(super) mod wait;

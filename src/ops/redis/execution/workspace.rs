@@ -1,6 +1,7 @@
 //! The copy of a serial database on which a batch of commands runs. It records their effects, which are committed afterwards.
 
 use super::events::Event;
+use super::tracked_reads::TrackedReads;
 use super::wait::Wait;
 use crate::broken::mutant;
 use crate::evaluate::{evaluate_serial, typed};
@@ -63,8 +64,7 @@ pub(crate) struct Outputs {
     /// Set by a blocking command that has found nothing.
     pub wait: Option<Wait>,
     pub lookups: Lookups,
-    /// The names of the tracked keys, each with the number of effects before its read.
-    pub reads: Vec<(usize, Bytes)>,
+    pub reads: TrackedReads,
     /// True if the request has found a key or a field expired. Its client has not asked for that effect.
     pub has_expired_data: bool,
     pub script_calls: ScriptCalls,
@@ -211,12 +211,10 @@ impl Workspace {
         // The read sees the key after its expiry, so that effect must come first.
         let name = Bytes::copy_from_slice(name);
         self.item(&name);
-        if self.outputs.reads.last().is_none_or(|(effects, last)| *effects < self.effects.len() || *last != name) {
-            self.outputs.reads.push((self.effects.len(), name));
-        }
+        self.outputs.reads.push(self.effects.len(), name);
     }
 
-    /// Notes a command of a script, whose keys have no prefix yet.
+    /// Notes a command of a script that is about to run.
     pub(crate) fn note_script_call(&mut self, args: &[Bytes]) {
         if self.is_monitored {
             self.outputs.script_calls.push(args);

@@ -206,11 +206,10 @@ impl<B: RedisBackend> Session<B> {
         if self.multi.has_watches() { None } else { Plain::take(&self.db, command, args) }
     }
 
-    /// CLIENT CACHING concerns the next command other than CLIENT, or the whole of the next block.
-    fn end_caching_choice(&mut self, command: &Command<B>) {
+    /// CLIENT CACHING concerns the next command other than CLIENT, or the whole of the next block. A refused one counts too.
+    pub(crate) fn end_caching_choice(&mut self) {
         if let Some(serial) = &mut self.env.serial
             && !self.multi.is_open()
-            && !matches!(command.handler, Handler::Local(Local::Client))
         {
             serial.end_caching_choice();
         }
@@ -240,7 +239,12 @@ pub(crate) fn dispatch_found<C: Connection>(
 ) -> Step {
     let command = match admit(connection, found, &mut args) {
         Ok(command) => command,
-        Err(error) => return Step::Response(connection.session().multi.refuse(found, error)),
+        Err(error) => {
+            let session = connection.session();
+            let reply = session.multi.refuse(found, error);
+            session.end_caching_choice();
+            return Step::Response(reply);
+        }
     };
 
     if connection.session().env.shared.monitor().is_on() {
@@ -256,7 +260,9 @@ pub(crate) fn dispatch_found<C: Connection>(
         Some(plain) => Step::Plain(plain, connection.session().db.clone()),
         None => {
             let step = start(connection, command, args);
-            connection.session().end_caching_choice(command);
+            if !matches!(command.handler, Handler::Local(Local::Client)) {
+                connection.session().end_caching_choice();
+            }
             step
         }
     }

@@ -114,10 +114,6 @@ impl Caller {
             return invalid("Wrong number of args calling Redis command from script");
         }
 
-        if let Some(mut workspace) = self.db.workspace() {
-            workspace.note_script_call(&args);
-        }
-
         let is_serial = self.db.is_serial();
         let database = if is_serial { Some(self.db.selected) } else { self.keys.first().map(|key| DatabaseId::of(key)) };
         let qualified = qualify_keys(database.unwrap_or_default(), is_serial, command, &mut args);
@@ -182,6 +178,7 @@ impl Caller {
         args: Args,
     ) -> Result<CommandResult, Abort> {
         if let Some(mut workspace) = self.db.workspace() {
+            workspace.note_script_call(&args);
             command.begin_on(&mut workspace, &args);
         }
 

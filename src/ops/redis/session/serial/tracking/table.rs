@@ -4,6 +4,7 @@ use super::{Invalidation, Tracker, Trackers};
 use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::Runtime;
+use crate::ops::redis::execution::tracked_reads::TrackedReads;
 use crate::serial::Effect;
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -42,16 +43,25 @@ pub(in crate::ops::redis::session::serial) struct TrackedRequest {
     pub effects: Range<usize>,
     /// True if some of them delete expired data. Even a client with NOLOOP must be told of those.
     pub has_expired_data: bool,
-    /// The names of the keys, each with the number of the batch's effects before its read.
-    pub reads: Vec<(usize, Bytes)>,
+    pub reads: TrackedReads,
 }
 
 impl TrackedRequest {
     /// Invalidates the keys of a request that has run on an earlier state of the database.
-    pub fn invalidate_reads(self) {
-        if !self.reads.is_empty() {
-            self.tracker.send(Invalidation::Keys(self.reads.into_iter().map(|(_, name)| name).collect()));
+    pub fn invalidate_reads(mut self) {
+        let names = Vec::from_iter(self.take_reads().into_iter().map(|(_, name)| name));
+        if !names.is_empty() {
+            self.tracker.send(Invalidation::Keys(names));
         }
+    }
+
+    /// The reads to track. If they are incomplete, this invalidates everything instead.
+    fn take_reads(&mut self) -> Vec<(usize, Bytes)> {
+        if self.reads.is_complete() {
+            return std::mem::take(&mut self.reads.names);
+        }
+        self.tracker.send(Invalidation::All);
+        Vec::new()
     }
 }
 
@@ -92,7 +102,9 @@ impl TrackedKeys {
         };
         mutant!(TrackedAfterBatch, observe_until(self, effects.len(), None));
 
-        for TrackedRequest { tracker, effects: own, has_expired_data, reads } in requests {
+        for mut request in requests {
+            let reads = request.take_reads();
+            let TrackedRequest { tracker, effects: own, has_expired_data, .. } = request;
             let is_exempt = tracker.settings().skips_own_writes && !has_expired_data;
             let writer = is_exempt.then_some(tracker.id);
 
@@ -142,8 +154,8 @@ impl TrackedKeys {
     }
 
     /// Tracks the keys of a request that has run on the copy as it is now.
-    pub fn insert_reads(&mut self, request: TrackedRequest) {
-        for (_, name) in request.reads {
+    pub fn insert_reads(&mut self, mut request: TrackedRequest) {
+        for (_, name) in request.take_reads() {
             self.insert(name, &request.tracker);
         }
     }
