@@ -5,7 +5,7 @@ use super::serial::{bulk, check, expect_reply, start_owners};
 use crate::oracle::Violation;
 use henge::unstable::redis::Response::Integer;
 
-/// Peer b replaces a function that c has already called. No notices arrive.
+/// Peer b replaces a function after c has called it and has written a key. No notices arrive.
 pub(super) fn library_is_replaced(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [_, b, c]) = start_owners(seed, print_trace);
     for version in 1..=2 {
@@ -15,6 +15,7 @@ pub(super) fn library_is_replaced(seed: u64, print_trace: bool) -> Vec<Violation
         let reply = world.spawn(b, load);
         expect_reply(&mut world, reply, bulk("shop"));
         check(&mut world, c, "FCALL version 0", Integer(version));
+        check(&mut world, c, "INCR calls", Integer(version));
     }
     finish(world)
 }
