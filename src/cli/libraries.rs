@@ -186,14 +186,9 @@ fn merge(libraries: &mut Libraries, sources: &[Bytes], mode: RestoreMode) -> Lib
         }
     }
 
-    // A function may have moved from a library that is replaced later, so each failure gets a second attempt.
-    for _ in 0..2 {
-        pending.retain(|(name, source, success)| {
-            let installed = install(libraries, Bytes::clone(source), *success == LibraryResult::Replaced);
-            let has_failed = installed.is_err();
-            results.insert(name.clone(), installed.map_or_else(LibraryResult::Rejected, |_| success.clone()));
-            has_failed
-        });
+    let changed = Vec::from_iter(pending.iter().map(|(_, source, _)| Bytes::clone(source)));
+    for ((name, _, success), installed) in pending.into_iter().zip(install(libraries, &changed)) {
+        results.insert(name, installed.map_or_else(LibraryResult::Rejected, |()| success));
     }
     LibraryReport(results)
 }

@@ -8,6 +8,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::{Abort, Meter};
 use crate::ops::redis::session::shared::Shared;
+use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -122,6 +123,34 @@ impl Catalog {
             }
         }
         other.0.into_iter().try_for_each(|(name, library)| self.insert(name, library, Some(meter)))
+    }
+
+    /// Adds or replaces as many libraries as it can, and returns the result of each. A rejected one leaves its old version in place.
+    pub fn merge(&mut self, sources: &[Bytes]) -> Vec<Result<(), Failure>> {
+        let check = |source: &Bytes| Ok((parse_header(source)?, Rc::new(Library::checked(source, None)?)));
+        let mut candidates: Vec<Result<_, Failure>> = sources.iter().map(check).collect();
+
+        loop {
+            // As in `join`, all old versions go first. One that stays after a rejection may conflict with further new ones.
+            let mut merged = self.clone();
+            for (name, _) in candidates.iter().flatten() {
+                merged.0.remove(name);
+            }
+
+            let mut has_rejected = false;
+            for candidate in &mut candidates {
+                if let Ok((name, library)) = candidate
+                    && let Err(failure) = merged.insert(name.clone(), library.clone(), None)
+                {
+                    *candidate = Err(failure);
+                    has_rejected = true;
+                }
+            }
+            if !has_rejected {
+                *self = merged;
+                return candidates.into_iter().map(|candidate| candidate.map(drop)).collect();
+            }
+        }
     }
 
     fn insert(&mut self, name: String, library: Rc<Library>, meter: Option<&Meter>) -> Result<(), Failure> {

@@ -47,12 +47,13 @@ impl Failure {
     }
 }
 
-/// Adds a library as FUNCTION LOAD does, and returns its name or the text of the error. This runs the top level of all libraries.
-pub(crate) fn install(libraries: &mut Libraries, source: Bytes, replace: bool) -> Result<String, String> {
+/// Adds or replaces libraries with the checks of FUNCTION LOAD, and returns the text of each one's error. This runs the top level
+/// of all libraries.
+pub(crate) fn install(libraries: &mut Libraries, sources: &[Bytes]) -> Vec<Result<(), String>> {
     let mut catalog = Catalog::new(libraries, &Catalog::default());
-    let name = catalog.load(&source, replace, None).map_err(|failure| failure.to_string())?;
-    libraries.sources.insert(name.clone(), source);
-    Ok(name)
+    let results = catalog.merge(sources);
+    *libraries = catalog.to_stored();
+    results.into_iter().map(|result| result.map_err(|failure| failure.to_string())).collect()
 }
 
 /// `FUNCTION`, `FCALL` and `FCALL_RO`.
@@ -110,4 +111,25 @@ fn call(
 
     let entry = Entry { script: &library.script, name: &function.name, function: Some(function.position) };
     super::call(shared, db, meter, &entry, !function.may_write(), args)?.map_err(Failure::Invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(library: &str, function: &str) -> Bytes {
+        format!("#!lua name={library}\nredis.register_function('{function}', function() end)").into()
+    }
+
+    #[test]
+    fn libraries_may_exchange_functions_and_a_rejected_one_keeps_its_old_version() {
+        let mut libraries = Libraries::default();
+        install(&mut libraries, &[source("a", "f"), source("b", "g"), source("c", "h")]);
+        assert_eq!(install(&mut libraries, &[source("a", "g"), source("b", "f")]), [Ok(()), Ok(())]);
+
+        // The new a is rejected because of c, and then the new b because of the old a.
+        let before = libraries.clone();
+        assert!(install(&mut libraries, &[source("a", "h"), source("b", "g")]).iter().all(Result::is_err));
+        assert_eq!(libraries, before);
+    }
 }
