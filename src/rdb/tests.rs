@@ -82,9 +82,10 @@ fn the_only_type_of_a_module_that_is_read_is_that_of_redisjson_2() {
 #[test]
 fn a_payload_has_its_value_and_is_refused_after_any_change() {
     for entry in read_all(SNAPSHOT, u64::MAX).unwrap() {
-        let item = entry.contents.unwrap().into_item(None).unwrap();
+        let item = entry.contents.unwrap().into_item(entry.field_expiries, None).unwrap();
         let mut encoded = payload::encode(&item.value).unwrap();
-        assert_eq!(payload::decode(&encoded, u64::MAX).unwrap().into_item(None).unwrap(), item);
+        let (contents, field_expiries) = payload::decode(&encoded, u64::MAX).unwrap();
+        assert_eq!(contents.into_item(field_expiries, None).unwrap(), item);
         assert_eq!(payload::decode(&encoded, 0) == Err(Unsupported::TooLarge), entry.name != "stream-empty");
 
         encoded[1] ^= 1;
