@@ -146,7 +146,7 @@ impl<B: RedisBackend> Session<B> {
         let redirect = match options.redirect {
             Some(client_id) => {
                 let target = find(client_id).ok_or_else(|| Response::invalid(NO_TARGET))?;
-                Some(Redirect { client_id, target: Arc::downgrade(&target.sender), is_broken: false })
+                Some(Redirect { client_id, target: Arc::downgrade(&target.sender), has_closed: false })
             }
             None => None,
         };
@@ -210,7 +210,7 @@ impl Tracking {
             ("optout", self.mode == Mode::OptOut),
             ("caching-no", self.mode == Mode::OptOut && self.is_exception),
             ("noloop", settings.skips_own_writes),
-            ("broken_redirect", settings.redirect.as_ref().is_some_and(|redirect| redirect.is_broken)),
+            ("broken_redirect", settings.redirect.as_ref().is_some_and(|redirect| redirect.has_closed)),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
         (flags.collect(), settings.prefixes.iter().cloned().collect())

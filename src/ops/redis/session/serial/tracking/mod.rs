@@ -74,7 +74,7 @@ struct Redirect {
     client_id: i64,
     target: Weak<Sender>,
     /// True once an invalidation has found that connection closed.
-    is_broken: bool,
+    has_closed: bool,
 }
 
 /// A connection's tracker, and its choice for the next command.
@@ -152,7 +152,7 @@ impl Tracker {
             // One of the two connections has changed its token since, so the target must not learn any names.
             Some(target) => target.mailbox.push(Invalidation::All, bytes_max),
             None => {
-                redirect.is_broken = true;
+                redirect.has_closed = true;
                 self.connection.mailbox.push(Invalidation::RedirectBroken(redirect.client_id), bytes_max);
             }
         }
