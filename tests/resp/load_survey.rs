@@ -183,6 +183,8 @@ async fn the_keys_of_keydb_are_loaded_unless_their_members_expire() {
 async fn every_form_of_an_append_only_log_is_named_with_the_way_to_load_it() {
     let Some(servers) = Servers::start("survey-append-only").await else { return };
     let (port, _process) = start_redis(servers.cluster.folder.path(), &["--appendonly", "yes", "--appendfsync", "always"]).await;
+    // Redis listens before it creates its log, but replies only afterwards.
+    Redis::connect(&format!("127.0.0.1:{port}")).await.call("PING").await;
     let prepare = [
         "cp appendonlydir/*.incr.aof empty.aof",
         &format!("redis-cli -p {port} SET k v"),
