@@ -34,13 +34,13 @@ async fn a_script_is_undone_unless_it_catches_the_failure_or_redis_has_it_too() 
             "cmsgpack.unpack(('1'):rep(7500))",
             "struct.unpack(('b'):rep(7500), ('1'):rep(7500))",
             "string.find(('a'):rep(300), ('a?'):rep(300))",
-            "redis.call('sort', 'k')",
+            "redis.call('bgsave')",
             "redis.call('info')",
             "redis.call('setrange', 'k', 2e7, 'x')",
             "redis.call('bitfield', 'k', 'set', 'u8', 2e8, 1)",
             "redis.call('del', 'k') redis.call('zadd', 'k', 1, 'a') redis.call('zadd', 'k', '0x10', 'a')",
             "redis.call('publish', ('c'):rep(2000), 'x')",
-            "return redis.pcall('sort', 'k')",
+            "return redis.pcall('bgsave')",
             "if not pcall(redis.set_repl, 0) then error('in other words') end",
         ] {
             let (reply, has_written) = write_and(&mut redis, body).await;
@@ -49,7 +49,7 @@ async fn a_script_is_undone_unless_it_catches_the_failure_or_redis_has_it_too() 
 
         for body in [
             "pcall(redis.set_repl, 0)",
-            "redis.pcall('sort', 'k')",
+            "redis.pcall('bgsave')",
             "if cjson.new then cjson.new() end",
             "error(redis.call('get', 'k').err or 'its own')",
             "misspelt()",
