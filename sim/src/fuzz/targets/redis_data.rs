@@ -1,8 +1,9 @@
-//! The bytes that Redis and Valkey write: snapshots, payloads of DUMP, HyperLogLogs, replies and notifications.
+//! The bytes that Redis and Valkey write: snapshots, payloads of DUMP, HyperLogLogs, replies, notifications and libraries.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use henge::unstable::redis::count_sketch;
+use henge::unstable::redis::script::functions::library_name;
 use henge::unstable::{count_replies, count_snapshot_keys, parse_cluster_nodes, parse_notified_key, survives_dump};
 use std::iter::repeat;
 
@@ -40,6 +41,7 @@ const REPLIES: [&[u8]; 3] = [
 const CLUSTER_NODES: &[u8] = b"a 127.0.0.1:1@9,one,shard-id=x master - 0 0 1 connected 0-99 101\n\
     b ::1:2@9 myself,master - 0 0 2 connected 100 102-16383 [100->-a]\n";
 const CHANNELS: [&[u8]; 2] = [b"__keyspace@0__:user:1", b"__keyevent@15__:del"];
+const LIBRARIES: [&[u8]; 2] = [b"#!lua name=jobs_2\nreturn", b"#!LUA  NAME='a'\r\n"];
 
 pub(super) fn targets() -> Vec<Target> {
     vec![
@@ -98,6 +100,15 @@ pub(super) fn targets() -> Vec<Target> {
             fix_up: no_fix_up,
             mutate_structure: no_structure,
             memory_max: |length| 4_096 + 4 * length,
+        },
+        Target {
+            name: "redis-library-header",
+            seeds: || LIBRARIES.map(<[u8]>::to_vec).into(),
+            dictionary: &[b" name=", b"\"", b"'", b"\n", b"\xff"],
+            check: check_library_header,
+            fix_up: no_fix_up,
+            mutate_structure: no_structure,
+            memory_max: |length| 4_096 + 16 * length,
         },
     ]
 }
@@ -158,4 +169,14 @@ fn check_notification(input: &[u8], probe: &mut Probe) -> Result<Outcome, String
         Some((_, name)) => Outcome::Accepted(outcome_class("key", &[name.len()])),
         None => Outcome::Rejected(outcome_class("channel", &[input.len()])),
     })
+}
+
+fn check_library_header(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some(name) = probe.decode(|| library_name(input)) else {
+        return Ok(Outcome::Rejected(outcome_class("header", &[input.len()])));
+    };
+    if library_name(format!("#!lua name={name}\n").as_bytes()).as_ref() != Some(&name) {
+        return Err("a library's name cannot be written again".into());
+    }
+    Ok(Outcome::Accepted(outcome_class("name", &[name.len()])))
 }

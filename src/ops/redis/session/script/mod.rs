@@ -10,7 +10,7 @@ mod bit;
 pub mod brackets;
 mod cache;
 mod detached;
-pub(crate) mod functions;
+pub mod functions;
 mod host;
 mod json;
 pub mod json_tokens;

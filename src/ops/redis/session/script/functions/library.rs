@@ -160,7 +160,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// The name in a library's first line. `None` if that line is invalid.
-pub(crate) fn library_name(source: &[u8]) -> Option<String> {
+pub fn library_name(source: &[u8]) -> Option<String> {
     parse_header(source).ok()
 }
 

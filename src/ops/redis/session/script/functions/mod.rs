@@ -11,7 +11,7 @@ mod library;
 mod manage;
 
 pub(in crate::ops::redis::session) use catalog::{Catalogs, refresh};
-pub(crate) use library::library_name;
+pub use library::library_name;
 pub(in crate::ops::redis::session) use manage::{is_change, manage};
 
 use super::vm::Entry;
