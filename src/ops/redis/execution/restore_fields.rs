@@ -2,7 +2,6 @@
 
 use super::database::Database;
 use crate::message::Expiry;
-use crate::message::journal_key::PROTOCOL_JOURNAL_2;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::unsupported;
@@ -22,10 +21,6 @@ impl<B: RedisBackend> Database<B> {
         let Some(mut workspace) = self.workspace() else {
             return Err(Response::error(unsupported::SERIAL_ONLY).recommending_serial());
         };
-        if self.backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_JOURNAL_2) {
-            let remedy = "upgrade every peer, and run `henge cluster upgrade`";
-            return Err(Response::error(format!("TTLs of hash fields need a cluster of protocol {PROTOCOL_JOURNAL_2}: {remedy}")));
-        }
         if !may_replace && workspace.item(key).is_some() {
             return Ok(false);
         }
