@@ -5,6 +5,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
 
 /// The program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_henge");
@@ -69,6 +70,22 @@ impl Process {
         // The PID of a reaped child may have been reused.
         assert!(self.exit_status().is_none(), "the process has already exited: {}", self.stderr());
         kill_process(pid(self.id()), signal).expect("a child can be sent a signal");
+        if signal == Signal::STOP {
+            self.await_stop();
+        }
+    }
+
+    /// The other threads keep running until the one that gets the signal is scheduled, and can still answer a request.
+    fn await_stop(&self) {
+        let is_awake = |thread: std::fs::DirEntry| {
+            std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") R ") || stat.contains(") S "))
+        };
+
+        let deadline = Instant::now() + TIMEOUT;
+        while std::fs::read_dir(format!("/proc/{}/task", self.id())).is_ok_and(|threads| threads.flatten().any(is_awake)) {
+            assert!(Instant::now() < deadline, "the process did not stop");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Waits for the process to exit.
