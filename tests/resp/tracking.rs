@@ -165,13 +165,13 @@ async fn tracking_and_unblocking_stay_within_a_token_and_a_full_table_invalidate
 
     // The table has 32 KiB.
     let mut reader = tracking(&cluster, 0, "ON").await;
-    reader.call(&format!("EXISTS{}", String::from_iter((0..1_000).map(|number| format!(" key:{number}"))))).await;
-    assert_contains(&reader.next().await.unwrap(), &[">[invalidate"]);
+    reader.send(format!("EXISTS{}\r\n", String::from_iter((0..1_000).map(|number| format!(" key:{number}")))).as_bytes()).await;
+    assert_contains(&received(&mut reader).await.join("\n"), &[":0", ">[invalidate"]);
 
     let mut reader = tracking(&cluster, 0, "ON").await;
     let script = "for i = 1, 1000 do redis.call('EXISTS', KEYS[1], KEYS[2]) end";
-    assert_eq!(reader.call_args(&["EVAL", script, "2", &"a".repeat(1_000), &"b".repeat(1_000)]).await, "null");
-    assert_eq!(reader.next().await.unwrap(), ">[invalidate null]");
+    reader.send(&encoded(&["EVAL", script, "2", &"a".repeat(1_000), &"b".repeat(1_000)])).await;
+    assert_contains(&received(&mut reader).await.join("\n"), &[">[invalidate null]"]);
 }
 
 #[tokio::test]
