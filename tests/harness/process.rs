@@ -133,7 +133,7 @@ pub async fn run(command: &mut Command) -> CommandOutput {
     run_within(command, TIMEOUT).await
 }
 
-pub async fn run_within(command: &mut Command, timeout: std::time::Duration) -> CommandOutput {
+pub async fn run_within(command: &mut Command, timeout: Duration) -> CommandOutput {
     let mut command = tokio::process::Command::from(std::mem::replace(command, Command::new("")));
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
     let output = tokio::time::timeout(timeout, running).await.expect("the program ends").expect("the program starts");

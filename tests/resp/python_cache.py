@@ -52,7 +52,8 @@ class FirstLivePeer(redis.Connection):
         raise ConnectionRefusedError
 
 
-reader = redis.Redis.from_pool(redis.ConnectionPool(connection_class=FirstLivePeer, protocol=3, cache_config=CacheConfig()))
+pool = redis.ConnectionPool(connection_class=FirstLivePeer, protocol=3, cache_config=CacheConfig(), socket_timeout=60)
+reader = redis.Redis.from_pool(pool)
 until(lambda: reader.get("price") is None)
 
 
@@ -62,7 +63,7 @@ def peer():
 
 
 first = peer()
-writer = redis.Redis(*list(processes)[-1])
+writer = redis.Redis(*list(processes)[-1], socket_timeout=60)
 follows(reader, peer, writer, b"1")
 follows(reader, peer, writer, b"2")
 

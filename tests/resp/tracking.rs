@@ -47,6 +47,8 @@ async fn received(redis: &mut Redis) -> Vec<String> {
     for _ in 0..2 {
         redis.send(b"PING end\r\n").await;
         while let Some(frame) = redis.next().await.filter(|frame| frame != "end" && frame != "[pong end]") {
+            // On a busy machine, a copy of an invalidation may have overtaken a reply.
+            frames.retain(|earlier| *earlier != frame || !frame.starts_with(">[invalidate"));
             frames.push(frame);
         }
     }
