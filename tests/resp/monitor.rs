@@ -1,7 +1,7 @@
 //! MONITOR.
 
 use super::serial::{connect, run, start};
-use super::{assert_replies, info_number, last_reply};
+use super::{info_number, last_reply};
 use crate::harness::{assert_contains, until};
 use crate::resp_client::Redis;
 
@@ -26,7 +26,10 @@ async fn an_admin_sees_the_commands_of_all_peers_without_passwords_until_its_tok
     assert_contains(&client.call("MONITOR").await, &["-NOPERM"]);
 
     let mut monitor = connect(&cluster, 0).await;
-    assert_replies(&mut monitor, &[(&admin, "+OK"), ("MONITOR", "+OK")]).await;
+    assert_eq!(monitor.call(&admin).await, "+OK");
+    // The ports of a new cluster begin to answer each other a moment after it has formed.
+    until("both peers answer", async || monitor.call("CLIENT LIST").await.contains("user=app").then_some(())).await;
+    assert_eq!(monitor.call("MONITOR").await, "+OK");
 
     let hidden = format!("{app}; HELLO 2 AUTH default {0}; AUHT {0}; CONFIG SET requirepass {0}", &app[5..]);
     last_reply(
