@@ -4,10 +4,11 @@ use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
 
-/// Lists the functions that a script can reach by name.
+/// Lists the functions that a script can reach by name. Valkey's `server` is left out as long as it is only another name for `redis`.
 pub const LIST_FUNCTIONS: &str = "local names = {} for name, value in pairs(_G) do \
     if type(value) == 'function' then names[#names + 1] = name end \
-    for field, member in pairs(type(value) == 'table' and name ~= '_G' and value or {}) do \
+    local is_alias = name == '_G' or (name == 'server' and value == redis) \
+    for field, member in pairs(type(value) == 'table' and not is_alias and value or {}) do \
     if type(member) == 'function' then names[#names + 1] = name .. '.' .. field end end end return names";
 
 /// Shows values exactly, and tables in the order of `pairs`. The messages of errors may differ, and so may the sign of a NaN.
