@@ -16,20 +16,20 @@ pub enum Lifetime {
     Until(u64),
 }
 
-/// What a command does to a field.
+/// The effect of a command on a field. TTLs are in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub enum Change {
-    /// Writes it without a TTL, as HSET does.
+    /// Writes the field without a TTL, as HSET does.
     Set,
-    /// Writes it with this TTL.
+    /// Writes the field with this TTL.
     SetExpiring(u64),
-    /// Creates it or keeps its TTL, as HINCRBY does.
+    /// Creates the field, or keeps its TTL, as HINCRBY does.
     Update,
-    /// Gives it this TTL, if it exists.
+    /// Gives an existing field this TTL.
     Expire(u64),
-    /// Removes its TTL, if it exists.
+    /// Removes the TTL of an existing field.
     Persist,
-    /// Deletes it.
+    /// Deletes the field.
     Delete,
 }
 

@@ -15,7 +15,7 @@ struct Cached {
     stored_at: u64,
     /// The time at which a client first saw another value.
     stale_since: Option<u64>,
-    /// The time for which the connection's peer has run since then.
+    /// The time for which the connection's peer has run since `stale_since`.
     stale_for: u64,
 }
 
@@ -61,7 +61,8 @@ impl ClientCaches {
             let Some(since) = cached.stale_since else { continue };
             cached.stale_for += length.min(now - since);
             if cached.stale_for > stale_max {
-                let (value, stale_ms) = (&cached.value, cached.stale_for / 1_000);
+                let value = &cached.value;
+                let stale_ms = cached.stale_for / 1_000;
                 return Err(format!("a client has kept {value:?} for {key}, {stale_ms} ms after a change was seen at {since}"));
             }
         }

@@ -49,7 +49,7 @@ fn records_of(strings: &[Vec<u8>]) -> [Vec<u8>; 7] {
 
     let puts = all().map(|string| effect(&string, variant("Put", string.clone())));
     let fields = all().map(|string| array([string.clone(), string]));
-    let expiries = all().zip(0..).map(|(name, time_ms): (_, u64)| array([name, number(time_ms % 7)]));
+    let expiries = all().zip(0_u64..).map(|(name, time_ms)| array([name, number(time_ms % 7)]));
     let expire = [change("ExpireFields", array(expiries)), change("RemoveExpiredFields", array([number(4), number(half as u64)]))];
     let scores = all().zip(0..).map(|(name, score): (_, u32)| array([number(f64::from(score % 7).to_bits()), name]));
     [

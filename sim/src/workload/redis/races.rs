@@ -217,7 +217,8 @@ impl Workload {
         match (choices.weighted(&[12, 2, 4, 2, 3, 2]), self.family(choices)) {
             (0 | 5, Family::SortedSet) if self.has_geo && choices.chance(0.4) => self.write_places(key, choices),
             (3, _) if self.has_geo && choices.chance(0.3) => {
-                let ([a, b], (unit, time)) = (self.group.keys(), self.time(choices, rng));
+                let [a, b] = self.group.keys();
+                let (unit, time) = self.time(choices, rng);
                 format!("MSETEX 2 {a} {value} {b} {value} {unit} {time}")
             }
             (0, Family::String) => self.write_string(key, choices, rng),
@@ -384,8 +385,9 @@ mod tests {
         let writes = rows.filter(|row| row.contains("Write(") && !row.contains("SerialOnly") && row.trim_start().starts_with('"'));
         let mut supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
         supported.insert("EVAL".into());
-        let (mut workload, choices, rng) =
-            (Workload::new(false, true).with_geo(true), &mut SimRng::new(0, 0), &mut SimRng::new(0, 1));
+        let mut workload = Workload::new(false, true).with_geo(true);
+        let choices = &mut SimRng::new(0, 0);
+        let rng = &mut SimRng::new(0, 1);
         let commands = FAMILIES.into_iter().cycle().take(20_000).map(|family| {
             workload.family = family;
             workload.write(choices, rng)

@@ -181,7 +181,8 @@ impl World {
         for node in self.contacts() {
             for index in 0..self.serial.fields.fields.len() {
                 self.repeat_after_healing("a read of a field", |world, _| {
-                    let (field, sent_at) = (world.serial.fields.fields[index], world.time);
+                    let field = world.serial.fields.fields[index];
+                    let sent_at = world.time;
                     let reply = world.ask_serial(node, field.read().into())?;
                     world.serial.fields.fields[index] = world.check_field(field, None, &reply, sent_at);
                     Some(())

@@ -41,10 +41,11 @@ pub(super) fn observe(caches: &mut ClientCaches, command: &str, reply: &Response
 }
 
 impl Tracker {
-    /// `options` are those of CLIENT TRACKING.
+    /// Turns tracking on for a connection. `options` are those of CLIENT TRACKING.
     pub(super) async fn open(
         id: usize,
-        (mut connection, task): (Connection, Task),
+        mut connection: Connection,
+        task: Task,
         options: &str,
         caches: Rc<RefCell<ClientCaches>>,
         stale_max: u64,
@@ -76,15 +77,15 @@ impl Tracker {
     }
 
     async fn tick(&mut self, length: u64) {
-        let (end, started) = (self.task.true_time() + length, self.monotonic());
+        let end = self.task.true_time() + length;
+        let started = self.monotonic();
         while self.task.true_time() < end {
             let until_due = self.invalidations.deadline().map(|deadline| deadline.saturating_sub(self.monotonic()));
             let patience = until_due.map_or(length, |rest| (rest.as_micros() as u64).max(1_000)).min(end - self.task.true_time());
-            let (queue, invalidations) = (&mut self.queue, &self.invalidations);
             tokio::select! {
                 biased;
-                () = poll_fn(|context| queue.poll(context)) => {}
-                () = poll_fn(|context| invalidations.poll(context)) => {}
+                () = poll_fn(|context| self.queue.poll(context)) => {}
+                () = poll_fn(|context| self.invalidations.poll(context)) => {}
                 () = self.task.wait_up_to(patience, 0) => {}
             }
             self.receive();
@@ -106,7 +107,7 @@ impl Tracker {
         Frontend::new(self.task.clone()).monotonic()
     }
 
-    /// Takes what the server would write now, in its order.
+    /// Takes the replies and invalidations that the server would write now, in the server's order.
     fn receive(&mut self) {
         self.receive_invalidations();
         while let Some((reply, (command, sent_at))) = self.queue.take() {
@@ -117,7 +118,8 @@ impl Tracker {
     }
 
     fn on_reply(&self, command: &str, reply: Response, sent_at: u64) {
-        let (mut caches, now) = (self.caches.borrow_mut(), self.task.true_time());
+        let mut caches = self.caches.borrow_mut();
+        let now = self.task.true_time();
         observe(&mut caches, command, &reply, sent_at, now);
         if let ["GET" | "HGET", key, ..] = words(command)[..]
             && !matches!(reply, Response::Error(_))
@@ -127,7 +129,8 @@ impl Tracker {
     }
 
     fn receive_invalidations(&mut self) {
-        let (id, now) = (self.id, self.monotonic());
+        let id = self.id;
+        let now = self.monotonic();
         for invalidation in self.invalidations.take_due(self.queue.unanswered(), || now) {
             let mut caches = self.caches.borrow_mut();
             let mut dropped = 0;

@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 /// The longest that a cached value may stay stale while its peer runs: the peer may try for a second to confirm its copy.
 pub(crate) const STALE_MAX: u64 = SECOND * 3 / 2;
-/// The same in a healthy cluster: a peek is due every 250 ms, and may wait as long for a notice.
+/// The longest that a value may stay stale in a healthy cluster: a peek is due every 250 ms, and may wait as long for a notice.
 pub(crate) const HEALTHY_STALE_MAX: u64 = SECOND * 3 / 4;
 
 /// The first client writes, and the others cache.
@@ -44,7 +44,8 @@ fn name_of(key: u64) -> String {
 }
 
 fn draw_write(rng: &mut SimRng) -> String {
-    let (key, value) = (name_of(rng.below(KEYS)), rng.below(1_000_000));
+    let key = name_of(rng.below(KEYS));
+    let value = rng.below(1_000_000);
     match rng.weighted(&[3, 2, 1]) {
         0 => format!("SET {key} {value} PX {DAY_MS}"),
         1 => format!("SET {key} {value} PX {}", rng.log_uniform(50, 2_000)),
@@ -106,9 +107,10 @@ impl World {
         body: F,
     ) -> impl AsyncFnOnce(Task) + use<F> {
         self.serial.tracking.opened += 1;
-        let (id, caches) = (self.serial.tracking.opened, self.serial.tracking.caches.clone());
+        let id = self.serial.tracking.opened;
+        let caches = self.serial.tracking.caches.clone();
         self.serial_client(node, async move |connection, task| {
-            body(Tracker::open(id, (connection, task), &options, caches, stale_max).await).await;
+            body(Tracker::open(id, connection, task, &options, caches, stale_max).await).await;
         })
     }
 
