@@ -34,7 +34,7 @@ mod ring_changes;
 mod s3;
 mod scale;
 mod scarce_memory;
-mod serial;
+pub(crate) mod serial;
 mod serial_memory;
 mod serial_outages;
 mod shared_rounds;

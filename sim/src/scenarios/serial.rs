@@ -22,7 +22,7 @@ pub(super) fn serial_plan(seed: u64) -> Plan {
     Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }
 }
 
-pub(super) fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+pub(crate) fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     let world = start(serial_plan(seed), print_trace);
     let owners = world.owners_of(world.journal_partition()).try_into().expect("there are three owners");
     (world, owners)

@@ -15,6 +15,7 @@ mod load_input;
 mod lua;
 mod msgpack;
 mod objects;
+mod redis_commands;
 mod redis_data;
 mod redis_url;
 mod resp;
@@ -46,6 +47,7 @@ pub fn all() -> Vec<Target> {
         hosts::targets(),
         inquiries::targets(),
         journal::targets(),
+        redis_commands::targets(),
         redis_data::targets(),
         redis_url::targets(),
         json_path::targets(),

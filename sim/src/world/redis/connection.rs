@@ -148,6 +148,11 @@ impl Connection {
         finish_serial_step(self.dispatch_words(words)).await
     }
 
+    /// Sends one command with binary arguments to a serial port. Its reply is neither traced nor checked.
+    pub(crate) async fn send_bytes(&mut self, words: Vec<Bytes>) -> Response {
+        finish_serial_step(redis::dispatch(self, words.into())).await
+    }
+
     /// Sends one request.
     pub async fn send(&mut self, request: impl Into<Request>) -> Response {
         self.pipeline(&[request.into()], |_, _| {}).await.remove(0)
