@@ -76,6 +76,7 @@ pub const FUNCTIONS: &[(&str, &str)] = &[
     ("redis.setresp", "2"),
     ("redis.set_repl", "3"),
     ("redis.log", "0S"),
+    ("redis.acl_check_cmd", "ES"),
 ];
 
 const INTEGERS: &str = "0|1|1|2|2|3|4|7|10|16|65|-1|-2|-7|1.5|-0.5|'2'";

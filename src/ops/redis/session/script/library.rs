@@ -11,6 +11,8 @@ use crate::ops::redis::response::Response;
 use mlua::{Error, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::rc::Rc;
 
+const NOT_STRINGS: &str = "Lua redis lib command arguments must be strings or integers";
+
 /// The subject, the pattern and the position at which to start.
 type Search = (LuaString, LuaString, usize);
 
@@ -20,6 +22,7 @@ pub(super) fn natives(lua: &Lua) -> Result<Table> {
         ("call", native(lua, |lua, run, args: MultiValue| command(lua, run, args.into_iter().map(Ok), false))?),
         ("pcall", native(lua, |lua, run, args: MultiValue| command(lua, run, args.into_iter().map(Ok), true))?),
         ("call_list", native(lua, command_from_list)?),
+        ("acl_check_cmd", native(lua, check_rights)?),
         ("sha1", native(lua, |lua, _, text: LuaString| lua.create_string(sha1_hex(&text.as_bytes())))?),
         ("find", native(lua, |lua, run, args: Search| search(lua, run, &args, pattern::is_literal(&args.1.as_bytes())))?),
         ("find_plain", native(lua, |lua, run, args| search(lua, run, &args, true))?),
@@ -62,7 +65,7 @@ pub(super) fn native<A: FromLuaMulti, R: IntoLuaMulti>(
 fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>>, is_protected: bool) -> Result<Value> {
     let result = match Converter::new(lua, &run.meter).arguments(args)? {
         Some(args) => run.call(args)?,
-        None => Err(Response::invalid("Lua redis lib command arguments must be strings or integers")),
+        None => Err(Response::invalid(NOT_STRINGS)),
     };
     match result {
         Err(Response::Error(error)) if !is_protected => Err(Error::external(Raised::Command(error.to_string()))),
@@ -76,6 +79,15 @@ fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>
 fn command_from_list(lua: &Lua, run: &Invocation, list: Table) -> Result<Value> {
     let count: usize = list.raw_get("count")?;
     command(lua, run, (1..=count).map(|index| list.raw_get(index)), list.raw_get("is_protected")?)
+}
+
+/// `redis.acl_check_cmd`.
+fn check_rights(lua: &Lua, run: &Invocation, args: MultiValue) -> Result<bool> {
+    let result = match Converter::new(lua, &run.meter).arguments(args.into_iter().map(Ok))? {
+        Some(args) => run.is_permitted(args),
+        None => Err(NOT_STRINGS),
+    };
+    result.map_err(|message| Error::external(Raised::Command(format!("ERR {message}"))))
 }
 
 /// Returns the first and last position of a match and a list of its captures, or nothing. Positions count from 1.

@@ -422,6 +422,8 @@ end
 
 function redis.replicate_commands() return true end
 
+redis.acl_check_cmd = native.acl_check_cmd
+
 function redis.log(...)
   if select("#", ...) < 2 then refuse("redis.log() requires two arguments or more.") end
 

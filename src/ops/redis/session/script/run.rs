@@ -20,6 +20,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+const NO_ARGUMENT: &str = "Please specify at least one argument for this redis lib call";
 const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
 
 /// The client for which a script runs its commands.
@@ -101,13 +102,36 @@ impl Invocation {
         }
         Ok(result)
     }
+
+    /// True if the caller's token has the rights for a command. The error is the text of an `ERR`.
+    pub fn is_permitted(&self, mut args: Args) -> Result<bool, &'static str> {
+        let caller = self.caller.as_ref().ok_or(NOT_ALLOWED)?;
+        let command = Command::find(args.first().ok_or(NO_ARGUMENT)?).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
+        if !command.accepts_count(args.len()) {
+            return Err("Wrong number of args for redis.acl_check_cmd()");
+        }
+
+        let checked = caller.check(command, &mut args);
+        Ok(!matches!(checked, Err(Response::Error(error)) if error.code == ErrorCode::NoPerm))
+    }
 }
 
 impl Caller {
+    /// The database of the script's keys; `None` for a script without keys at the sharded port.
+    fn database(&self) -> Option<DatabaseId> {
+        if self.db.is_serial() { Some(self.db.selected) } else { self.keys.first().map(|key| DatabaseId::of(key)) }
+    }
+
+    /// Adds the prefix of the database to a command's keys, and checks that the command may run.
+    fn check(&self, command: &Command<Detached>, args: &mut Args) -> Result<(), Response> {
+        qualify_keys(self.database().unwrap_or_default(), self.db.is_serial(), command, args)?;
+        command.check(&self.db, args)
+    }
+
     fn run_command(&self, meter: &Meter, mut args: Args) -> Result<CommandResult, Abort> {
         let invalid = |text: &'static str| Ok(Err(Response::invalid(text)));
         let lacking = |text: &'static str| Ok(Err(Response::error(text)));
-        let Some(name) = args.first() else { return invalid("Please specify at least one argument for this redis lib call") };
+        let Some(name) = args.first() else { return invalid(NO_ARGUMENT) };
         // A module or a newer Redis may have the command.
         let Some(command) = Command::find(name) else { return lacking("Unknown Redis command called from script") };
         if !command.accepts_count(args.len()) {
@@ -115,9 +139,7 @@ impl Caller {
         }
 
         let is_serial = self.db.is_serial();
-        let database = if is_serial { Some(self.db.selected) } else { self.keys.first().map(|key| DatabaseId::of(key)) };
-        let qualified = qualify_keys(database.unwrap_or_default(), is_serial, command, &mut args);
-        if let Err(refusal) = qualified.and_then(|()| command.check(&self.db, &args)) {
+        if let Err(refusal) = self.check(command, &mut args) {
             return match &refusal {
                 Response::Error(error) if is_serial && error.code == ErrorCode::NoPerm => {
                     Err(Abort::Denied(error.message.to_string()))
@@ -146,7 +168,9 @@ impl Caller {
             }
             Handler::Local(Local::Select) => {
                 return match parse_database(&args[1]) {
-                    Ok(other) if database.is_some_and(|own| own != other) => Err(Abort::Unsupported(unsupported::SELECT_IN_BLOCK)),
+                    Ok(other) if self.database().is_some_and(|own| own != other) => {
+                        Err(Abort::Unsupported(unsupported::SELECT_IN_BLOCK))
+                    }
                     parsed => Ok(parsed.map(|_| Response::OK)),
                 };
             }
