@@ -213,6 +213,14 @@ async fn functions_keep_to_their_limits_their_order_and_their_callers_rights() {
     let commands = ["FCALL run 0 SPUBLISH news first", "SPUBLISH news second"].map(String::from);
     assert_eq!(redis.pipeline(&commands).await, [":1", ":1"]);
     assert_eq!(subscriber.next().await.unwrap(), "[smessage news first]");
+    assert_eq!(subscriber.next().await.unwrap(), "[smessage news second]");
+
+    // These calls share their batches, and nothing tells beforehand that they publish.
+    assert_eq!(load(&mut redis, &library("b", "send", "return redis.call('spub' .. 'lish', 'news', args[1])")).await, "b");
+    redis.pipeline(&Vec::from_iter((0..2_000).map(|number| format!("FCALL send 0 {number}")))).await;
+    for number in 0..2_000 {
+        assert_eq!(subscriber.next().await.unwrap(), format!("[smessage news {number}]"));
+    }
     assert_contains(&Redis::connect(cluster.peers[0].resp()).await.call("FCALL run 0").await, &["-ERR", "serial port"]);
 
     let token = run(&cluster, "token create app --rights write --prefix app:", 0).await;
@@ -222,6 +230,18 @@ async fn functions_keep_to_their_limits_their_order_and_their_callers_rights() {
     }
     assert_contains(&last_reply(&mut redis, "MULTI; FUNCTION FLUSH; EXEC").await, &["[-NOPERM"]);
     assert_eq!(redis.call("FCALL run 0 GET app:calls").await, "4");
+    for (command, expected) in [
+        ("SET app:key 1", "true"),
+        ("GET secret", "false"),
+        ("MGET app:key secret", "false"),
+        ("PUBLISH news 1", "false"),
+        ("GET", "-ERR Wrong number of args"),
+        ("NOPE", "-ERR Invalid command"),
+        ("", "-ERR Please specify"),
+    ] {
+        let reply = redis.call(format!("EVAL return(tostring(redis.acl_check_cmd(unpack(ARGV)))) 0 {command}").trim_end()).await;
+        assert!(reply.starts_with(expected), "{command}: {reply}");
+    }
     assert_contains(&redis.call("FUNCTION LIST").await, &["library_name a"]);
     assert_contains(&redis.call("FUNCTION DUMP").await, &["name=a"]);
 }

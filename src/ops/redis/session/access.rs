@@ -9,7 +9,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 
 impl<B: RedisBackend> Command<B> {
-    /// True if it must keep its place among all of a connection's messages.
+    /// True if it must keep its place among all of a connection's messages, at the sharded port.
     pub(super) fn may_publish(&self, shared: &Shared, args: &Args) -> bool {
         self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(shared, self, args))
     }
@@ -26,9 +26,9 @@ impl<B: RedisBackend> Command<B> {
             Handler::Channel(_) => KeyAccess::All { writes: false },
             // FUNCTION changes or reads what the calls around it run.
             Handler::Script if self.manages_functions() => KeyAccess::All { writes: true },
-            Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
             _ if self.has(Flag::Blocking) || self.has(Flag::AllDatabases) => KeyAccess::All { writes: true },
             _ if db.is_serial() => KeyAccess::Serial(db.selected),
+            Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
             Handler::Scan(_) => KeyAccess::All { writes: false },
             Handler::Flush(_) => KeyAccess::All { writes: true },
             Handler::Read(_) => KeyAccess::keys(self.keys(args), false),

@@ -13,7 +13,6 @@ use crate::ops::redis::session::queue::KeyAccess;
 use crate::ops::redis::session::script::functions;
 use crate::ops::redis::session::serial::client::SerialClient;
 use crate::ops::redis::session::serial::watches::Watch;
-use crate::ops::redis::session::shared::Shared;
 use bytes::Bytes;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,9 +43,7 @@ pub(super) fn exec<C: Connection>(
     watches: Vec<Arc<Watch>>,
     bytes: usize,
 ) -> Result<Step, Response> {
-    let Session { db, env, .. } = connection.session();
-    let db = db.clone();
-    let shared = env.shared.clone();
+    let db = connection.session().db.clone();
     if watches.iter().any(|watch| watch.database != db.selected) {
         return Err(ErrorCode::ExecAbort.reply("Transaction discarded because a watched key is in another database"));
     }
@@ -54,11 +51,9 @@ pub(super) fn exec<C: Connection>(
     check_library_changes(&commands, !watches.is_empty())?;
 
     // A command such as INFO delays the request, which later ones must not overtake.
-    let is_barrier = commands.iter().any(|(command, args)| {
-        matches!(command.handler, Handler::Local(_) | Handler::Channel(_))
-            || command.manages_functions()
-            || command.may_publish(&shared, args)
-    });
+    let is_barrier = commands
+        .iter()
+        .any(|(command, _)| matches!(command.handler, Handler::Local(_) | Handler::Channel(_)) || command.manages_functions());
     let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::Serial(db.selected) };
 
     let started = start_all(connection, commands);
@@ -68,7 +63,7 @@ pub(super) fn exec<C: Connection>(
 
     let run = async move {
         let mut items = finish_local(started).await;
-        answer_outside_batch(&shared, &client, &db, &mut items).await?;
+        answer_outside_batch(&client, &db, &mut items).await?;
         match client.run_block(db, pending(&items).collect(), watches).await? {
             Response::Array(replies) => Ok(merge_replies(items, replies)),
             tripped => Ok(tripped),
@@ -92,7 +87,6 @@ fn check_library_changes<B: RedisBackend>(commands: &[(&Command<B>, Args)], has_
 
 /// Answers PUBSUB and FUNCTION. They need the peer, which a batch cannot wait for, and no key.
 async fn answer_outside_batch<B: RedisBackend>(
-    shared: &Shared,
     client: &SerialClient,
     db: &Rc<Database<B>>,
     items: &mut [Item<B>],
@@ -102,7 +96,7 @@ async fn answer_outside_batch<B: RedisBackend>(
         let Item::Pending(command, args) = item else { continue };
         let result = match command.handler {
             Handler::Channel(run) if !command.has(Flag::Publishes) => run(db.clone(), args.clone()).await,
-            _ if command.manages_functions() => Box::pin(functions::manage(shared, client, db, args)).await,
+            _ if command.manages_functions() => Box::pin(functions::manage(client, db, args)).await,
             _ => continue,
         };
 

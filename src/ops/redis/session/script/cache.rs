@@ -43,8 +43,6 @@ pub(in crate::ops::redis::session) struct Cache {
     bytes: usize,
     /// Rises with each flush in the cluster; see `sharing`.
     epoch: u64,
-    /// True if no function library named PUBLISH when this peer last read them.
-    pub(super) are_libraries_silent: bool,
 }
 
 pub(super) fn is_digest(text: &[u8]) -> bool {

@@ -86,13 +86,10 @@ pub(super) fn start<B: RedisBackend>(
     }
 }
 
-/// True if a script or one of its arguments names PUBLISH or SPUBLISH. For a function, any library counts.
+/// True if a script or one of its arguments names PUBLISH or SPUBLISH.
 pub(super) fn may_publish<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) -> bool {
     if args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"publish") || arg.eq_ignore_ascii_case(b"spublish")) {
         return true;
-    }
-    if command.has(Flag::Function) {
-        return !shared.scripts().are_libraries_silent;
     }
     if !command.has(Flag::ScriptByDigest) {
         return names_publish(&args[1]);

@@ -15,7 +15,7 @@ use crate::abandonment::SharedRequester;
 use crate::broken::mutant;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::RequestError;
-use crate::message::channel::ChannelCall;
+use crate::message::channel::{ChannelCall, Published};
 use crate::message::journal_key::PROTOCOL_JOURNAL_2;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
@@ -84,6 +84,8 @@ pub(super) struct Results {
 /// The result of one request.
 pub(super) struct RequestResult {
     pub reply: Reply,
+    /// The connection publishes them, so that they keep their place among its others.
+    pub messages: Vec<Published>,
     /// If set, the command blocks instead of replying.
     pub wait: Option<Wait>,
     pub hold: Option<HoldId>,
@@ -112,6 +114,7 @@ impl RequestResult {
     fn undone(response: Response) -> RequestResult {
         RequestResult {
             reply: response.into(),
+            messages: Vec::new(),
             wait: None,
             hold: None,
             has_effects: false,
@@ -435,8 +438,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let effects = start.effects..workspace.effects().len();
         let tracker = request.tracking.as_ref().map(|tracking| tracking.tracker.clone());
         let tracked = tracker.map(|tracker| Box::new(TrackedRequest { tracker, effects, has_expired_data, reads }));
-        let reply = Reply { response, messages, charge };
-        Ok(RequestResult { reply, wait, hold, has_effects, lookups, tracked, script_calls, refusal: None })
+        let reply = Reply { response, has_messages: !messages.is_empty(), charge };
+        Ok(RequestResult { reply, messages, wait, hold, has_effects, lookups, tracked, script_calls, refusal: None })
     }
 
     /// Checks the memory of a request that has run since `start`.

@@ -231,7 +231,10 @@ impl SerialClient {
         let inbox = &self.databases.inboxes[database.index()];
         let replied = poll_fn(|context| room.poll(context.waker(), || inbox.update(|_| {})));
         let stopped = || ErrorCode::Unknown.reply("this peer is stopping; it is not known whether the command took effect");
-        let Reply { response, messages, charge } = replied.await.ok_or_else(stopped)?;
+        let Reply { response, has_messages, charge } = replied.await.ok_or_else(stopped)?;
+
+        // The connection may see this reply before that of an earlier request, whose messages must still go first.
+        let messages = if has_messages { std::mem::take(&mut *self.sender.messages()) } else { Vec::new() };
         if !messages.is_empty() {
             // This fails only if the peer has stopped. The request has committed all the same, and delivery is at most once.
             _ = Box::pin(backend.call_channels(ChannelCall::Publish(messages))).await;

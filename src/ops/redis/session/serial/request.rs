@@ -57,6 +57,8 @@ pub(super) struct Sender {
     /// True once the socket has taken the reply of any pop. Until then the client has no job to record.
     pub has_received_pop: AtomicBool,
     last_hold: Mutex<Option<HoldId>>,
+    /// The messages of its committed requests, oldest first, until the connection publishes them.
+    messages: Mutex<Vec<Published>>,
     pub mailbox: Mailbox,
     /// The name of its token.
     user: Mutex<String>,
@@ -69,6 +71,10 @@ impl Sender {
 
     pub fn has_user(&self, user: &str) -> bool {
         *self.user.lock().unwrap_or_else(PoisonError::into_inner) == user
+    }
+
+    pub fn messages(&self) -> MutexGuard<'_, Vec<Published>> {
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The hold of the connection's latest pop, which may have ended.
@@ -154,8 +160,8 @@ impl Program {
 
 pub(super) struct Reply {
     pub response: Response,
-    /// The connection publishes them, so that they keep their place among its others.
-    pub messages: Vec<Published>,
+    /// True if the request has added to [`Sender::messages`].
+    pub has_messages: bool,
     /// The memory of the response, until the connection's queue counts it.
     pub charge: Option<ReplyCharge>,
 }
@@ -211,6 +217,6 @@ impl Request {
 
 impl From<Response> for Reply {
     fn from(response: Response) -> Reply {
-        Reply { response, messages: Vec::new(), charge: None }
+        Reply { response, has_messages: false, charge: None }
     }
 }

@@ -365,7 +365,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Attempt::Done
     }
 
-    fn deliver(&mut self, request: Request, RequestResult { mut reply, wait, hold, lookups, script_calls, .. }: RequestResult) {
+    fn deliver(&mut self, request: Request, result: RequestResult) {
+        let RequestResult { mut reply, messages, wait, hold, lookups, script_calls, .. } = result;
         if let Some(wait) = wait {
             return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
         }
@@ -381,6 +382,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.shared.listener.reads.record(lookups);
         if !script_calls.is_empty() {
             self.shared.monitor().show_script_calls(self.runtime().wall_ms(), self.journal.database, &script_calls);
+        }
+        if reply.has_messages {
+            request.sender.messages().extend(messages);
         }
         request.respond(reply);
     }

@@ -48,7 +48,6 @@ pub(in crate::ops::redis::session) async fn refresh(shared: &Shared, backend: &i
 
     match catalogs.fetch(backend).await {
         Ok((version, catalog)) if number > catalogs.latest.borrow().number => {
-            shared.scripts().are_libraries_silent = !catalog.0.values().any(|library| library.script.names_publish);
             catalogs.latest.replace(Refreshed { number, version, catalog });
         }
         Ok(_) => {}

@@ -15,7 +15,6 @@ use crate::ops::redis::response::{CommandResult, Response, bounded, wrong_arity}
 use crate::ops::redis::session::command::Args;
 use crate::ops::redis::session::script::Meter;
 use crate::ops::redis::session::serial::client::SerialClient;
-use crate::ops::redis::session::shared::Shared;
 use crate::ops::unexpected_reply;
 use crate::rdb::{Unsupported, payload};
 use bytes::Bytes;
@@ -60,7 +59,7 @@ enum Subcommand<'a> {
     Help,
 }
 
-/// What RESTORE does with the existing libraries.
+/// The option of FUNCTION RESTORE for the existing libraries.
 #[derive(Clone, Copy, PartialEq)]
 enum Policy {
     Append,
@@ -82,7 +81,6 @@ pub(in crate::ops::redis::session) fn is_change(args: &[Bytes]) -> bool {
 
 /// `FUNCTION subcommand …`.
 pub(in crate::ops::redis::session) async fn manage<B: RedisBackend>(
-    shared: &Shared,
     client: &SerialClient,
     db: &Rc<Database<B>>,
     args: &Args,
@@ -112,7 +110,6 @@ pub(in crate::ops::redis::session) async fn manage<B: RedisBackend>(
         if let Some(Proposal { base, changed, reply }) = propose(client, db, &subcommand, args).await?
             && libraries::swap(backend, &base, &changed).await?
         {
-            shared.scripts().are_libraries_silent = false;
             return Ok(reply);
         }
     }

@@ -63,8 +63,7 @@ pub(super) fn start<B: RedisBackend>(env: &Environment, db: Rc<Database<B>>, com
         return client.run_function(db, args);
     }
 
-    let shared = env.shared.clone();
-    Box::pin(async move { manage(&shared, &client, &db, &args).await })
+    Box::pin(async move { manage(&client, &db, &args).await })
 }
 
 /// Runs a call, or the sequencer's part of FUNCTION, in a batch.
