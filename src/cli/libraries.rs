@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// What a command has done with each library, by name.
+/// The names of the libraries, grouped by the outcome of a command.
 #[derive(Default, Serialize)]
 pub(super) struct LibraryReport(BTreeMap<String, LibraryResult>);
 

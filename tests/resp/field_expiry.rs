@@ -42,7 +42,8 @@ struct Observed {
 
 impl Observed {
     async fn connect(address: &str) -> Observed {
-        let (mut client, mut subscriber) = (Redis::connect(address).await, Redis::connect(address).await);
+        let mut client = Redis::connect(address).await;
+        let mut subscriber = Redis::connect(address).await;
         assert_eq!(client.call("CONFIG SET notify-keyspace-events EAn").await, "+OK");
         subscriber.call("PSUBSCRIBE __keyevent*").await;
         Observed { client, subscriber }

@@ -87,7 +87,8 @@ async fn replies_are_those_of_valkey_and_only_its_administration_is_refused() {
     let Some(mut pair) = Pair::start("sorting-differential").await else { return };
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
 
-    let (theirs, ours) = (pair.valkey.call("COMMAND LIST").await, pair.henge.call("COMMAND LIST").await);
+    let theirs = pair.valkey.call("COMMAND LIST").await;
+    let ours = pair.henge.call("COMMAND LIST").await;
     let names = |list: &str| BTreeSet::from_iter(list.split([' ', '[', ']']).filter(|name| !name.contains('|')).map(String::from));
     assert_eq!(Vec::from_iter(&names(&theirs) - &names(&ours)).join(" "), REFUSED);
     for name in REFUSED.split(' ') {

@@ -49,7 +49,8 @@ async fn the_cluster_serves_its_databases_and_buckets_to_its_credentials() {
 
     // The release could read neither function libraries nor the TTLs of fields, and the cluster has not been upgraded.
     let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-    let (backup, snapshot) = (format!("{fixtures}/backup-5/backup.henge"), format!("{fixtures}/rdb/valkey-9.1-unsupported.rdb"));
+    let backup = format!("{fixtures}/backup-5/backup.henge");
+    let snapshot = format!("{fixtures}/rdb/valkey-9.1-unsupported.rdb");
     for command in [&["restore", &backup][..], &["load", &snapshot, "--serial"]] {
         let refused = henge(&[&["--peer", &peer.address], command].concat()).await;
         assert_contains(&refused.stderr, &["henge cluster upgrade"]);

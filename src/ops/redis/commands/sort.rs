@@ -58,7 +58,8 @@ impl Pattern<'_> {
             return if text == b"#" { Pattern::Element } else { Pattern::Nothing };
         };
 
-        let (prefix, rest) = (&text[..star], &text[star + 1..]);
+        let prefix = &text[..star];
+        let rest = &text[star + 1..];
         match rest.windows(2).position(|pair| pair == b"->") {
             Some(arrow) if arrow + 2 < rest.len() => {
                 Pattern::Key { prefix, suffix: &rest[..arrow], field: Some(&rest[arrow + 2..]) }
@@ -106,7 +107,8 @@ impl Options<'_> {
                     options.keeps_order |= !matches!(options.by, Pattern::Key { .. });
                 }
                 b"LIMIT" => {
-                    let (offset, count) = (argument()?, argument()?);
+                    let offset = argument()?;
+                    let count = argument()?;
                     options.offset = parse_integer(offset)?.try_into().unwrap_or(0);
                     options.count = parse_integer(count)?.try_into().ok();
                 }

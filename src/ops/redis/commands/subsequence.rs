@@ -141,7 +141,8 @@ impl Table {
     /// The last match comes first. Of several longest subsequences, this walk finds the one that Redis returns.
     fn matches(&self, first: &[u8], second: &[u8]) -> Vec<Match> {
         let mut matches: Vec<Match> = Vec::new();
-        let (mut row, mut columns) = (first.len(), second.len());
+        let mut row = first.len();
+        let mut columns = second.len();
         while row > 0 && columns > 0 {
             let column = columns - 1;
             if first[row - 1] == second[column] {

@@ -18,7 +18,8 @@ impl Destination {
         }
 
         let sources = sources.map_err(|reason| Exit::new(Exit::REFUSED, format!("cannot load the Redis functions: {reason}")))?;
-        let (client, patience) = (&self.lister.client, &self.lister.patience);
+        let client = &self.lister.client;
+        let patience = &self.lister.patience;
         let report = if self.summary.is_verification {
             LibraryReport::verify(client, patience, &sources).await?
         } else {

@@ -58,7 +58,8 @@ impl Interval {
     }
 
     fn overlap(self, other: Interval) -> Option<Interval> {
-        let (first, last) = (self.first.max(other.first), self.last.min(other.last));
+        let first = self.first.max(other.first);
+        let last = self.last.min(other.last);
         (first <= last).then_some(Interval { first, last })
     }
 
@@ -156,7 +157,8 @@ impl Area<'_> {
             }
         };
 
-        let (east, north) = (east.to_degrees(), north.to_degrees());
+        let east = east.to_degrees();
+        let north = north.to_degrees();
         let south_west = Point { longitude: longitude - east, latitude: latitude - north };
         (south_west, Point { longitude: longitude + east, latitude: latitude + north })
     }
@@ -182,9 +184,12 @@ impl Area<'_> {
 
 /// The point that distances in a polygon are measured from: the mean direction of its vertices from the center of Earth.
 pub(super) fn centroid(vertices: &[Point]) -> Point {
-    let (mut x, mut y, mut z) = (0.0_f64, 0.0_f64, 0.0_f64);
+    let mut x = 0.0_f64;
+    let mut y = 0.0_f64;
+    let mut z = 0.0_f64;
     for vertex in vertices {
-        let (longitude, latitude) = (vertex.longitude.to_radians(), vertex.latitude.to_radians());
+        let longitude = vertex.longitude.to_radians();
+        let latitude = vertex.latitude.to_radians();
         x += latitude.cos() * longitude.cos();
         y += latitude.cos() * longitude.sin();
         z += latitude.sin();

@@ -171,7 +171,8 @@ fn values<'a, const N: usize>(rest: &mut &'a [Bytes]) -> Result<&'a [Bytes; N], 
 }
 
 pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Response> {
-    let (longitude, latitude) = (parse_score(longitude)?.get(), parse_score(latitude)?.get());
+    let longitude = parse_score(longitude)?.get();
+    let latitude = parse_score(latitude)?.get();
     if longitude.abs() > LONGITUDE_MAX || latitude.abs() > LATITUDE_MAX {
         return Err(Response::invalid(format!("invalid longitude,latitude pair {longitude:.6},{latitude:.6}")));
     }
@@ -203,7 +204,8 @@ fn parse_circle(radius: &[u8], unit: &[u8]) -> Result<(Shape, f64), Response> {
 }
 
 fn parse_box([width, height, unit]: &[Bytes; 3]) -> Result<(Shape, f64), Response> {
-    let (width, height) = (parse_length(width, "width")?, parse_length(height, "height")?);
+    let width = parse_length(width, "width")?;
+    let height = parse_length(height, "height")?;
     if width < 0.0 || height < 0.0 {
         return Err(Response::invalid("height or width cannot be negative"));
     }

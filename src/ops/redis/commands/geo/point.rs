@@ -42,7 +42,8 @@ impl Point {
     /// The great-circle distance, by the haversine formula.
     pub fn meters_to(self, other: Point) -> f64 {
         let east = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
-        let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let from = self.latitude.to_radians();
+        let to = other.latitude.to_radians();
         if east.abs() <= 1e-15 {
             return EARTH_RADIUS_METERS * (to - from).abs();
         }

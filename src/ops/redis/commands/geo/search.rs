@@ -42,7 +42,7 @@ pub(super) enum Order {
     Farthest,
 }
 
-/// What the reply gives besides the name of each place.
+/// The details that the reply adds to the name of each place.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Details {
     pub has_distance: bool,

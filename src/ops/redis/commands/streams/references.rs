@@ -112,7 +112,8 @@ pub fn xdelex(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 
 /// `XACKDEL key group [KEEPREF | DELREF | ACKED] IDS count id …`. It deletes only entries that are pending in the group.
 pub fn xackdel(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
-    let (key, name) = (&args[1], &args[2]);
+    let key = &args[1];
+    let name = &args[2];
     workspace.get(key, Value::as_stream)?;
     let (references, ids) = parse_ids(&args[3..])?;
 
