@@ -153,6 +153,10 @@ impl Effect {
         }
     }
 
+    pub fn sets_field_expiry(&self) -> bool {
+        matches!(self, Effect::Key(_, KeyChange::ExpireFields(fields)) if fields.iter().any(|(_, expiry_ms)| expiry_ms.is_some()))
+    }
+
     /// True if it adds to a list or stream, as a producer does.
     pub fn enqueues(&self) -> bool {
         matches!(self, Effect::Key(_, KeyChange::Insert { .. } | KeyChange::Stream(StreamChange::Add(..))))

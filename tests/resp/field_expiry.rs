@@ -159,6 +159,8 @@ async fn a_full_database_takes_ttls_and_removals_of_fields() {
     for key in 0..20 {
         redis.call(&format!("HSET {key}{pairs}")).await;
     }
+    let many_pairs = String::from_iter((0..30_000).map(|number| format!(" {number} v")));
+    assert_eq!(redis.call(&format!("HSET many{many_pairs}")).await, ":30000");
     fill(&mut redis, |number| format!("SET large:{number} {}", "x".repeat(2_000))).await;
     fill(&mut redis, |number| format!("SET small:{number} v")).await;
 
@@ -173,4 +175,8 @@ async fn a_full_database_takes_ttls_and_removals_of_fields() {
     ];
     assert_replies(&mut redis, &changes).await;
     assert_contains(&redis.call(&format!("HSETEX 0 EX 9999 FIELDS 1 new {}", "x".repeat(9_000))).await, &["-OOM"]);
+
+    let many_names = String::from_iter((0..30_000).map(|number| format!(" {number}")));
+    assert_contains(&redis.call(&format!("HEXPIRE many 9999 FIELDS 30000{many_names}")).await, &["-OOM"]);
+    assert_replies(&mut redis, &[("HTTL many FIELDS 1 0", "[:-1]"), ("HEXPIRE many 9999 FIELDS 1 0", "[:1]")]).await;
 }

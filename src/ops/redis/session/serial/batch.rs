@@ -449,8 +449,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let check = |purpose| room.check(purpose, start.size, workspace.dataset().size());
         let Err(excess) = check(purpose) else { return Ok(()) };
 
-        // A full database still takes the TTLs of fields, which may lengthen a small hash.
-        if !effects.iter().any(Effect::may_add_data) {
+        // A removal, or the TTL of its key, may lengthen a small hash whose fields expire.
+        if purpose != Purpose::ExpiresFields && !effects.iter().any(Effect::may_add_data) {
             return Ok(());
         }
 

@@ -45,6 +45,8 @@ pub(super) enum Purpose {
     /// Like [`Purpose::FollowsJob`], but held jobs count too, or they could pile up: the write is a push, or its client has yet to
     /// receive any pop.
     BesideHeldJobs,
+    /// TTLs let a full database shrink later. Those of fields need a limit all the same, since they can double a hash.
+    ExpiresFields,
 }
 
 /// The setting that keeps a write out.
@@ -72,7 +74,9 @@ impl Purpose {
             matches!(effect, Effect::Key(_, KeyChange::SetFields(_) | KeyChange::SetScores(_) | KeyChange::AddMembers(_)))
         };
 
-        if effects.iter().any(Effect::consumes) {
+        if !effects.iter().any(Effect::may_add_data) && effects.iter().any(Effect::sets_field_expiry) {
+            Purpose::ExpiresFields
+        } else if effects.iter().any(Effect::consumes) {
             Purpose::TakesJob
         } else if effects.iter().any(Effect::enqueues) {
             if follows_own_pop { Purpose::BesideHeldJobs } else { Purpose::AddsJob }
@@ -87,7 +91,9 @@ impl Purpose {
 impl Room {
     /// Checks a write that changes the size of the database from `before` to `after`. A write that adds nothing always passes.
     pub fn check(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
-        if after.data_bytes <= before.data_bytes {
+        let growth = after.memory_bytes.saturating_sub(before.memory_bytes);
+        let adds_nothing = if purpose == Purpose::ExpiresFields { growth == 0 } else { after.data_bytes <= before.data_bytes };
+        if adds_nothing {
             return Ok(());
         }
 
@@ -95,14 +101,13 @@ impl Room {
         let total_max = match purpose {
             Purpose::AddsJob => bytes / 10 * 9,
             Purpose::StoresData => bytes,
-            Purpose::FollowsJob | Purpose::BesideHeldJobs => overdraft_base.saturating_add(overdraft / 2),
+            Purpose::FollowsJob | Purpose::BesideHeldJobs | Purpose::ExpiresFields => overdraft_base.saturating_add(overdraft / 2),
             Purpose::TakesJob => overdraft_base.saturating_add(overdraft),
         };
 
         // A worker must be able to record the job that it holds, whatever other workers hold.
-        let growth = after.memory_bytes.saturating_sub(before.memory_bytes);
         let held = match purpose {
-            Purpose::AddsJob | Purpose::StoresData => self.held,
+            Purpose::AddsJob | Purpose::StoresData | Purpose::ExpiresFields => self.held,
             Purpose::BesideHeldJobs => self.held.saturating_sub(growth),
             Purpose::FollowsJob | Purpose::TakesJob => 0,
         };
