@@ -9,6 +9,8 @@ use bytes::Bytes;
 
 /// Bounds the names that are copied for one step of a removal.
 const REMOVED_PER_STEP: usize = 256;
+/// Removing a field takes about as long as reading this many.
+const READS_PER_REMOVAL: usize = 32;
 
 /// The value of a field together with its expiry. Its record can also be read as that of a plain value.
 #[derive(Clone)]
@@ -60,11 +62,6 @@ impl Members<Bytes> {
 
     /// Removes up to `count_max` of the fields that have expired by this time, in their order.
     pub(super) fn remove_expired(&mut self, wall_ms: u64, count_max: usize) {
-        if count_max >= self.len() && self.have_all_expired(wall_ms) {
-            *self = Members::default();
-            return;
-        }
-
         let mut remaining = count_max;
         while remaining > 0 {
             let records = self.0.expired(wall_ms, remaining.min(REMOVED_PER_STEP));
@@ -73,11 +70,22 @@ impl Members<Bytes> {
                 return;
             }
 
+            // The number of expired fields is unknown. Once their removal has cost as much as a copy, the others are copied.
+            let removed = count_max - remaining;
+            if remaining >= self.len() && removed * READS_PER_REMOVAL >= self.len() {
+                return self.keep_unexpired(wall_ms);
+            }
+
             remaining -= names.len();
             for name in names {
                 self.remove(&name);
             }
         }
+    }
+
+    fn keep_unexpired(&mut self, wall_ms: u64) {
+        let kept = self.0.records(0..self.len()).filter(|record| record.expiry_ms().is_none_or(|expiry_ms| expiry_ms > wall_ms));
+        self.0 = Sequence::from_iter(kept.map(|mut record| record.read::<Member<Expiring>>())).view_as();
     }
 }
 
@@ -96,3 +104,29 @@ impl Packed for Expiring {
 }
 
 impl MemberValue for Expiring {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mass_expiry_keeps_the_other_fields_with_their_expiries() {
+        // Long names and values are stored outside the leaves.
+        let name = |number: u64| Bytes::from(number.to_string().repeat(if number % 50 < 3 { 200 } else { 1 }));
+        let expiry_ms = |number: u64| [None, Some(10), Some(11)][number as usize % 3];
+        let mut fields = Members::default();
+        for number in 0..3_000 {
+            fields.insert(name(number), name(number));
+            fields.set_expiry(&name(number), expiry_ms(number)).unwrap();
+        }
+
+        fields.remove_expired(10, 300);
+        assert_eq!(fields.len(), 2_700);
+        fields.remove_expired(10, usize::MAX);
+        assert_eq!((fields.len(), fields.earliest_expiry_ms()), (2_000, Some(11)));
+        for number in 0..3_000 {
+            let expected = (expiry_ms(number) != Some(10)).then(|| (name(number), expiry_ms(number)));
+            assert_eq!(fields.get_expiring(&name(number)), expected);
+        }
+    }
+}
