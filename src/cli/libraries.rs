@@ -104,11 +104,6 @@ impl LibraryReport {
         *self = later;
     }
 
-    /// True if the command has written this library.
-    pub fn has_written(&self, source: &[u8]) -> bool {
-        self.0.get(&label(source)).is_some_and(LibraryResult::is_change)
-    }
-
     /// Prints the libraries that need attention, and the counts. Prints nothing if there are no libraries.
     pub fn print(&self, created_label: &'static str) -> Result<(), Exit> {
         for (name, result) in &self.0 {

@@ -76,6 +76,8 @@ async fn libraries_and_field_ttls_move_in_from_valkey_and_out_again() {
     let differences = servers.shell("henge load $URL --serial --verify", 4).await.stderr;
     assert_contains(&differences, &["key hash: it has another value", "function library dropped: not found"]);
 
+    // After a trial, henge has a library already when the follower first sees it.
+    load_library(&mut serial, "dropped", 1).await;
     let mut follower = follow_url(&servers, &servers.url(), "follower", "--serial").await;
     last_reply(&mut source, "HPEXPIREAT plain 4000000000002 FIELDS 1 f; HPEXPIRE hash 1 FIELDS 1 c; FUNCTION DELETE dropped").await;
     load_library(&mut source, "answers", 43).await;

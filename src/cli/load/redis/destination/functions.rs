@@ -4,7 +4,6 @@ use super::super::snapshot::Sources;
 use super::{Destination, Exit, Port};
 use crate::cli::libraries::LibraryReport;
 use crate::message::RestoreMode;
-use bytes::Bytes;
 
 impl Destination {
     /// Makes henge have the libraries of the source. A second call also deletes those that the source has dropped since the first.
@@ -24,8 +23,7 @@ impl Destination {
             LibraryReport::verify(client, patience, &sources).await?
         } else {
             self.compatibility.check_libraries()?;
-            let is_outdated = |source: &&Bytes| !sources.contains(source) && self.summary.libraries.has_written(source);
-            let outdated = Vec::from_iter(self.library_sources.iter().filter(is_outdated).cloned());
+            let outdated = Vec::from_iter(self.library_sources.iter().filter(|source| !sources.contains(source)).cloned());
             LibraryReport::write(client, patience, &sources, &outdated, RestoreMode::Replace).await?
         };
 
