@@ -39,7 +39,10 @@ impl Monitor {
     /// `MONITOR`. It replies once the responsive peers show their commands.
     pub fn start(shared: &Arc<Shared>, client: &LocalClient) -> Result<(Monitor, Step), Response> {
         authorize(client)?;
-        if client.cluster_protocol() < Some(PROTOCOL_INQUIRIES) {
+        let Some(protocol) = client.cluster_protocol() else {
+            return Err(Response::error("this peer is in no cluster: run `henge form` or `henge cluster join`"));
+        };
+        if protocol < PROTOCOL_INQUIRIES {
             return Err(Response::error("MONITOR needs a newer cluster: upgrade every peer, and run `henge cluster upgrade`"));
         }
 
