@@ -12,9 +12,10 @@ use std::collections::BinaryHeap;
 const EXAMINED_PLACES_MAX: usize = 2_000_000;
 /// Testing a place against this many edges of a polygon takes about as long as reading it and computing its distance.
 const EDGES_PER_PLACE: usize = 64;
-/// The most that a result adds to a reply besides its name, without and with details.
-const RESULT_BYTES: usize = 64;
-const DETAILED_RESULT_BYTES: usize = 192;
+/// The memory of a result besides its name. The matches remain while the reply is built.
+const RESULT_BYTES: usize = size_of::<Match>() + size_of::<Response>();
+/// The same with all details: an array of four, one of two coordinates, and the text of the distance.
+const DETAILED_RESULT_BYTES: usize = RESULT_BYTES + 7 * size_of::<Response>();
 
 pub(super) struct Search {
     pub center: Center,
@@ -125,7 +126,8 @@ impl Details {
             return Response::Bulk(place.name);
         }
 
-        let mut items = vec![Response::Bulk(place.name)];
+        let mut items = Vec::with_capacity(4);
+        items.push(Response::Bulk(place.name));
         if self.has_distance {
             items.push(distance_reply(distance.get()));
         }
