@@ -165,6 +165,9 @@ pub(crate) const SERIAL_KEY_BYTES_MAX: usize = 16 << 10;
 /// about a microsecond.
 pub(crate) const SERIAL_SORT_VALUES_MAX: usize = 500_000;
 
+/// The keys that the BY and GET patterns of one SORT may read. Each holds up a large database for about five microseconds.
+pub(crate) const SERIAL_SORT_KEYS_MAX: usize = 200_000;
+
 /// The time that a worker has to record a popped job. Its pop stays unconfirmed, and a stopping peer keeps serving it.
 pub(crate) const SERIAL_HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);
 

@@ -131,6 +131,7 @@ async fn sort_reaches_only_the_keys_of_its_token_and_refuses_too_much_work() {
     last_reply(&mut redis, &format!("RPUSH ones{}; SET big:1 {megabyte}", " 1".repeat(1_000))).await;
     for (command, limit) in [
         (format!("SORT ones{}", " GET #".repeat(501)), "500000 values"),
+        (format!("SORT ones BY w*{}", " GET w*".repeat(200)), "200000 other keys"),
         ("SORT ones BY big:* ALPHA".into(), "67108864 bytes"),
         ("SORT ones GET big:* STORE ones".into(), "67108864 bytes"),
         (format!("SORT ones GET *{megabyte}"), "67108864 bytes"),

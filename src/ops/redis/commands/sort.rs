@@ -1,7 +1,7 @@
 //! SORT and SORT_RO. They exist only in serial databases, since their patterns reach any key.
 
 use super::sorted_sets::parse_score;
-use crate::limits::{RESP_RESPONSE_BYTES_MAX, SERIAL_SORT_VALUES_MAX};
+use crate::limits::{RESP_RESPONSE_BYTES_MAX, SERIAL_SORT_KEYS_MAX, SERIAL_SORT_VALUES_MAX};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::execution::events::Event;
 use crate::ops::redis::execution::formed_keys::FormedKeys;
@@ -67,6 +67,10 @@ impl Pattern<'_> {
             _ => Pattern::Key { prefix, suffix: rest, field: None },
         }
     }
+
+    fn reads_key(self) -> bool {
+        matches!(self, Pattern::Key { .. })
+    }
 }
 
 #[derive(Default)]
@@ -104,7 +108,7 @@ impl Options<'_> {
                 b"GET" => options.gets.push(Pattern::parse(argument()?)),
                 b"BY" => {
                     options.by = Pattern::parse(argument()?);
-                    options.keeps_order |= !matches!(options.by, Pattern::Key { .. });
+                    options.keeps_order |= !options.by.reads_key();
                 }
                 b"LIMIT" => {
                     let offset = argument()?;
@@ -157,6 +161,12 @@ impl Options<'_> {
             return Err(too_large(SERIAL_SORT_VALUES_MAX, "values"));
         }
 
+        let weight_reads = if self.by.reads_key() && !self.keeps_order { len } else { 0 };
+        let value_reads = count * self.gets.iter().filter(|pattern| pattern.reads_key()).count();
+        if weight_reads + value_reads > SERIAL_SORT_KEYS_MAX {
+            return Err(too_large(SERIAL_SORT_KEYS_MAX, "other keys"));
+        }
+
         if is_ordered && self.is_descending {
             return Ok(elements(source, len - start - count..len - start).rev().collect());
         }
@@ -198,7 +208,7 @@ fn elements(source: &Value, indexes: Range<usize>) -> Box<dyn DoubleEndedIterato
 }
 
 fn too_large(limit: usize, unit: &str) -> Response {
-    Response::error(format!("SORT can compare or return at most {limit} {unit}: use a sorted set, or LIMIT with BY nosort"))
+    Response::error(format!("SORT can handle at most {limit} {unit}: use a sorted set, or LIMIT with BY nosort"))
 }
 
 /// Reads the values of patterns, up to a total size.
