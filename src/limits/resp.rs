@@ -171,5 +171,6 @@ pub(crate) const SERIAL_SORT_KEYS_MAX: usize = 200_000;
 /// The time that a worker has to record a popped job. Its pop stays unconfirmed, and a stopping peer keeps serving it.
 pub(crate) const SERIAL_HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Replies of this size end a batch of a serial database. They also pause a connection's requests, until it has encoded them.
+/// Replies and messages of this size end a batch of a serial database. They also pause a connection's requests, until it has
+/// encoded or published them.
 pub(crate) const SERIAL_REPLY_BYTES_MAX: usize = 2 << 20;

@@ -58,7 +58,7 @@ pub(crate) struct Workspace {
 #[derive(Default)]
 pub(crate) struct Outputs {
     pub messages: Vec<Published>,
-    message_bytes: usize,
+    pub message_bytes: usize,
     /// Set by a pop that is held.
     pub hold: Option<HoldId>,
     /// Set by a blocking command that has found nothing.

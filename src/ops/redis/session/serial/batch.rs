@@ -385,7 +385,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     /// Checks the result of a request that has run since `start`, and takes the memory of its reply.
     fn conclude(&mut self, request: &Request, start: Savepoint, mut result: CommandResult) -> Result<RequestResult, NoRoom> {
         let mut workspace = self.workspace.borrow_mut();
-        let Outputs { messages, hold, wait, lookups, reads, has_expired_data, script_calls, .. } = workspace.take_outputs();
+        let Outputs { messages, message_bytes, hold, wait, lookups, reads, has_expired_data, script_calls } =
+            workspace.take_outputs();
         let has_effects = workspace.effects().len() > start.effects;
         if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
             result = Err(refusal.clone().into());
@@ -420,7 +421,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             self.expect_record(request, hold);
         }
 
-        self.reply_bytes += response.bytes();
+        let reply = Reply { response, message_bytes, charge };
+        self.reply_bytes += reply.bytes();
         // The requests of a pipeline are neighbours.
         if has_effects
             && let Some(writer) = &request.requester
@@ -438,7 +440,6 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let effects = start.effects..workspace.effects().len();
         let tracker = request.tracking.as_ref().map(|tracking| tracking.tracker.clone());
         let tracked = tracker.map(|tracker| Box::new(TrackedRequest { tracker, effects, has_expired_data, reads }));
-        let reply = Reply { response, has_messages: !messages.is_empty(), charge };
         Ok(RequestResult { reply, messages, wait, hold, has_effects, lookups, tracked, script_calls, refusal: None })
     }
 

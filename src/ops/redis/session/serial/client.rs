@@ -231,13 +231,13 @@ impl SerialClient {
         let inbox = &self.databases.inboxes[database.index()];
         let replied = poll_fn(|context| room.poll(context.waker(), || inbox.update(|_| {})));
         let stopped = || ErrorCode::Unknown.reply("this peer is stopping; it is not known whether the command took effect");
-        let Reply { response, has_messages, charge } = replied.await.ok_or_else(stopped)?;
-
-        // The connection may see this reply before that of an earlier request, whose messages must still go first.
-        let messages = if has_messages { std::mem::take(&mut *self.sender.messages()) } else { Vec::new() };
-        if !messages.is_empty() {
+        let Reply { response, message_bytes, charge } = replied.await.ok_or_else(stopped)?;
+        if message_bytes > 0 {
+            // The connection may see this reply before that of an earlier request, whose messages must still go first.
+            let messages = std::mem::take(&mut *self.sender.messages());
             // This fails only if the peer has stopped. The request has committed all the same, and delivery is at most once.
             _ = Box::pin(backend.call_channels(ChannelCall::Publish(messages))).await;
+            self.release_replies(message_bytes);
         }
 
         drop(charge);

@@ -50,7 +50,7 @@ impl Drop for Request {
 pub(super) struct Sender {
     pub is_closing: AtomicBool,
     pub discards_replies: AtomicBool,
-    /// The size of the replies that it has yet to encode.
+    /// The size of the replies that it has yet to encode, and of the messages that it has yet to publish.
     pub reply_bytes: AtomicUsize,
     /// The index of the database of its running requests.
     pub database: AtomicUsize,
@@ -160,10 +160,17 @@ impl Program {
 
 pub(super) struct Reply {
     pub response: Response,
-    /// True if the request has added to [`Sender::messages`].
-    pub has_messages: bool,
+    /// The size of the messages that the request has added to [`Sender::messages`].
+    pub message_bytes: usize,
     /// The memory of the response, until the connection's queue counts it.
     pub charge: Option<ReplyCharge>,
+}
+
+impl Reply {
+    /// Messages count too, or a pipeline of small scripts could send more at once than a subscriber can take.
+    pub fn bytes(&self) -> usize {
+        self.response.bytes() + self.message_bytes
+    }
 }
 
 impl Request {
@@ -208,7 +215,7 @@ impl Request {
 
     pub fn respond(self, reply: impl Into<Reply>) {
         let reply = reply.into();
-        self.sender.reply_bytes.fetch_add(reply.response.bytes(), Ordering::Relaxed);
+        self.sender.reply_bytes.fetch_add(reply.bytes(), Ordering::Relaxed);
 
         // If the connection has gone, the reply is dropped, which returns any popped elements.
         self.reply_room.put(reply);
@@ -217,6 +224,6 @@ impl Request {
 
 impl From<Response> for Reply {
     fn from(response: Response) -> Reply {
-        Reply { response, has_messages: false, charge: None }
+        Reply { response, message_bytes: 0, charge: None }
     }
 }

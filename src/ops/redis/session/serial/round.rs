@@ -383,7 +383,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         if !script_calls.is_empty() {
             self.shared.monitor().show_script_calls(self.runtime().wall_ms(), self.journal.database, &script_calls);
         }
-        if reply.has_messages {
+        if !messages.is_empty() {
             request.sender.messages().extend(messages);
         }
         request.respond(reply);
