@@ -178,5 +178,6 @@ async fn a_full_database_takes_ttls_and_removals_of_fields() {
 
     let many_names = String::from_iter((0..30_000).map(|number| format!(" {number}")));
     assert_contains(&redis.call(&format!("HEXPIRE many 9999 FIELDS 30000{many_names}")).await, &["-OOM"]);
+    assert_contains(&redis.call(&format!("HSETEX many EX 9999 FIELDS 30000{many_pairs}")).await, &["-OOM"]);
     assert_replies(&mut redis, &[("HTTL many FIELDS 1 0", "[:-1]"), ("HEXPIRE many 9999 FIELDS 1 0", "[:1]")]).await;
 }

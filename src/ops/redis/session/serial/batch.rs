@@ -447,13 +447,18 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     fn check_room(&self, request: &Request, purpose: Purpose, workspace: &Workspace, start: Savepoint) -> Result<(), Refusal> {
         let effects = &workspace.effects()[start.effects..];
         let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
-        let check = |purpose| room.check(purpose, start.size, workspace.dataset().size());
+        let size = workspace.dataset().size();
+        let check = |purpose| {
+            // TTLs and removals may lengthen a small hash, whose expiries are inside the record of its key.
+            if effects.iter().any(Effect::may_add_data) {
+                room.check(purpose, start.size, size)?;
+            }
+            if effects.iter().any(Effect::sets_field_expiry) {
+                room.check_field_expiries(purpose, start.size, size)?;
+            }
+            Ok(())
+        };
         let Err(excess) = check(purpose) else { return Ok(()) };
-
-        // A removal, or the TTL of its key, may lengthen a small hash whose fields expire.
-        if purpose != Purpose::ExpiresFields && !effects.iter().any(Effect::may_add_data) {
-            return Ok(());
-        }
 
         // A single command with a job's id usually stores its result.
         let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());

@@ -45,8 +45,6 @@ pub(super) enum Purpose {
     /// Like [`Purpose::FollowsJob`], but held jobs count too, or they could pile up: the write is a push, or its client has yet to
     /// receive any pop.
     BesideHeldJobs,
-    /// TTLs let a full database shrink later. Those of fields need a limit all the same, since they can double a hash.
-    ExpiresFields,
 }
 
 /// The setting that keeps a write out.
@@ -74,9 +72,7 @@ impl Purpose {
             matches!(effect, Effect::Key(_, KeyChange::SetFields(_) | KeyChange::SetScores(_) | KeyChange::AddMembers(_)))
         };
 
-        if !effects.iter().any(Effect::may_add_data) && effects.iter().any(Effect::sets_field_expiry) {
-            Purpose::ExpiresFields
-        } else if effects.iter().any(Effect::consumes) {
+        if effects.iter().any(Effect::consumes) {
             Purpose::TakesJob
         } else if effects.iter().any(Effect::enqueues) {
             if follows_own_pop { Purpose::BesideHeldJobs } else { Purpose::AddsJob }
@@ -91,23 +87,34 @@ impl Purpose {
 impl Room {
     /// Checks a write that changes the size of the database from `before` to `after`. A write that adds nothing always passes.
     pub fn check(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
-        let growth = after.memory_bytes.saturating_sub(before.memory_bytes);
-        let adds_nothing = if purpose == Purpose::ExpiresFields { growth == 0 } else { after.data_bytes <= before.data_bytes };
-        if adds_nothing {
+        if after.data_bytes <= before.data_bytes {
             return Ok(());
         }
+        self.check_total(purpose, before, after)
+    }
 
+    /// The further check of a write that sets TTLs of fields. They add no data, and let a full database shrink later. But they can
+    /// double the memory of a hash, so they get only half of the workers' margin.
+    pub fn check_field_expiries(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
+        if after.memory_bytes <= before.memory_bytes {
+            return Ok(());
+        }
+        self.check_total(if purpose == Purpose::TakesJob { purpose } else { Purpose::FollowsJob }, before, after)
+    }
+
+    fn check_total(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
         let Limit { bytes, overdraft, overdraft_base, .. } = self.limit;
         let total_max = match purpose {
             Purpose::AddsJob => bytes / 10 * 9,
             Purpose::StoresData => bytes,
-            Purpose::FollowsJob | Purpose::BesideHeldJobs | Purpose::ExpiresFields => overdraft_base.saturating_add(overdraft / 2),
+            Purpose::FollowsJob | Purpose::BesideHeldJobs => overdraft_base.saturating_add(overdraft / 2),
             Purpose::TakesJob => overdraft_base.saturating_add(overdraft),
         };
 
         // A worker must be able to record the job that it holds, whatever other workers hold.
+        let growth = after.memory_bytes.saturating_sub(before.memory_bytes);
         let held = match purpose {
-            Purpose::AddsJob | Purpose::StoresData | Purpose::ExpiresFields => self.held,
+            Purpose::AddsJob | Purpose::StoresData => self.held,
             Purpose::BesideHeldJobs => self.held.saturating_sub(growth),
             Purpose::FollowsJob | Purpose::TakesJob => 0,
         };
