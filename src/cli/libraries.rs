@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The names of the libraries, grouped by the outcome of a command.
+/// The outcome of a command for each library, by name.
 #[derive(Default, Serialize)]
 pub(super) struct LibraryReport(BTreeMap<String, LibraryResult>);
 
