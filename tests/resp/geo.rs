@@ -1,8 +1,10 @@
 //! The geo commands at both ports, compared with Valkey 9.
 
+use super::serial::{connect, start};
 use super::valkey::Valkey;
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, assert_contains};
 use crate::resp_client::Redis;
+use henge::limits::MEMORY_BYTES_MIN;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -143,4 +145,20 @@ async fn the_geo_commands_behave_as_in_valkey() {
         pair.henge.call("GEOADD limits 180 85.05112878 corner 180 85.05 east 179.99 85.05112878 north").await;
         assert_eq!(pair.henge.call("GEORADIUS limits -179.99 85.05 1 km ASC").await, "[east corner north]");
     }
+}
+
+#[tokio::test]
+async fn a_search_whose_details_would_exceed_the_memory_is_refused() {
+    let cluster = start("geo-memory", 1, &["--sync", "never", "--memory", "128MiB"]).await;
+    let mut redis = connect(&cluster, 0).await;
+    for batch in 0..10 {
+        let places = String::from_iter((0..20_000).map(|number| format!(" {batch} 0 {batch}:{number}")));
+        assert_eq!(redis.call(&format!("GEOADD places{places}")).await, ":20000");
+    }
+
+    let search = "GEOSEARCH places FROMLONLAT 0 0 BYRADIUS 9000 km WITHCOORD WITHDIST WITHHASH";
+    let reply = redis.call(search).await;
+    assert!(reply.starts_with("-ERR the response exceeds"), "{reply:.100}");
+    assert_contains(&redis.call(&format!("{search} COUNT 1")).await, &["[[0:"]);
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }

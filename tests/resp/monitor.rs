@@ -2,7 +2,7 @@
 
 use super::serial::{connect, run, start};
 use super::{info_number, last_reply};
-use crate::harness::{assert_contains, until};
+use crate::harness::{Cluster, Frontend, assert_contains, until};
 use crate::resp_client::Redis;
 
 /// The next lines, each without its time and its client's port.
@@ -67,4 +67,11 @@ async fn a_monitor_that_does_not_read_is_disconnected() {
         (info_number(&mut client, "connected_clients").await == 1).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_peer_without_a_cluster_says_so() {
+    let mut cluster = Cluster::new("monitor-unformed", 1).serving(&[Frontend::Serial]);
+    cluster.start().await;
+    assert_contains(&connect(&cluster, 0).await.call("MONITOR").await, &["-ERR", "henge form"]);
 }
