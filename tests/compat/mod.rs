@@ -1,4 +1,4 @@
-//! Compatibility with releases 0.1.0 (commit 8fc7e31) to 0.5.0. A failure here means that an upgrade would break users.
+//! Compatibility with releases 0.1.0 (commit 8fc7e31) to 0.6.0. A failure here means that an upgrade would break users.
 
 #[macro_use]
 mod shapes;
@@ -9,6 +9,7 @@ mod release_0_2;
 mod release_0_3;
 mod release_0_4;
 mod release_0_5;
+mod release_0_6;
 mod release_files;
 
 use crate::harness::{Folder, Peer};

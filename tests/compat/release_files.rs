@@ -142,10 +142,15 @@ pub async fn assert_directories(release: &Release) {
     }
 }
 
-/// Checks the running cluster, and that it accepts the contexts and ETags that the release gave out.
+/// Starts the cluster, and checks it with `assert_running`.
 pub async fn assert_cluster(release: &Release) {
     let Some(mut cluster) = unpack(release, "cluster").await else { return };
     start(&mut cluster).await;
+    assert_running(release, &cluster).await;
+}
+
+/// Checks the running cluster, and that it accepts the contexts and ETags that the release gave out.
+pub async fn assert_running(release: &Release, cluster: &Cluster) {
     let db = henge::connect(cluster.addresses().join(",")).timeout(TIMEOUT).await.unwrap();
     assert_listing_and_objects(release, &db).await;
 

@@ -6,6 +6,7 @@ is target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
 
 import argparse
 import os
+import subprocess
 from pathlib import Path
 
 import peers
@@ -22,7 +23,7 @@ from peers import (
 from protocol_client import Client
 from queues import QueueLoad
 from redis_stories import redis_loads
-from releases import RELEASES, Release
+from releases import LAST_VERSION, OLDER_VERSIONS, RELEASES, Release
 from s3_stories import s3_load
 from workload import Load, Workload
 
@@ -34,6 +35,8 @@ PLACEMENT_RULE = 1
 DESCRIBE = 23
 FORM = 24
 FORMATION = 1
+# The last protocol that began a storage format. A release from before it cannot open the directories of an upgraded cluster.
+PROTOCOL_OF_STORAGE_FORMAT = 8
 
 peers.TIMEOUT_S = 300
 
@@ -134,11 +137,38 @@ def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
     require(native_errors(workload) == errors, "requests of old clients failed during a ring change")
 
 
-def refuse_old_binary(cluster: Cluster, old: Path) -> None:
+def require_newest_protocol(cluster: Cluster) -> None:
+    """Changes nothing if the old release has that protocol too."""
+    cluster.run("cluster", "upgrade", "--yes")
+    newest = max(member["protocol"] or 0 for member in cluster.run("cluster", "status")[0]["members"])
+    wait_until(f"the peers to require protocol {newest}", lambda: required_protocol(cluster) == newest)
+
+
+def accept_old_binary(cluster: Cluster, old: Path) -> None:
+    """Without a newer protocol, `cluster upgrade` rules out neither a rollback nor the join of an old peer."""
     founder = cluster.members[0]
     founder.stop()
-    require(not founder.try_start(old), "the old release opened a directory of the newest format")
-    require("newer henge" in founder.log.read_text(), f"the old release gave another reason: {founder.last_log_line()}")
+    founder.start(old)
+    wait_until("links between all members", cluster.is_healthy)
+    print(f"{founder.name} can still roll back, since both releases have protocol {required_protocol(cluster)}")
+
+    [joiner] = cluster.start_peers(1, old)
+    cluster.join([joiner])
+    # The workload is verified at the newest member, which should run the new release.
+    cluster.leave([joiner])
+    print(f"an old peer can still join and leave: {joiner.name}")
+
+
+def refuse_old_binary(cluster: Cluster, release: Release, old: Path) -> None:
+    founder = cluster.members[0]
+    founder.stop()
+    if founder.try_start(old):
+        require(release.protocol >= PROTOCOL_OF_STORAGE_FORMAT, "the old release opened a directory of the newest format")
+        wait_until("the old peer to be refused", lambda: "but its cluster requires" in founder.log.read_text())
+        require(not cluster.is_healthy(), "the old release linked with a cluster of the newest protocol")
+        founder.stop()
+    else:
+        require("newer henge" in founder.log.read_text(), f"the old release gave another reason: {founder.last_log_line()}")
     print(f"{founder.name} can no longer roll back")
 
     founder.start(cluster.program)
@@ -166,23 +196,55 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
         restart(cluster, workload, cluster.members[0], cluster.program)
         workload.report(f"upgraded {cluster.members[0].name} again")
+        require(required_protocol(cluster) == release.protocol, "the protocol was raised before `cluster upgrade`")
         with workload.without_failures("required the newest protocol"):
-            cluster.run("cluster", "upgrade", "--yes")
+            require_newest_protocol(cluster)
 
         restarted = cluster.members[1]
         with workload.without_failures(f"restarted {restarted.name}", stopping=[restarted]):
             restart(cluster, workload, restarted, cluster.program)
 
-    refuse_old_binary(cluster, old)
+    if required_protocol(cluster) == release.protocol:
+        accept_old_binary(cluster, old)
+    else:
+        refuse_old_binary(cluster, release, old)
     workload.verify()
     for peer in cluster.started:
         require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")
 
 
+def run_older_releases(flags: list[str]) -> None:
+    """Each gets a process of its own, so that its clients end with it, and its failure does not hide that of the next."""
+    require(not from_environment("HENGE_OLD"), "HENGE_OLD names the binary of one release: unset it, or give --from that version")
+    failed = []
+    for version in OLDER_VERSIONS:
+        print(f"== from {version}")
+        if subprocess.run([ROOT / ".ci/upgrade", "--from", version, *flags], check=False).returncode != 0:
+            failed.append(version)
+    require(not failed, f"from {' and '.join(failed)}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/upgrade", description=__doc__)
-    parser.add_argument("--from", dest="release", choices=RELEASES, default="0.5.0", help="the old release (default: %(default)s)")
-    release = RELEASES[parser.parse_args().release]
+    parser.add_argument(
+        "--from",
+        dest="version",
+        choices=[*RELEASES, "older"],
+        default=LAST_VERSION,
+        help="the old release (default: %(default)s); `older` takes each release before that one in turn",
+    )
+    parser.add_argument("--build", action="store_true", help="only build the old binary, unless it exists or HENGE_OLD is set")
+    arguments = parser.parse_args()
+
+    if arguments.version == "older":
+        run_older_releases(["--build"] if arguments.build else [])
+        return
+
+    release = RELEASES[arguments.version]
+    if arguments.build:
+        if not from_environment("HENGE_OLD"):
+            release.program()
+        return
 
     new = from_environment("HENGE") or ROOT / "target/debug/henge"
     require(new.exists(), f"{new} is missing: run `cargo test --workspace --no-run`, or set HENGE")

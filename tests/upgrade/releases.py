@@ -1,5 +1,6 @@
 """The releases that a cluster can be upgraded from, and their binaries."""
 
+import fcntl
 import os
 import re
 import shutil
@@ -12,30 +13,44 @@ from peers import ROOT, require
 TARGET = ROOT / "target"
 # A table of the dev profile in Cargo.toml, up to the next table.
 DEV_PROFILE = re.compile(r"^\[profile\.dev[.\]].*?(?=^\[|\Z)", re.MULTILINE | re.DOTALL)
+PROTOCOL_SERIAL = 7
 
 
 @dataclass(frozen=True)
 class Release:
     # In full, because git cannot fetch an abbreviation.
     commit: str
-    has_serial_port: bool
+    # The newest one that it supports.
+    protocol: int
+
+    @property
+    def has_serial_port(self) -> bool:
+        return self.protocol >= PROTOCOL_SERIAL
 
     def program(self) -> Path:
         """Builds the release's binary, unless an earlier run has."""
         source = TARGET / "upgrade" / self.commit
         program = source.with_name(f"henge-{self.commit}")
-        if not program.exists():
-            fetch(self.commit)
-            extract(self.commit, source)
-            build(source).rename(program)
-            shutil.rmtree(source)
+        source.parent.mkdir(parents=True, exist_ok=True)
+
+        # A run may start while `.ci/upgrade --build` is still at work in the same directory.
+        with source.with_suffix(".lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not program.exists():
+                fetch(self.commit)
+                extract(self.commit, source)
+                build(source).rename(program)
+                shutil.rmtree(source)
         return program
 
 
+# Oldest first.
 RELEASES = {
-    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", has_serial_port=False),
-    "0.5.0": Release("6627877ac88faea762d154f8e8835ed71f18649b", has_serial_port=True),
+    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", protocol=6),
+    "0.5.0": Release("6627877ac88faea762d154f8e8835ed71f18649b", protocol=7),
+    "0.6.0": Release("42ca130c7434ab06c20c1b2377b3802c9c6252bc", protocol=8),
 }
+*OLDER_VERSIONS, LAST_VERSION = RELEASES
 
 
 def git(*arguments: str) -> subprocess.CompletedProcess[str]:

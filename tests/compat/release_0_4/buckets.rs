@@ -10,6 +10,11 @@ pub const OBJECTS: [&str; 2] = ["small", "{large}"];
 /// Checks every bucket, with credentials that can read them all.
 pub fn assert_all(s3: &S3) {
     assert_eq!(s3.call("GET /").ok().fields("Name"), ["base", "base-tagged", "log", "log-tagged", "public"]);
+    assert_contents(s3);
+}
+
+/// Like `assert_all`, in a cluster that may have further buckets.
+pub fn assert_contents(s3: &S3) {
     earlier::assert_contents(s3);
 
     for stage in STAGES {

@@ -10,7 +10,8 @@ use henge::auth::{Grant, Rights};
 const RELEASE: Release = Release { version: "0.5.0", keys: contents::keys, grants, has_spread_chunks: true };
 const FRONTENDS: [Frontend; 3] = [Frontend::Resp, Frontend::Serial, Frontend::S3];
 
-fn grants() -> Vec<(&'static str, Grant)> {
+/// The live tokens, by name.
+pub fn grants() -> Vec<(&'static str, Grant)> {
     let mut grants = contents::grants();
     grants.push(("with-expiry", Grant::of(Rights::Read)));
     grants.sort_by_key(|(name, _)| *name);

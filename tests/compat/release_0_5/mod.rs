@@ -1,8 +1,8 @@
 //! Compatibility with release 0.5.0, at commit 6627877a.
 
-mod files;
+pub(super) mod files;
 mod program;
-mod serial;
+pub(super) mod serial;
 mod types;
 
 use crate::harness::Cluster;

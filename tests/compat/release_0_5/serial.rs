@@ -1,4 +1,4 @@
-//! The expected serial databases of the fixture, as written by tests/fixtures/release-0.5.0/generate.py.
+//! The expected serial databases of the fixture, as written by tests/fixtures/release_serial_files.py.
 
 use crate::compat::release_0_2::contents::{STAGES, YEAR_2100_MS};
 use crate::resp_client::Redis;
