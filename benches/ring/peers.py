@@ -9,7 +9,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -55,12 +55,15 @@ def load_generator(name: str) -> Path:
 def free_ports() -> Iterator[int]:
     """Ports below the ephemeral range, where no outgoing connection can take one while its peer restarts."""
     # The tests in Rust, which may run at the same time, use those from 10,000 up.
-    for port in range(8_000 + os.getpid() % 50 * 30, 10_000):
-        try:
-            socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            continue
-        yield port
+    with ExitStack() as reservations:
+        for port in range(8_000 + os.getpid() % 50 * 30, 10_000):
+            try:
+                # A UDP socket on the same port keeps other processes away from it, also while its peer is down.
+                reservations.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port))
+                socket.create_server(("127.0.0.1", port)).close()
+            except OSError:
+                continue
+            yield port
 
 
 class Server:

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`rng`] | seeded random streams |
 //! | `http_message` | HTTP requests and responses, shared with `tests/` |
+//! | `port_range` | the reservation of ports, shared with `tests/` |
 //! | `s3_signature` | the signatures of an S3 client, shared with `tests/` |
 //! | [`tooling`] | cargo builds and the progress bar |
 //! | [`disk`] | an in-memory disk with power cuts and I/O errors |
@@ -32,6 +33,9 @@ pub mod rng;
 #[allow(dead_code, reason = "the tests of henge use the rest")]
 #[path = "../../tests/harness/http_message.rs"]
 mod http_message;
+
+#[path = "../../tests/harness/port_range.rs"]
+mod port_range;
 
 #[allow(dead_code, reason = "the tests of henge use the rest")]
 #[path = "../../tests/harness/s3_signature.rs"]

@@ -13,6 +13,8 @@ pub mod folder;
 pub mod http;
 mod http_message;
 pub mod peer;
+mod port_range;
+mod ports;
 pub mod process;
 pub mod pytest;
 pub mod relay;
@@ -24,8 +26,9 @@ pub mod tools;
 pub mod values;
 
 pub use cluster::Cluster;
-pub use folder::{Folder, free_address, free_base_port, free_ports};
+pub use folder::Folder;
 pub use peer::{Frontend, Peer};
+pub use ports::{free_address, free_base_port, free_ports};
 pub use process::{Process, henge};
 pub use values::{bytes, conflict, get, json, put, read, read_all, value, write};
 

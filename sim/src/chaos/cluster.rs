@@ -12,6 +12,7 @@ use super::program::{Launch, Program};
 use super::proxy::{Link, LinkFaults, Proxy};
 use super::temp_dir::TempDir;
 use super::wait_until;
+use crate::port_range::PortRange;
 use henge::client::{Client, Options};
 use henge::message::{Status, SyncMode};
 use rustix::process::Signal;
@@ -19,7 +20,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -91,6 +92,8 @@ struct Peer {
     /// Listen address of the process.
     listen: String,
     frontends: watch::Sender<Frontends>,
+    /// Without network namespaces: the ports of `listen` and `frontends`.
+    ports: Option<PortRange>,
     /// With network namespaces: the address and fault-free proxy used by the peer's local clients.
     client_proxy: Option<(String, Proxy)>,
     /// Address of the peer's proxy.
@@ -159,6 +162,7 @@ impl Cluster {
                 name: name(index),
                 listen: String::new(),
                 frontends: watch::Sender::default(),
+                ports: None,
                 client_proxy: client_proxy.transpose()?,
                 data: parent_dir(index).join(name(index)),
                 advertised: advertised[index].clone(),
@@ -322,10 +326,10 @@ impl Cluster {
             peer.listen = format!("127.0.0.1:{PEER_PORT}");
             client_proxy.set_upstream(&peer.listen);
         } else if peer.listen.is_empty() {
-            let port = || free_port().ok_or("no port is free");
-            peer.listen = format!("127.0.0.1:{}", port()?);
+            let first = peer.ports.insert(PortRange::reserve(5).ok_or("no port is free")?).first;
+            peer.listen = format!("127.0.0.1:{first}");
             if self.config.has_frontends {
-                peer.frontends.send_replace(Frontends { resp: port()?, http: port()?, s3: port()?, serial: port()? });
+                peer.frontends.send_replace(Frontends { resp: first + 1, http: first + 2, s3: first + 3, serial: first + 4 });
             }
         }
         let trace = peer.data.with_extension("trace");
@@ -519,24 +523,4 @@ fn sync_flag(sync: SyncMode) -> String {
         SyncMode::Interval(ms) => format!("interval:{ms}"),
         SyncMode::Never => "never".to_string(),
     }
-}
-
-/// First port for peers. The range is above that of the other tests and below the ephemeral ports, one of which an outgoing
-/// connection could take while a peer restarts.
-const PORTS_FROM: u16 = 30_000;
-/// Exclusive end of the port range.
-const PORTS_TO: u16 = 32_700;
-
-/// A currently free port on 127.0.0.1 that this process has not handed out recently.
-pub(super) fn free_port() -> Option<u16> {
-    // Search cursor. Starts at a different offset in each process.
-    static NEXT: Mutex<Option<u16>> = Mutex::new(None);
-    let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-    let span = PORTS_TO - PORTS_FROM;
-    let start = next.unwrap_or((std::process::id().wrapping_mul(101) % u32::from(span)) as u16);
-    let free = (0..span)
-        .map(|step| (start + step) % span)
-        .find(|offset| std::net::TcpListener::bind(("127.0.0.1", PORTS_FROM + offset)).is_ok())?;
-    *next = Some((free + 1) % span);
-    Some(PORTS_FROM + free)
 }

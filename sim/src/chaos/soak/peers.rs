@@ -2,11 +2,11 @@
 
 use super::Options;
 use super::samples::Resources;
-use crate::chaos::cluster::free_port;
 use crate::chaos::process::Process;
 use crate::chaos::program::Program;
 use crate::chaos::temp_dir::TempDir;
 use crate::chaos::wait_until;
+use crate::port_range::PortRange;
 use henge::client::Client;
 use rustix::process::Signal;
 use std::os::unix::fs::MetadataExt;
@@ -19,6 +19,7 @@ pub(super) struct Peers<'a> {
     program: &'a Program,
     options: &'a Options,
     directory: TempDir,
+    _ports: PortRange,
 }
 
 struct Peer {
@@ -45,9 +46,10 @@ impl Peer {
 impl<'a> Peers<'a> {
     pub async fn form(program: &'a Program, options: &'a Options) -> Result<Peers<'a>, String> {
         let directory = TempDir::new(program.temp_root()).map_err(|error| format!("cannot create a directory: {error}"))?;
+        let ports = PortRange::reserve(options.peers.into()).ok_or("too few ports are free")?;
         let mut peers = Vec::new();
-        for number in 1..=options.peers {
-            let address = format!("127.0.0.1:{}", free_port().ok_or("no port is free")?);
+        for (number, port) in (1..=options.peers).zip(ports.first..) {
+            let address = format!("127.0.0.1:{port}");
             peers.push(Peer::start(program, options, address, directory.path.join(format!("peer-{number}"))).await?);
         }
         let addresses: Vec<String> = peers.iter().map(|peer| peer.address.clone()).collect();
@@ -56,7 +58,7 @@ impl<'a> Peers<'a> {
             return Err(format!("henge form failed: {}", String::from_utf8_lossy(&formed.stderr)));
         }
         let client = Client::connect(&addresses, Default::default()).await.map_err(|error| error.to_string())?;
-        let peers = Peers { peers, client, program, options, directory };
+        let peers = Peers { peers, client, program, options, directory, _ports: ports };
         peers.wait_for_links().await?;
         Ok(peers)
     }
