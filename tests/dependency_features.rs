@@ -69,7 +69,7 @@ async fn the_client_alone_needs_few_crates() {
     assert!(crates(&full).len() > CLIENT_CRATES_MAX, "the limit would not notice the server");
 }
 
-/// The simulator's process tests run `cargo build`, which compiles henge again unless its dependencies are those of `cargo test`.
+/// Otherwise `cargo build` and `cargo test` would each compile henge, and the tests would not run the program that users get.
 #[tokio::test]
 async fn test_dependencies_enable_no_features_in_the_others() {
     let built = tree(&["--workspace", "--edges", "normal,build"]).await;

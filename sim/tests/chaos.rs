@@ -3,7 +3,7 @@
 #[path = "../../tests/harness/tools.rs"]
 mod tools;
 
-use super::CLUSTER_LOCK;
+use super::program;
 use clap::ValueEnum;
 use sim::chaos::applications::{self, Workload};
 use sim::chaos::cluster::ClusterConfig;
@@ -23,8 +23,7 @@ fn options(faults: &[Kind], seconds: u64) -> Options {
 
 #[tokio::test]
 async fn a_short_nemesis_run_finds_no_violations() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let original_network = network();
     let summary = nemesis::run(&program, &options(&KINDS.map(|(_, kind)| kind), 50), |_| ()).await;
     println!("{summary}");
@@ -41,13 +40,12 @@ async fn a_short_nemesis_run_finds_no_violations() {
         let is_injected = summary.faults.get(kind).is_some_and(|count| *count > 0);
         assert!(is_injected || summary.skipped.contains_key(kind), "{kind} was injected or reported as skipped");
     }
-    assert_no_leaks();
+    assert_no_leaks(&program);
 }
 
 #[tokio::test]
 async fn no_op_syncs_are_detected() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge").with_noop_syncs();
+    let program = program().with_noop_syncs();
     let options = Options { only_full_power_cuts: true, ..options(&[Kind::Power, Kind::Fsync], 50) };
     let summary = nemesis::run(&program, &options, |_| ()).await;
     println!("{summary}");
@@ -61,13 +59,12 @@ async fn no_op_syncs_are_detected() {
     let dir = summary.violations.last().and_then(|line| line.rsplit(' ').next()).expect("the report names the directory");
     assert!(std::fs::metadata(dir).is_ok_and(|dir| dir.is_dir()), "the directory is kept for inspection: {dir}");
     std::fs::remove_dir_all(dir).expect("the directory is removable");
-    assert_no_leaks();
+    assert_no_leaks(&program);
 }
 
 #[tokio::test]
 async fn redis_http_and_s3_applications_lose_nothing_across_restarts_and_cuts() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let options = ring::Options { changes: Vec::new(), partitions: 32, time: Duration::ZERO, seed: 1 };
     let run = applications::run(&program, &options, &applications::FAULTS, Workload::value_variants(), |_| ());
     let summary = run.expect("the faults are supported").await;
@@ -80,12 +77,11 @@ async fn redis_http_and_s3_applications_lose_nothing_across_restarts_and_cuts() 
 
 #[tokio::test]
 async fn everyday_idioms_work_with_skewed_clocks() {
-    let _guard = CLUSTER_LOCK.lock().await;
     if let Err(reason) = capabilities::faketime().await {
         return tools::skip(&reason);
     }
 
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     for skew_ms in SKEWS_MS {
         let report = applications::idioms::run(&program, skew_ms, 1).await.expect("the cluster starts");
         assert!(report.replies > 0 && report.violations.is_empty(), "clocks {skew_ms} ms apart: {report:#?}");
@@ -94,8 +90,7 @@ async fn everyday_idioms_work_with_skewed_clocks() {
 
 #[tokio::test]
 async fn deletes_and_expiries_hold_across_a_cut() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let report = applications::idioms::run_splits(&program).await.expect("the cluster starts and heals");
     assert!(report.replies > 0 && report.violations.is_empty(), "{report:#?}");
 }
@@ -120,9 +115,10 @@ fn network() -> (Option<PathBuf>, Vec<String>) {
     (std::fs::read_link("/proc/thread-self/ns/net").ok(), names.collect())
 }
 
-/// Asserts that this process left no mount or loop device. The kernel releases loop devices asynchronously.
-fn assert_no_leaks() {
-    let prefix = format!("henge-chaos-{}-", std::process::id());
+/// Asserts that this test left no mount or loop device. The kernel releases loop devices asynchronously.
+fn assert_no_leaks(program: &Program) {
+    let test = program.temp_root().file_name().expect("each test has a directory").display();
+    let prefix = format!("{test}/henge-chaos-{}-", std::process::id());
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     assert!(!mounts.contains(&prefix), "{mounts}");
     let is_attached = || {

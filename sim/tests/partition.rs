@@ -1,15 +1,13 @@
 //! A network partition between real peers. `cargo sim chaos` runs more variants.
 
-use super::CLUSTER_LOCK;
+use super::program;
 use sim::chaos::cluster::{Cluster, ClusterConfig};
 use sim::chaos::partition;
 use sim::chaos::partition_plan::Cut;
-use sim::chaos::program::Program;
 
 #[tokio::test]
 async fn a_network_partition_neither_loses_nor_resurrects_data() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let report = partition::run(&program, Cut::Halves, 96).await.expect("the scenario completes");
     println!("{report}");
     assert!(report.failures.is_empty(), "{:#?}", report.failures);
@@ -17,8 +15,7 @@ async fn a_network_partition_neither_loses_nor_resurrects_data() {
 
 #[tokio::test]
 async fn the_harness_kills_restarts_pauses_and_cleans_up_peers() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let mut cluster =
         Cluster::form(&program, ClusterConfig { peers: 3, partitions: 8, ..ClusterConfig::default() }).await.expect("a cluster");
     let generation = cluster.status(1).await.expect("the peer responds").member.start;

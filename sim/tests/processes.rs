@@ -7,7 +7,18 @@ mod soak;
 mod timeouts;
 mod transaction_faults;
 
-use tokio::sync::Mutex;
+#[path = "../../tests/harness/machine.rs"]
+mod machine;
 
-/// Runs one cluster at a time; in parallel they would only slow each other down.
-static CLUSTER_LOCK: Mutex<()> = Mutex::const_new(());
+use sim::chaos::program::Program;
+use std::path::Path;
+
+/// The `henge` that cargo has built for these tests, with a directory named after the current test. Waits for the test's share of
+/// the machine.
+fn program() -> Program {
+    machine::share_a_core();
+
+    let test = std::thread::current().name().expect("a test's thread has its name").replace("::", "-");
+    let temp_root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(test);
+    Program::at(Path::new(env!("CARGO_BIN_EXE_henge_under_test"))).with_temp_root(&temp_root)
+}

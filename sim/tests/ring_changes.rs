@@ -1,14 +1,12 @@
 //! Ring changes between real peers under faults. `cargo sim chaos --scenario ring` runs every kind of change.
 
-use super::CLUSTER_LOCK;
-use sim::chaos::program::Program;
+use super::program;
 use sim::chaos::ring::{self, Change, Options};
 use std::time::Duration;
 
 #[tokio::test]
 async fn a_join_under_faults_loses_nothing_and_leaves_no_copies_behind() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let options = Options { changes: vec![Change::Join], partitions: 16, time: Duration::ZERO, seed: 1 };
     let summary = ring::run(&program, &options, |summary| println!("{}", summary.last_round)).await;
     println!("{summary}");

@@ -1,15 +1,13 @@
 //! Transactions between real peers under faults. `cargo sim chaos --scenario transactions` adds ring changes.
 
-use super::CLUSTER_LOCK;
+use super::program;
 use sim::chaos::nemesis::faults::Kind;
-use sim::chaos::program::Program;
 use sim::chaos::{ring, transactions};
 use std::time::Duration;
 
 #[tokio::test]
 async fn transactions_stay_linearizable_across_a_kill_a_cut_and_a_lost_disk() {
-    let _guard = CLUSTER_LOCK.lock().await;
-    let program = Program::build().expect("cargo builds henge");
+    let program = program();
     let options = ring::Options { changes: Vec::new(), partitions: 8, time: Duration::ZERO, seed: 1 };
     let faults = [Kind::Kill, Kind::Cuts, Kind::Wipe];
     let summary = transactions::run(&program, &options, &faults, |_| ()).expect("the faults are supported").await;

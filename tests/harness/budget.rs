@@ -1,6 +1,6 @@
 //! Runs a load against peers with a small `--memory`, and checks what it costs them and their other clients.
 
-use super::{Cluster, Frontend};
+use super::{Cluster, Frontend, machine};
 use crate::resp_client::Redis;
 use henge::limits::MEMORY_BYTES_MIN;
 use std::cell::Cell;
@@ -38,6 +38,7 @@ impl Budget {
     }
 
     async fn form_with_memory(name: &str, count: usize, memory_bytes: u64, flags: &[&str]) -> Budget {
+        machine::reserve_a_core();
         let memory = format!("{}MiB", memory_bytes >> 20);
         let cluster = Cluster::new(name, count).serving(&[Frontend::Resp, Frontend::Http]);
         Budget { cluster: cluster.flags(&["--memory", &memory]).flags(flags).form().await, peak_bytes_max: memory_bytes }
@@ -45,6 +46,7 @@ impl Budget {
 
     /// Forms three peers with the least `--memory`, whose keys under `cache:` are a cache.
     pub async fn form_cache(name: &str, partitions: usize) -> Budget {
+        machine::reserve_a_core();
         let memory = format!("{}MiB", MEMORY_BYTES_MIN >> 20);
         let flags = ["--memory", &memory, "--sync", "never", "--evict", "cache:"];
         let cluster = Cluster::new(name, 3).serving(&[Frontend::Resp]).flags(&flags);

@@ -12,6 +12,8 @@ pub mod fixture;
 pub mod folder;
 pub mod http;
 mod http_message;
+mod long;
+pub mod machine;
 pub mod peer;
 mod port_range;
 mod ports;
@@ -27,6 +29,7 @@ pub mod values;
 
 pub use cluster::Cluster;
 pub use folder::Folder;
+pub use long::{is_long, sized};
 pub use peer::{Frontend, Peer};
 pub use ports::{free_address, free_base_port, free_ports};
 pub use process::{Process, henge};

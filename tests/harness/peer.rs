@@ -153,6 +153,7 @@ impl Peer {
 
     #[cfg(target_os = "linux")]
     pub fn assert_peak_memory_below(&self, bytes: u64) {
+        super::machine::assert_has_a_core();
         let status = self.process_status();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
         assert!(peak.trim().parse::<u64>().unwrap() < bytes >> 10, "{peak} kB");

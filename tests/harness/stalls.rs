@@ -4,7 +4,7 @@
 //! whole machine stood still. A busy thread can starve while an idle one is on time, so the peer's wait for a processor counts too.
 
 use super::http::Endpoint;
-use super::{Peer, TIMEOUT};
+use super::{Peer, TIMEOUT, machine};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
@@ -54,6 +54,7 @@ struct Sampler<T> {
 impl StallWatch {
     /// The peers must serve RESP and HTTP, and be running now and at the end. They may restart in between.
     pub async fn start(peers: &[Peer]) -> StallWatch {
+        machine::assert_has_a_core();
         let control = Sampler::spawn(late_wakeups);
         let mut probes = Vec::new();
         for peer in peers {

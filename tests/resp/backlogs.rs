@@ -1,7 +1,7 @@
 //! The large values and long scripts that job queues bring to the serial port.
 
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, sized};
 use crate::resp_client::{Redis, encoded};
 
 async fn start(name: &str, peers: usize, flags: &[&str]) -> Cluster {
@@ -13,16 +13,12 @@ async fn connect(cluster: &Cluster, peer: usize) -> Redis {
     Redis::connect(cluster.peers[peer].address_of(Frontend::Serial)).await
 }
 
-fn size(small: usize, full: usize) -> usize {
-    if std::env::var_os("HENGE_LONG").is_some() { full } else { small }
-}
-
 #[tokio::test]
 async fn the_largest_value_passes_through_scripts_blocks_and_channels_at_scale() {
     let cluster = start("backlogs-value", 2, &[]).await;
     let mut redis = connect(&cluster, 0).await;
     // The rest of a command's 16 MiB is for its other arguments.
-    let value = "0123456789".repeat(size(4_300_000, (16 << 20) - 200) / 10);
+    let value = "0123456789".repeat(sized(4_300_000, (16 << 20) - 200) / 10);
 
     for script in [
         "return cjson.decode(cjson.encode({data = ARGV[1]})).data",
@@ -84,7 +80,7 @@ async fn one_script_moves_all_due_jobs_at_scale() {
     // Lua's hash of a string skips this id, so all these jobs collide.
     let alike: fn(usize) -> String = |id| format!("{}{id:07}\"}}", "x".repeat(2_000));
 
-    for (count, job) in [(size(15_000, 80_000), distinct), (size(1_500, 5_000), alike)] {
+    for (count, job) in [(sized(15_000, 80_000), distinct), (sized(1_500, 5_000), alike)] {
         let jobs = Vec::from_iter((0..count).map(job));
         for part in jobs.chunks(500) {
             assert_eq!(redis.call(&format!("ZADD delayed 1 {}", part.join(" 1 "))).await, ":500");

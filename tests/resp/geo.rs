@@ -2,7 +2,7 @@
 
 use super::serial::{connect, start};
 use super::valkey::Valkey;
-use crate::harness::{Cluster, Frontend, assert_contains};
+use crate::harness::{Cluster, Frontend, assert_contains, machine};
 use crate::resp_client::Redis;
 use henge::limits::MEMORY_BYTES_MIN;
 use rand::rngs::ChaCha8Rng;
@@ -149,6 +149,7 @@ async fn the_geo_commands_behave_as_in_valkey() {
 
 #[tokio::test]
 async fn a_search_whose_details_would_exceed_the_memory_is_refused() {
+    machine::reserve_a_core();
     let cluster = start("geo-memory", 1, &["--sync", "never", "--memory", "128MiB"]).await;
     let mut redis = connect(&cluster, 0).await;
     for batch in 0..10 {

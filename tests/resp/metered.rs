@@ -2,7 +2,7 @@
 
 use crate::harness::http::Endpoint;
 use crate::harness::stalls::StallWatch;
-use crate::harness::{Cluster, Frontend, until};
+use crate::harness::{Cluster, Frontend, machine, until};
 use crate::resp_client::Redis;
 use tokio::task::JoinSet;
 
@@ -27,6 +27,7 @@ pub struct OrderWatch {
 impl Metered {
     /// The peers do not sync plain writes, since a slow disk would only make them look unresponsive.
     pub async fn start(name: &str, peers: usize, arguments: &[&str]) -> Metered {
+        machine::reserve_a_core();
         let cluster = Cluster::new(name, peers).serving(&[Frontend::Resp, Frontend::Http]);
         let cluster = cluster.flags(&["--sync", "never"]).flags(arguments).form().await;
         Metered { addresses: cluster.resp_addresses(), cluster }

@@ -1,7 +1,7 @@
 //! The serial port: blocked clients, held pops, limits, tokens and backups.
 
 use super::{assert_replies, info_number, last_reply};
-use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
+use crate::harness::{Cluster, Frontend, assert_contains, get, henge, machine, until};
 use crate::negotiation;
 use crate::resp_client::{Redis, encoded};
 use henge::limits::DOCUMENT_BYTES_MAX;
@@ -163,6 +163,7 @@ async fn a_pipeline_of_large_replies_waits_for_its_reader() {
 #[cfg(target_os = "linux")]
 async fn many_readers_of_a_large_string_stay_within_the_memory() {
     const BYTES: usize = 12 << 20;
+    machine::reserve_a_core();
     let cluster = start("serial-readers", 1, &["--memory", "256MiB"]).await;
     assert_eq!(connect(&cluster, 0).await.call(&format!("SETRANGE large {} x", BYTES - 1)).await, format!(":{BYTES}"));
 

@@ -4,7 +4,7 @@ use super::full_memory::{set_long_key, write_long_keys};
 use super::serial::{connect, fill, integer_reply, start};
 use super::{assert_replies, info_number, last_reply};
 use crate::harness::values::found;
-use crate::harness::{Cluster, Frontend, assert_contains, get, henge, until};
+use crate::harness::{Cluster, Frontend, assert_contains, get, henge, machine, sized, until};
 use crate::resp_client::Redis;
 use futures_util::future::join_all;
 use henge::client::{Client, Read};
@@ -73,6 +73,7 @@ async fn the_databases_take_more_than_a_quarter_and_a_flush_gives_it_to_the_shar
 
 #[tokio::test]
 async fn writers_obey_the_limit_of_a_smaller_peer() {
+    machine::reserve_a_core();
     let mut cluster = Cluster::new("serial-budget-smaller", 2).serving(&[Frontend::Serial]);
     cluster.peers[0].add_flags(&["--memory", "1GiB"]);
     cluster.peers[1].add_flags(&["--memory", "128MiB"]);
@@ -145,8 +146,8 @@ async fn a_full_database_that_is_overwritten_stays_within_the_memory_at_scale() 
     const WRITERS: usize = 4;
 
     // Values of both sizes lie inside their leaves, so a write makes a running snapshot keep the key's neighbours too.
-    let is_long = std::env::var_os("HENGE_LONG").is_some();
-    let (mebibytes, value_bytes, keys_min) = if is_long { (256, 100, 700_000) } else { (128, 450, 55_000) };
+    let (mebibytes, value_bytes, keys_min) = sized((128, 450, 55_000), (256, 100, 700_000));
+    machine::reserve_a_core();
     let cluster = start("serial-budget-overwritten", 1, &["--memory", &format!("{mebibytes}MiB"), "--sync", "never"]).await;
     let client = cluster.client().await;
     let mut writers = join_all((0..WRITERS).map(|_| connect(&cluster, 0))).await;
@@ -241,6 +242,7 @@ async fn a_stream_with_a_long_key_causes_no_endless_snapshots() {
 
 #[tokio::test]
 async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_replay_of_its_restore() {
+    machine::reserve_a_core();
     let mut cluster = start("serial-budget-list", 1, &["--memory", "128MiB", "--sync", "never"]).await;
     let mut redis = connect(&cluster, 0).await;
     let push = format!("RPUSH jobs{}", format!(" {}", "x".repeat(100)).repeat(1_000));
@@ -264,6 +266,7 @@ async fn a_list_that_fills_the_database_is_not_multiplied_by_a_copy_or_by_the_re
 /// The writers read each other's large records from disk, and then serve and compare all that the third peer has missed.
 #[tokio::test]
 async fn a_full_cache_stays_within_the_memory_while_a_peer_is_down_and_returns() {
+    machine::reserve_a_core();
     let mut cluster = start("serial-budget-down", 3, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
     cluster.peers[2].kill().await;
     let mut writers = join_all((0..2).map(|peer| connect(&cluster, peer))).await;
@@ -287,6 +290,7 @@ async fn a_full_cache_stays_within_the_memory_while_a_peer_is_down_and_returns()
 async fn a_full_cache_stays_within_the_memory_while_its_values_change_their_size() {
     const FILL: &str = "local value = string.rep('v', ARGV[1]) \
         for i = 1, 500000 / (ARGV[1] + 40) do redis.call('SET', ARGV[2] .. ':' .. i, value, 'EX', 3600) end";
+    machine::reserve_a_core();
     let cluster = start("serial-budget-sizes", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
     let mut redis = connect(&cluster, 0).await;
 
@@ -300,6 +304,7 @@ async fn a_full_cache_stays_within_the_memory_while_its_values_change_their_size
 
 #[tokio::test]
 async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory() {
+    machine::reserve_a_core();
     let mut cluster = start("serial-budget-large", 1, &["--memory", "128MiB", "--sync", "never", "--serial-evict", "0"]).await;
     let mut redis = connect(&cluster, 0).await;
     let sizes = std::iter::repeat_n(120_000, 300).chain([8 << 20; 3]).chain([15 << 20; 3]);

@@ -3,7 +3,7 @@
 //! The walk takes its commands from the peer's own table, and tries each with every form of arguments to find its largest reply.
 
 use super::info_number;
-use crate::harness::{Cluster, Frontend, Peer, until};
+use crate::harness::{Cluster, Frontend, Peer, is_long, machine, until};
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::join_all;
 use henge::limits::MEMORY_BYTES_MIN;
@@ -77,6 +77,7 @@ impl Call {
 }
 
 async fn start(name: &str, memory: &str) -> Cluster {
+    machine::reserve_a_core();
     let flags = ["--memory", memory, "--sync", "never", "--resp-allow", "scripts"];
     let cluster = Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&flags);
     cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await
@@ -191,14 +192,13 @@ async fn walk(name: &str, port: Frontend, known: &[&str]) {
     let calls = find_growing_calls(&mut redis, port).await;
     assert!(known.iter().all(|name| calls.contains_key(*name)), "{calls:?}");
 
-    let is_long = std::env::var_os("HENGE_LONG").is_some();
     // A minute after a burst of writes, their journal is trimmed. Only the long run adds that memory to another command's.
-    let shares_peer = |call: &Call| !call.consumes && (!call.writes || matches!(port, Frontend::Resp) || is_long);
+    let shares_peer = |call: &Call| !call.consumes && (!call.writes || matches!(port, Frontend::Resp) || is_long());
     load(peer, port, Refill::InAdvance, calls.values().filter(|call| shares_peer(call))).await;
 
     for (command, call) in calls.iter().filter(|(_, call)| !shares_peer(call)) {
         // The copies take seconds for each command.
-        if call.consumes && !is_long && !known.contains(&command.as_str()) {
+        if call.consumes && !is_long() && !known.contains(&command.as_str()) {
             continue;
         }
         for refill in [Refill::InAdvance].into_iter().chain(call.consumes.then_some(Refill::BeforeEachCall)) {

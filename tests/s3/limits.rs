@@ -3,7 +3,7 @@
 use super::frontends::run;
 use crate::harness::http::{Response, begin};
 use crate::harness::s3::{Credentials, Request, S3, pattern};
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, machine};
 use std::io::Read;
 use std::net::TcpStream;
 
@@ -131,6 +131,7 @@ async fn more_copies_than_may_hold_their_source_all_finish() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn conditional_writes_of_a_large_value_stay_within_the_memory_limit() {
+    machine::reserve_a_core();
     let cluster =
         Cluster::new("s3-if-match", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "512MiB"]).form().await;
     let clients = S3::clients(&cluster).await;

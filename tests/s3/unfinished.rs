@@ -2,7 +2,7 @@
 
 use crate::harness::http::Response;
 use crate::harness::s3::{Credentials, Request, S3};
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, machine};
 use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -29,6 +29,7 @@ fn form(credentials: &Credentials) -> Request {
 }
 
 async fn assert_bounded(name: &str, upload: fn(&Credentials) -> Request) {
+    machine::reserve_a_core();
     let cluster = Cluster::new(name, 1).serving(&[Frontend::S3]).flags(&["--memory", "128MiB"]).form().await;
     let s3 = &S3::clients(&cluster).await[0];
     s3.call("PUT /bucket").ok();

@@ -46,6 +46,11 @@ impl Program {
         Program { injected: Some("fdatasync,fsync,sync_file_range:retval=0".to_string()), ..self }
     }
 
+    /// Puts the cluster directories under `temp_root`.
+    pub fn with_temp_root(self, temp_root: &Path) -> Program {
+        Program { temp_root: temp_root.to_path_buf(), ..self }
+    }
+
     /// Parent of the cluster directories.
     pub fn temp_root(&self) -> &Path {
         &self.temp_root
@@ -67,7 +72,7 @@ impl Program {
             .map_err(|error| format!("cannot start cargo to build henge: {error}; pass a binary with --program"))?;
         let path = into.program("henge");
         match status.success() && path.exists() {
-            true => Ok(Program { temp_root: into.target.join("tmp"), ..Program::at(&path) }),
+            true => Ok(Program::at(&path).with_temp_root(&into.target.join("tmp"))),
             false => Err(format!("cargo failed to build {}: {status}", path.display())),
         }
     }

@@ -19,9 +19,8 @@ impl Build {
     /// The binary is not in a cargo target directory.
     pub fn current() -> Result<Build, String> {
         let executable = std::env::current_exe().map_err(|error| format!("cannot locate the current executable: {error}"))?;
-        // target/release/sim, or target/debug/deps/processes-0123.
-        let profile_dir =
-            executable.ancestors().skip(1).find(|profile_dir| profile_dir.file_name().is_some_and(|name| name != "deps"));
+        // The executable is target/release/sim, for example.
+        let profile_dir = executable.parent();
         let name = profile_dir.and_then(|profile_dir| profile_dir.file_name()?.to_str());
         match (profile_dir.and_then(Path::parent), name) {
             (Some(target), Some(name)) => Ok(Build { target: target.to_path_buf(), profile_dir: name.to_string() }),
@@ -57,7 +56,7 @@ impl Build {
     fn cargo_into(&self, subcommand: &str, target: &Path) -> Command {
         let profile = if self.profile_dir == "debug" { "dev" } else { &self.profile_dir };
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args([subcommand, "--quiet", "--profile", profile, "--target-dir"]).arg(target);
+        cargo.args([subcommand, "--profile", profile, "--target-dir"]).arg(target);
         cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         cargo
     }

@@ -1,7 +1,7 @@
 //! Scripts that need much time or memory, and what they leave to others.
 
 use super::ARGUMENTS;
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, machine};
 use crate::resp::last_reply;
 use crate::resp_client::{Redis, encoded};
 use std::collections::BTreeSet;
@@ -52,6 +52,7 @@ async fn many_pipelines_with_medium_results_stay_within_the_memory_limit() {
 /// Runs a pipeline of each length on a connection of its own.
 #[cfg(target_os = "linux")]
 async fn assert_within_memory(name: &str, script: &'static str, result: &[&str], pipelines: &[usize]) {
+    machine::reserve_a_core();
     let cluster =
         Cluster::new(name, 1).serving(&[Frontend::Resp]).flags(&[ARGUMENTS, &["--memory", "256MiB"]].concat()).form().await;
     let expected = encoded(result);
