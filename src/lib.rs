@@ -31,6 +31,9 @@ pub mod limits;
 pub mod broken;
 
 #[cfg(test)]
+#[path = "../tests/harness/long.rs"]
+mod long;
+#[cfg(test)]
 mod manual;
 
 mod cold_sort;

@@ -139,7 +139,9 @@ fn every_module_imports_only_what_its_layer_allows() {
             let text = fs::read_to_string(&file).expect("a readable source file");
             let named = crate_paths(&text);
             for name in named.iter().filter(|name| {
-                *name != module && !["limits", "broken", "manual"].contains(&name.as_str()) && !allowed.contains(&name.as_str())
+                *name != module
+                    && !["limits", "broken", "long", "manual"].contains(&name.as_str())
+                    && !allowed.contains(&name.as_str())
             }) {
                 violations.push(format!("{} imports crate::{name}, but {module} may import only {allowed:?}", file.display()));
             }
@@ -156,6 +158,7 @@ fn the_table_holds_every_module_in_order() {
         "cold_sort",
         "concurrent",
         "key_map",
+        "long",
         "manual",
         "msgpack",
         "prefetch",

@@ -192,6 +192,7 @@ fn constant_time_eq(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::long::sized;
     use crate::vclock::testing::{check, dot_set, mangled};
     use crate::vclock::{Actor, Dot};
     use proptest::prelude::*;
@@ -228,7 +229,7 @@ mod tests {
     #[test]
     fn tampered_context_is_rejected() {
         let valid = signed_context().prop_map(|signed| signed.sign(&KEYS, b"key"));
-        check("mangled contexts", 10_000, (mangled(valid), signed_context()), |(bytes, other)| {
+        check("mangled contexts", sized(2_000, 10_000), (mangled(valid), signed_context()), |(bytes, other)| {
             if let Ok(verified) = SignedContext::verify(&bytes, &KEYS, b"key") {
                 // Two mutations may have cancelled out.
                 prop_assert_eq!(verified.sign(&KEYS, b"key"), bytes);

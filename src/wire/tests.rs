@@ -3,6 +3,7 @@
 use super::testing::{self, Sample, decode, encode};
 use super::*;
 use crate::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
+use crate::long::sized;
 use crate::message::{Body, Put, Quorum, Reply, Request};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -272,8 +273,10 @@ fn a_hello_without_a_common_version_is_rejected() {
 
 #[test]
 fn deep_nesting_is_refused_or_skipped_without_a_deep_stack() {
+    // Recursion overflows a test's 2 MiB stack at either depth, unless a level takes less than 21 bytes.
+    let depth = sized(100_000, 1_000_000);
     for nest in [&b"\x91"[..], b"\x81\xc0", b"\xdd\0\0\0\x01", b"\xdf\0\0\0\x01\xc0"] {
-        let deep: Vec<u8> = nest.repeat(1_000_000).into_iter().chain([0xc0]).collect();
+        let deep: Vec<u8> = nest.repeat(depth).into_iter().chain([0xc0]).collect();
         for kind in Kind::ALL {
             let fieldless = matches!(kind, Kind::AskRing | Kind::AskStatus | Kind::Describe | Kind::Formed | Kind::ProbeMissed);
             assert!(decode(&raw_frame(*kind as u8, 1, &deep, b"")).is_err() || fieldless, "{kind:?}");

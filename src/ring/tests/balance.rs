@@ -1,5 +1,6 @@
 //! Measures balance and data movement across member counts, weights and zones. Prints a table and checks the attainable bounds.
 
+use crate::long::sized;
 use crate::ring::{Change, ClusterId, Founder, MemberId, Placement};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
@@ -112,7 +113,8 @@ fn balance_and_movement_are_within_bounds() {
         "peers  weights  zones     Q  Q*N/peers   balance  of best   moved: mean  worst   (3 replicas; over {SEEDS} sets of ids)"
     );
     let mut failures = Vec::new();
-    for peers in [3usize, 4, 5, 8, 10, 16, 32, 64, 100] {
+    let peers_max = sized(16, 100);
+    for peers in [3usize, 4, 5, 8, 10, 16, 32, 64, 100].into_iter().filter(|&peers| peers <= peers_max) {
         let partitions_for = |slots: usize| ((peers * slots).div_ceil(3).next_power_of_two() as u16).min(4_096);
         for (name, weights) in [("1", &[1u16][..]), ("1,2", &[1, 2]), ("1,2,4", &[1, 2, 4])] {
             for zones in [1, 3, 5].into_iter().filter(|&zones| zones <= peers) {

@@ -1,6 +1,7 @@
 //! Tests that the offline check finds corruption, predicts recovery and modifies nothing.
 
 use super::*;
+use crate::long::sized;
 use crate::storage::meta::identity::store_identity;
 use crate::storage::testing::harness::{Harness, copy, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
@@ -48,6 +49,7 @@ fn intact_directory_matches_the_store_and_has_no_findings() {
 fn bit_flips_are_reported_with_the_file_name() {
     let harness = populated_store();
     let intact = check_unmodified(&harness.disk);
+    let stride = sized(149, 37);
     let (mut flips, mut torn) = (0, 0);
     for (path, bytes) in harness.disk.clone_files() {
         // The header's two copies, and the records.
@@ -59,7 +61,7 @@ fn bit_flips_are_reported_with_the_file_name() {
             None if path.starts_with("tmp/") => &[],
             None => &[(0, bytes.len())],
         };
-        for at in used.iter().flat_map(|(from, to)| (*from..*to).step_by(37)) {
+        for at in used.iter().flat_map(|(from, to)| (*from..*to).step_by(stride)) {
             let disk = copy(&harness.disk);
             disk.flip(&path, at);
             let report = check_unmodified(&disk);
@@ -74,7 +76,7 @@ fn bit_flips_are_reported_with_the_file_name() {
             torn += u32::from(is_torn);
         }
     }
-    assert!(flips > 500 && torn * 10 < flips, "{torn} of {flips}");
+    assert!(flips > sized(125, 500) && torn * 10 < flips, "{torn} of {flips}");
 }
 
 #[test]

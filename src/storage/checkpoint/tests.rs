@@ -2,6 +2,7 @@
 
 use super::manifest::Part;
 use super::{CHECKPOINT_DIR, HEADER_BYTES};
+use crate::long::sized;
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
 use crate::storage::codec::recompute_checksum;
@@ -117,12 +118,14 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
     let expected = state(&harness.store);
     let (short, all) = (open(&copy(&harness.disk), 900).1.records, open(&without_checkpoint(&harness.disk), 900).1.records);
     assert!(short < all);
+    let dense_stride = sized(23, 5);
+    let sparse_stride = sized(1_249, 311);
     let mut flips = 0;
     for (path, bytes) in harness.disk.files(CHECKPOINT_DIR) {
         let remedy = remedy_for(&harness.disk, &path);
         // Sample densely at both ends of the file and sparsely in between.
         let ends = |bit: usize| bit < 8 * (HEADER_BYTES + 24) || bit + 8 * 24 > 8 * bytes.len();
-        for bit in (0..bytes.len() * 8).filter(|bit| ends(*bit) && bit % 5 == 0 || bit % 311 == 0) {
+        for bit in (0..bytes.len() * 8).filter(|bit| ends(*bit) && bit % dense_stride == 0 || bit % sparse_stride == 0) {
             let disk = copy(&harness.disk);
             let mut corrupted = bytes.clone();
             corrupted[bit / 8] ^= 1 << (bit % 8);
@@ -149,7 +152,7 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
             flips += 1;
         }
     }
-    assert!(flips > 900, "{flips}");
+    assert!(flips > sized(200, 900), "{flips}");
 }
 
 /// Opens a copy of the disk with `--quarantine`, after corrupting the WAL's membership record.

@@ -63,12 +63,13 @@ fn split(packed: &[u8]) -> Option<(&[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::long::sized;
     use crate::vclock::testing::check;
     use proptest::prelude::*;
 
     #[test]
     fn members_round_trip_and_truncated_input_is_rejected() {
-        check("members of a set", 1_000, any::<Vec<Vec<u8>>>(), |members| {
+        check("members of a set", sized(100, 1_000), any::<Vec<Vec<u8>>>(), |members| {
             let packed = Members::new(&members).as_packed().clone();
             let decoded = Members::from_packed(packed.clone()).expect("a valid encoding");
             prop_assert_eq!(decoded.len(), members.len());

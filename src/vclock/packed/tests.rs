@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
+use crate::long::sized;
 use crate::vclock::testing::{check, entry, mangled, path, version};
 use crate::vclock::version::{Life, Version};
 use crate::vclock::{Actor, Dot, DotSet, ExpiresAt, Interval, Timestamp, leaves_from_json, prepare_edit, render, set};
@@ -54,6 +55,7 @@ fn an_entry_is_split_and_measured_without_decoding_it() {
 
 #[test]
 fn only_canonical_encodings_are_accepted() {
+    let cases = sized(8_000, 40_000);
     let accepted = Cell::new(0u32);
     let property = |bytes: Bytes, path: Path| {
         // These must not panic on any input.
@@ -75,18 +77,18 @@ fn only_canonical_encodings_are_accepted() {
         }
         Ok(())
     };
-    check("mangled packed entries", 40_000, (mangled(entry().prop_map(|entry| pack(&entry))), path()), |(bytes, path)| {
+    check("mangled packed entries", cases, (mangled(entry().prop_map(|entry| pack(&entry))), path()), |(bytes, path)| {
         property(bytes.into(), path)
     });
     let random_inputs = (
         prop::sample::select(vec![PLAIN, PLAIN_CONTEXT, LEAVES]),
         prop::collection::vec(prop_oneof![3 => 0u8..4, 1 => any::<u8>()], 0..60),
     );
-    check("random packed entries", 20_000, (random_inputs, path()), |((tag, rest), path)| {
+    check("random packed entries", cases / 2, (random_inputs, path()), |((tag, rest), path)| {
         property([&[tag][..], &rest].concat().into(), path)
     });
     println!("  {} of them were accepted", accepted.get());
-    assert!(accepted.get() > 5_000);
+    assert!(accepted.get() > cases / 8);
 }
 
 #[test]

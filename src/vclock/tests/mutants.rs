@@ -1,5 +1,6 @@
 //! Checks that the protocol model is correct as is, and that each mutant breaks it.
 
+use crate::long::sized;
 use crate::vclock::testing::model::{self, Mutant, World};
 
 /// Asserts that one of the first `seeds` runs detects the mutant. `seeds` must not exceed `CLEAN_SEEDS`, the number of seeds that
@@ -18,12 +19,13 @@ fn assert_scenario_detects(mutant: Mutant, run: fn(Option<Mutant>) -> Option<Str
     println!("mutant {mutant:?}: {violation}");
 }
 
-const CLEAN_SEEDS: u64 = 2_500;
+const CLEAN_SEEDS: u64 = 500;
 
 #[test]
 fn random_worlds_have_no_lost_writes_resurrections_or_tombstones() {
+    let seeds = sized(CLEAN_SEEDS, 2_500);
     let (mut siblings, mut deleted_keys, mut gaps_sealed, mut disk_faults) = (0, 0, 0, 0);
-    for seed in 0..CLEAN_SEEDS {
+    for seed in 0..seeds {
         let mut world = World::new(seed, None);
         assert_eq!(world.run(), None, "seed {seed}");
         siblings += u64::from(world.had_siblings);
@@ -31,12 +33,13 @@ fn random_worlds_have_no_lost_writes_resurrections_or_tombstones() {
         assert_eq!(world.check_no_tombstones(), None, "seed {seed}");
         deleted_keys += world.deleted_keys();
     }
-    let percent = siblings * 100 / CLEAN_SEEDS;
+    let percent = siblings * 100 / seeds;
     println!(
-        "{CLEAN_SEEDS} runs, {percent} % had siblings; {deleted_keys} keys deleted, {gaps_sealed} gaps sealed, \
+        "{seeds} runs, {percent} % had siblings; {deleted_keys} keys deleted, {gaps_sealed} gaps sealed, \
          {disk_faults} disk faults"
     );
-    assert!(percent >= 50 && deleted_keys >= 500 && gaps_sealed >= 100 && disk_faults >= 300, "the runs have too little coverage");
+    assert!(percent >= 50 && deleted_keys >= sized(100, 500), "the runs have too few siblings or deletes");
+    assert!(gaps_sealed >= sized(20, 100) && disk_faults >= sized(60, 300), "the runs have too few faults");
 }
 
 #[test]
@@ -56,12 +59,12 @@ fn fallback_node_must_not_fill_contexts_from_a_clock() {
 
 #[test]
 fn each_restart_must_use_a_new_generation() {
-    assert_random_runs_detect(Mutant::SameGeneration, 1_000);
+    assert_random_runs_detect(Mutant::SameGeneration, 500);
 }
 
 #[test]
 fn clock_gap_must_stay_open_after_power_loss() {
-    assert_random_runs_detect(Mutant::SkipSeen, 2_500);
+    assert_random_runs_detect(Mutant::SkipSeen, 500);
 }
 
 #[test]
@@ -86,7 +89,7 @@ fn pull_must_recheck_concurrent_arrivals() {
 
 #[test]
 fn pull_must_not_outlive_either_store() {
-    assert_random_runs_detect(Mutant::StalePull, 2_500);
+    assert_random_runs_detect(Mutant::StalePull, 500);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limits::COLLECTION_BYTES_MIN;
+use crate::long::sized;
 use crate::membership::PROTOCOL;
 use crate::storage::StoreBounds;
 
@@ -111,11 +112,12 @@ fn a_costly_hint_is_stored_if_the_write_needs_it() {
 }
 
 #[test]
-fn a_peer_that_returns_after_ten_minutes_of_writes_catches_up_while_the_cluster_serves() {
-    const HINTS_MAX: usize = 500;
+fn a_peer_that_returns_after_more_writes_than_hints_can_hold_catches_up_while_the_cluster_serves() {
+    let outage_seconds = sized(60, 600);
+    let hints_max = sized(50, 500);
     let (mut cluster, mut number) = (cluster(4), 0);
     for node in 0..3 {
-        cluster.peer_mut(node).replica.store_mut().set_bounds(StoreBounds { hints_max: HINTS_MAX, ..StoreBounds::default() });
+        cluster.peer_mut(node).replica.store_mut().set_bounds(StoreBounds { hints_max, ..StoreBounds::default() });
     }
     // A quarter of a second of new keys, overwrites, deletes and members, none of which may wait.
     let mut serve = |cluster: &mut TestCluster, peers: usize| {
@@ -134,8 +136,8 @@ fn a_peer_that_returns_after_ten_minutes_of_writes_catches_up_while_the_cluster_
     };
     (0..100).for_each(|_| serve(&mut cluster, 4));
     cluster.kill(3);
-    (0..4 * 600).for_each(|_| serve(&mut cluster, 3));
-    assert_eq!((0..3).map(|node| cluster.peer(node).store().hints()).max(), Some(HINTS_MAX));
+    (0..4 * outage_seconds).for_each(|_| serve(&mut cluster, 3));
+    assert_eq!((0..3).map(|node| cluster.peer(node).store().hints()).max(), Some(hints_max));
     restart(&mut cluster, 3);
     let has_caught_up = |cluster: &TestCluster| {
         let peer = cluster.peer(3);
