@@ -1,6 +1,7 @@
 //! Pairs of write commands on one key, run in either order or at once. `races.rs` compares a race with the two orders, and
 //! `differential.rs` compares each order with Redis.
 
+use crate::harness::is_long;
 use crate::resp_client::{Redis, encoded};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
@@ -78,19 +79,19 @@ pub struct Case {
     pub writes: [&'static str; 2],
 }
 
-/// Every pair from every start. They are shuffled, so that each pair meets many combinations of peers.
+/// Every pair, from each of its [starts](with_starts). They are shuffled, so that each pair meets many combinations of peers.
 pub fn cases() -> Vec<Case> {
     let pairs = WRITES.iter().enumerate().flat_map(|(index, first)| WRITES[index..].iter().map(|second| [*first, *second]));
     let on_copy = WRITES_ON_COPY.iter().flat_map(|write| PARTNERS.iter().chain([write]).map(|partner| [*write, *partner]));
-    let mut cases: Vec<Case> = pairs.chain(on_copy).flat_map(from_every_start).collect();
+    let mut cases: Vec<Case> = with_starts(pairs.chain(on_copy));
     cases.shuffle(&mut ChaCha8Rng::seed_from_u64(1));
     cases
 }
 
-/// Every pair with a flush, from every start. Each is slower, the more keys there are.
+/// Every pair with a flush, from each of its [starts](with_starts). Each is slower, the more keys there are.
 pub fn flush_cases() -> Vec<Case> {
     let pairs = FLUSHES.iter().flat_map(|flush| WRITES.iter().chain(FLUSHES).map(|write| [*flush, *write]));
-    pairs.flat_map(from_every_start).collect()
+    with_starts(pairs)
 }
 
 /// Writes that store or rewrite a large string, paired with each other and with plain writes.
@@ -105,8 +106,15 @@ fn expand(script: &str, key: &str, side: usize) -> String {
     if script.contains("LARGE") { script.replace("LARGE", &LARGE) } else { script }
 }
 
-fn from_every_start(writes: [&'static str; 2]) -> impl Iterator<Item = Case> {
-    STARTS.iter().map(move |start| Case { start, writes })
+/// Each pair gets all starts if `HENGE_LONG` is set, and otherwise two. Successive pairs get different ones, so that every write
+/// still meets every start.
+fn with_starts(pairs: impl Iterator<Item = [&'static str; 2]>) -> Vec<Case> {
+    let stride = if is_long() { 1 } else { STARTS.len() / 2 };
+    let mut cases = Vec::new();
+    for (index, writes) in pairs.enumerate() {
+        cases.extend(STARTS.iter().skip(index % stride).step_by(stride).map(|start| Case { start, writes }));
+    }
+    cases
 }
 
 /// When the two writes of a case are sent.
