@@ -1,5 +1,6 @@
 //! The directed scenarios that have no mutant. `cargo sim mutants` runs the others, with and without theirs.
 
+use crate::long::sized;
 use sim::idioms::SKEWS_MS;
 use sim::scenarios::{
     bucket_reaches_one_owner, channels_under_faults, everyday_idioms, eviction_under_faults, first_zone_is_lost, full_disk,
@@ -34,7 +35,7 @@ fn majority_commands_succeed_a_second_after_one_of_three_zones_is_lost() {
 #[test]
 fn everyday_idioms_work_through_the_ends_of_their_ttls() {
     for skew_ms in SKEWS_MS {
-        for seed in 0..5 {
+        for seed in 0..sized(1, 5) {
             assert_eq!(everyday_idioms(seed, skew_ms), [], "seed {seed}, with clocks {skew_ms} ms apart");
         }
     }

@@ -2,7 +2,8 @@
 
 use sim::plan::EnvBug;
 use sim::runner::batch::run_seeds;
-use sim::runner::case::run;
+use sim::runner::case::{run, run_plan};
+use sim::runner::throughput::resized_plan;
 
 /// The gate compares two processes, which would miss state that one run leaves to the next.
 #[test]
@@ -28,4 +29,12 @@ fn every_injected_bug_is_found() {
         let is_found = |first: u64| !run_seeds(first..first + 40, 2, env_bug, false, true).failures.is_empty();
         assert!((0..400).step_by(40).any(is_found), "{name} was not detected");
     }
+}
+
+/// Not a unit test, because those run an unoptimized simulator.
+#[test]
+fn fifty_peers_pass_all_oracles_and_quiesce() {
+    let report = run_plan(resized_plan(7, 50), false);
+    assert_eq!(report.violations, []);
+    assert!(report.stats.acked > 1_000, "{} writes were acknowledged", report.stats.acked);
 }

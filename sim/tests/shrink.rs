@@ -1,5 +1,6 @@
 //! The shrinker finds the known minimum of a scripted failure, and keeps a simulated one reproducible.
 
+use crate::long::sized;
 use sim::oracle::Violation;
 use sim::plan::EnvBug;
 use sim::plan::schedule::{Kind, Occurrence, OccurrenceId, Selection};
@@ -46,13 +47,16 @@ fn a_scripted_failure_shrinks_to_exactly_its_causes() {
 }
 
 fn assert_shrunk_seeds_reproduce(env_bug: EnvBug) {
-    let shrunk_cases = Vec::from_iter((0..100).filter_map(|seed| shrink(&Case::new(seed, env_bug), LIMIT)).take(5));
-    assert_eq!(shrunk_cases.len(), 5);
+    // A case must be reproducible wherever the search stops, so a short search tests the same.
+    let limit = Limit { runs: sized(25, LIMIT.runs), ..LIMIT };
+    let count = sized(2, 5);
+    let shrunk_cases = Vec::from_iter((0..100).filter_map(|seed| shrink(&Case::new(seed, env_bug), limit)).take(count));
+    assert_eq!(shrunk_cases.len(), count);
 
     for shrunk in shrunk_cases {
         let case = Case::new(shrunk.case.seed, env_bug);
         assert_eq!(shrunk.report.violations[0].oracle, case.run(TraceFilter::Nothing).violations[0].oracle);
-        assert!(shrunk.faults().all(|fault| !fault.description.is_empty()) && shrunk.runs <= LIMIT.runs);
+        assert!(shrunk.faults().all(|fault| !fault.description.is_empty()) && shrunk.runs <= limit.runs);
 
         let again = shrunk.case.run(TraceFilter::Nothing);
         assert_eq!((again.hash, &again.violations), (shrunk.report.hash, &shrunk.report.violations));

@@ -9,3 +9,6 @@ mod log;
 mod model;
 mod seeds;
 mod shrink;
+
+#[path = "../../tests/harness/long.rs"]
+mod long;

@@ -52,15 +52,3 @@ pub fn measure(seeds: &Range<u64>, peers: usize) -> bool {
     );
     failed == 0
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fifty_peers_pass_all_oracles_and_quiesce() {
-        let report = run_plan(resized_plan(7, 50), false);
-        assert_eq!(report.violations, []);
-        assert!(report.stats.acked > 1_000, "{} writes were acknowledged", report.stats.acked);
-    }
-}
