@@ -59,7 +59,11 @@ enum Command {
     /// Runs fresh seeds, mutants, crash states, determinism checks, fuzzing and real processes.
     Night(suites::NightArguments),
     /// Runs the fixed checks that every commit must pass.
-    Gate,
+    Gate {
+        /// Runs further seeds and crash states instead, which take too long for every commit.
+        #[arg(long)]
+        long: bool,
+    },
 }
 
 /// Arguments of `crash`.
@@ -85,7 +89,7 @@ fn main() -> ExitCode {
         Command::Crash(arguments) => crash(&arguments),
         Command::Night(arguments) => suites::night(&arguments),
         Command::Model(arguments) => mutants::with_mutant(arguments.mutant.as_deref(), || model::execute(&arguments)),
-        Command::Gate => suites::gate(),
+        Command::Gate { long } => suites::gate(long),
         Command::Fuzz(arguments) => fuzz::execute(arguments),
         Command::Chaos(arguments) => chaos::chaos(arguments),
         Command::Soak(arguments) => chaos::soak(arguments),

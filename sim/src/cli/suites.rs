@@ -92,16 +92,20 @@ fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
 /// Directed runs use one core and seeds use all, so the seeds come last, when the other stages of CI may have ended.
 const GATE: [(&str, &str); 4] = [
     ("mutants", "mutants --quick"),
-    ("crash", "crash --histories 1 --every 16"),
+    ("crash", "crash --histories 1 --every 64"),
     ("repeat", "repeat --seeds 1300..1350"),
-    ("seeds", "run --seeds 0..1300 --coverage"),
+    ("seeds", "run --seeds 0..700 --coverage"),
 ];
 
-/// Runs the simulator checks that every commit must pass.
-pub fn gate() -> ExitCode {
+/// The stages of `gate --long`, which continue those of the gate.
+const LONG_GATE: [(&str, &str); 2] = [("crash", "crash --histories 1 --every 16"), ("seeds", "run --seeds 700..1300")];
+
+/// Runs the simulator checks that every commit must pass, or the further ones that run every night.
+pub fn gate(is_long: bool) -> ExitCode {
+    let commands: &[_] = if is_long { &LONG_GATE } else { &GATE };
     let stage =
         |(name, command): &(&'static str, &str)| Stage { name, arguments: command.split(' ').map(str::to_string).collect() };
-    finish(&run_all(&GATE.iter().map(stage).collect::<Vec<_>>()), &[], false)
+    finish(&run_all(&commands.iter().map(stage).collect::<Vec<_>>()), &[], false)
 }
 
 #[cfg(test)]
