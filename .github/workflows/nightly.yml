@@ -12,8 +12,12 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
+          # The upgrade tests build the older releases.
+          fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      # Some tests mount file systems in a user namespace, which Ubuntu restricts by default.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # The backlog test alone takes half an hour, and a mutant that survives uses up all its seeds. The limit leaves time to
       # save the logs within the six hours of a job.
       - run: .ci/run long
