@@ -106,12 +106,12 @@ fn expand(script: &str, key: &str, side: usize) -> String {
     if script.contains("LARGE") { script.replace("LARGE", &LARGE) } else { script }
 }
 
-/// Each pair gets all starts if `HENGE_LONG` is set, and otherwise two. Successive pairs get different ones, so that every write
-/// still meets every start.
+/// A write that is paired with itself gets all starts, since it may contend in only one, such as a pop in a sorted set. So does
+/// every pair if `HENGE_LONG` is set. Otherwise a pair gets two starts, and successive pairs get different ones.
 fn with_starts(pairs: impl Iterator<Item = [&'static str; 2]>) -> Vec<Case> {
-    let stride = if is_long() { 1 } else { STARTS.len() / 2 };
     let mut cases = Vec::new();
     for (index, writes) in pairs.enumerate() {
+        let stride = if is_long() || writes[0] == writes[1] { 1 } else { STARTS.len() / 2 };
         cases.extend(STARTS.iter().skip(index % stride).step_by(stride).map(|start| Case { start, writes }));
     }
     cases
