@@ -1,7 +1,7 @@
 //! Shares the processors among the tests of one process.
 //!
 //! Most tests with real processes wait more than they compute, so `.cargo/runner` starts several for each core. A test that measures
-//! memory or pauses counts as that many, and so has a core to itself.
+//! memory or pauses counts as that many, so that fewer run beside it. No test is pinned to a core.
 
 use std::cell::RefCell;
 use std::fs::OpenOptions;
@@ -28,12 +28,12 @@ pub fn share_a_core() {
     hold(1);
 }
 
-/// Waits until the current test can have a core to itself. Call it before the test starts its peers.
+/// Waits until the current test can have all slots of a core. Call it before the test starts its peers.
 pub fn reserve_a_core() {
     hold(SLOTS_PER_CORE);
 }
 
-/// Every measurement calls this, so that no test forgets to reserve its core.
+/// The measurements of peak memory and of pauses call this, so that no test forgets to reserve its core.
 #[track_caller]
 #[allow(dead_code, reason = "the simulator's tests include this file too")]
 pub fn assert_has_a_core() {

@@ -3,7 +3,7 @@
 use super::last_reply;
 use super::metered::{Metered, clients, sorted_integers};
 use crate::harness::stalls::{Pause, StallWatch};
-use crate::harness::{Cluster, Frontend, Peer, tools, until};
+use crate::harness::{Cluster, Frontend, Peer, machine, tools, until};
 use crate::resp_client::{Redis, encoded};
 use rustix::process::Signal;
 use std::sync::Arc;
@@ -117,6 +117,7 @@ async fn transactions_run_once_when_their_proposer_freezes_or_is_killed() {
 async fn a_command_at_a_restarted_peer_waits_for_its_first_links() {
     /// After this time a peer no longer waits.
     const STARTUP: Duration = Duration::from_secs(2);
+    machine::reserve_a_core();
     let mut cluster = Cluster::new("resp-first-links", 3).serving(&[Frontend::Resp]).form().await;
     assert_eq!(Redis::connect(cluster.peers[0].resp()).await.call("SET k v").await, "+OK");
     assert!(cluster.peers[2].stop().await.success());

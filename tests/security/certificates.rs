@@ -4,7 +4,7 @@ use super::connection::{Connection, Identity, Message};
 use super::{Site, expire_at, fails, json_lines, succeeds};
 use crate::harness::http::Request;
 use crate::harness::process::{command, run};
-use crate::harness::{Frontend, TIMEOUT, assert_contains, henge, tools, until};
+use crate::harness::{Frontend, TIMEOUT, assert_contains, henge, machine, tools, until};
 use henge::limits::TLS_HANDSHAKE_BYTES_MAX;
 use rcgen::ExtendedKeyUsagePurpose;
 use rustix::process::Signal;
@@ -84,6 +84,7 @@ async fn tls_init_keeps_its_ca_and_overwrites_only_on_request() {
 
 #[tokio::test]
 async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
+    machine::reserve_a_core();
     let mut site = Site::formed("security-reload", 1).await;
     let admin = Identity::of(site.read("admin.token").trim());
     let mut open = Connection::open(&site, 0, Frontend::Http, &admin).unwrap();
