@@ -2,6 +2,7 @@
 
 use super::machine;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A test's directory. Removed on drop unless the test fails.
 pub struct Folder {
@@ -9,13 +10,16 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Creates an empty directory. `name` must be unique within the process.
+    /// Creates an empty directory, which no other test uses even if it passes the same name.
     ///
     /// Every test that starts processes needs one first, so this is also where it waits for its share of the machine.
     pub fn new(name: &str) -> Folder {
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
+
         machine::share_a_core();
 
-        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}-{number}", std::process::id()));
         // Left by an earlier process with the same PID.
         let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir_all(&path).expect("target/tmp is writable");
