@@ -91,12 +91,13 @@ def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
 
 def upgrade_with_member_down(cluster: Cluster, workload: Workload, old: Path) -> None:
     """Every quorum needs both releases. Below protocol 6, the new one writes deadlines while the old one writes expiry marks."""
-    first, _, third = cluster.members
+    first, second, third = cluster.members
     protocol = required_protocol(cluster)
     third.stop()
     for program in (cluster.program, old, cluster.program):
-        first.stop()
-        first.start(program)
+        with workload.without_majority(survivor=second):
+            first.stop()
+            first.start(program)
         workload.report(f"{'rolled back' if program == old else 'upgraded'} {first.name} while {third.name} is down")
     require(required_protocol(cluster) == protocol, f"the protocol was raised without {third.name}")
 

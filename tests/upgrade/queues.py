@@ -3,23 +3,37 @@
 import random
 import time
 from collections import Counter
+from dataclasses import dataclass
 from typing import Any
 
 from ledger import Ledger, must_detect
 from peers import Cluster, Peer
 from redis_stories import connect
 from stories import Unanswered
-from workload import Load
+from workload import Load, Outage
 
 BACKLOG = 50
 # Large enough for the journal to need snapshots during a run.
 PADDING = "x" * 4_000
 # Twice the time after which an unconfirmed pop returns to its queue.
 RETURN_TIMEOUT_S = 20
+# The time after which a peer confirms the pop of a silent client.
+CONFIRMATION_S = 2
+
+
+@dataclass(frozen=True)
+class Pop:
+    job: str
+    peer: Peer
+    sent: float
+
+    def may_return_in(self, outage: Outage) -> bool:
+        """A peer that loses its majority puts back the jobs that it has not yet confirmed."""
+        return self.peer is outage.survivor and outage.began - CONFIRMATION_S <= self.sent <= outage.ended
 
 
 class QueueLoad(Load):
-    """The state of a job is the number of its deliveries. Peers stop gracefully, so none may be repeated."""
+    """The state of a job is the number of its deliveries. Peers stop gracefully, so only a lost majority may repeat one."""
 
     rest_s = 0.02
 
@@ -27,6 +41,7 @@ class QueueLoad(Load):
         super().__init__(name)
         self.cluster = cluster
         self.deliveries: Counter[str] = Counter()
+        self.pops: list[Pop] = []
 
     def quota(self) -> dict[str, int]:
         running = [peer for peer in self.cluster.members if not peer.has_exited()]
@@ -45,6 +60,10 @@ class QueueLoad(Load):
         deadline = time.monotonic() + RETURN_TIMEOUT_S
         while not acknowledged <= self.deliveries.keys() and time.monotonic() < deadline:
             self.drain()
+
+        returns = Counter(pop.job for pop in self.pops if any(pop.may_return_in(outage) for outage in self.outages))
+        for job, count in returns.items():
+            ledger.record(job, set(range(2, count + 2)), is_acknowledged=False)
         self.check(ledger)
 
     def run_controls(self) -> None:
@@ -74,9 +93,12 @@ class QueueLoad(Load):
 
     def fetch(self, peer: Peer) -> bool:
         """Returns False if the queue stays empty."""
+        sent = time.monotonic()
         reply = self.send(peer, "BLPOP", "0.1")
         if reply:
-            self.deliveries[reply[1].removesuffix(PADDING)] += 1
+            job = reply[1].removesuffix(PADDING)
+            self.deliveries[job] += 1
+            self.pops.append(Pop(job, peer, sent))
         return bool(reply)
 
     def send(self, peer: Peer, command: str, *arguments: str) -> Any:

@@ -7,9 +7,19 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 
 from ledger import Ledger
 from peers import Peer, require, wait_until
+
+
+@dataclass(frozen=True)
+class Outage:
+    """A time in which a running peer had no majority."""
+
+    survivor: Peer
+    began: float
+    ended: float
 
 
 class Load(ABC):
@@ -25,6 +35,7 @@ class Load(ABC):
         self.errors: list[str] = []
         # The failed Redis and S3 requests, including reads, with the peer that each was sent to.
         self.failures: list[tuple[Peer, str]] = []
+        self.outages: list[Outage] = []
 
     @abstractmethod
     def quota(self) -> dict[str, int]:
@@ -77,6 +88,14 @@ class Workload:
         for load in self.loads:
             failures = [f"{peer.name}: {error}" for peer, error in load.failures if peer not in stopping]
             require(not failures, f"{step}, but {len(failures)} requests of {load.name} failed at running peers: {failures[:5]}")
+
+    @contextmanager
+    def without_majority(self, survivor: Peer) -> Iterator[None]:
+        """Tells the loads that the body leaves one peer alone for a while."""
+        began = time.monotonic()
+        yield
+        for load in self.loads:
+            load.outages.append(Outage(survivor, began, time.monotonic()))
 
     def report(self, step: str) -> None:
         """Prints a finished step, once every kind of write has succeeded after it."""
