@@ -254,7 +254,7 @@ def main() -> None:
     frontends = ["resp", "s3", "resp-serial"] if release.has_serial_port else ["resp", "s3"]
     with temporary_cluster(new, ["--resp-allow", "scripts"], frontends=frontends) as cluster:
         run(cluster, release, old)
-    print("passed: no write lost or repeated, no delete undone, and every planted fault detected")
+    print("passed: no write lost or wrongly repeated, no delete undone, and every planted fault detected")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,6 @@
 
 import random
 import time
-from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,13 +22,13 @@ CONFIRMATION_S = 2
 
 @dataclass(frozen=True)
 class Pop:
-    job: str
     peer: Peer
     sent: float
+    answered: float
 
     def may_return_in(self, outage: Outage) -> bool:
-        """A peer that loses its majority puts back the jobs that it has not yet confirmed."""
-        return self.peer is outage.survivor and outage.began - CONFIRMATION_S <= self.sent <= outage.ended
+        """A peer puts back its unconfirmed jobs if a request fails, as any may while it has no majority."""
+        return self.peer is outage.survivor and outage.began <= self.answered + CONFIRMATION_S and self.sent <= outage.ended
 
 
 class QueueLoad(Load):
@@ -40,8 +39,7 @@ class QueueLoad(Load):
     def __init__(self, name: str, cluster: Cluster) -> None:
         super().__init__(name)
         self.cluster = cluster
-        self.deliveries: Counter[str] = Counter()
-        self.pops: list[Pop] = []
+        self.pops: dict[str, list[Pop]] = {}
 
     def quota(self) -> dict[str, int]:
         running = [peer for peer in self.cluster.members if not peer.has_exited()]
@@ -58,12 +56,8 @@ class QueueLoad(Load):
     def verify(self, ledger: Ledger) -> None:
         acknowledged = {job for job, states in ledger.allowed.items() if None not in states}
         deadline = time.monotonic() + RETURN_TIMEOUT_S
-        while not acknowledged <= self.deliveries.keys() and time.monotonic() < deadline:
+        while not acknowledged <= self.pops.keys() and time.monotonic() < deadline:
             self.drain()
-
-        returns = Counter(pop.job for pop in self.pops if any(pop.may_return_in(outage) for outage in self.outages))
-        for job, count in returns.items():
-            ledger.record(job, set(range(2, count + 2)), is_acknowledged=False)
         self.check(ledger)
 
     def run_controls(self) -> None:
@@ -78,7 +72,14 @@ class QueueLoad(Load):
     def check(self, ledger: Ledger) -> None:
         self.drain()
         for job in ledger.allowed:
-            ledger.check(job, self.deliveries.get(job))
+            ledger.check(job, self.count_deliveries(job))
+
+    def count_deliveries(self, job: str) -> int | None:
+        """Omits a repeat if an outage may have undone the pop before it."""
+        if job not in self.pops:
+            return None
+        repeated = self.pops[job][:-1]
+        return 1 + sum(not any(pop.may_return_in(outage) for outage in self.outages) for pop in repeated)
 
     def drain(self) -> None:
         while self.fetch(self.cluster.members[0]):
@@ -97,8 +98,7 @@ class QueueLoad(Load):
         reply = self.send(peer, "BLPOP", "0.1")
         if reply:
             job = reply[1].removesuffix(PADDING)
-            self.deliveries[job] += 1
-            self.pops.append(Pop(job, peer, sent))
+            self.pops.setdefault(job, []).append(Pop(peer, sent, time.monotonic()))
         return bool(reply)
 
     def send(self, peer: Peer, command: str, *arguments: str) -> Any:

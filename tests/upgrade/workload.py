@@ -15,7 +15,7 @@ from peers import Peer, require, wait_until
 
 @dataclass(frozen=True)
 class Outage:
-    """A time in which a running peer had no majority."""
+    """A span of time, in part of which a running peer had no majority."""
 
     survivor: Peer
     began: float
