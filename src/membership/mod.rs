@@ -29,7 +29,7 @@ pub use config::{Phase, RingConfig, Transition};
 pub use route::{Route, Topology};
 
 /// The newest protocol version that this build supports.
-pub const PROTOCOL: u16 = 8;
+pub const PROTOCOL: u16 = 9;
 /// The protocol version that introduced ring changes.
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
 /// The protocol version that introduced [`AdminRequest::RoundTrips`].

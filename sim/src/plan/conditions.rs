@@ -8,8 +8,8 @@ const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;
 const OLD_PEER_STREAM: u64 = SKEW_STREAM + 2;
 
-/// The protocols of releases 0.4.0 and 0.5.0.
-const RELEASED_PROTOCOLS: [u16; 2] = [6, 7];
+/// The protocols of releases 0.4.0, 0.5.0 and 0.6.0.
+const RELEASED_PROTOCOLS: [u16; 3] = [6, 7, 8];
 
 /// A peer that runs the current code, but links at the protocol of an earlier release.
 #[derive(Clone, Copy, Debug)]
