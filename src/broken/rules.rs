@@ -993,8 +993,12 @@ rules! {
     TrackingMissesOtherPeers("tracking_misses_other_peers", "ops", Gate),
     /// A peer sends no peeks while clients track, so a lost notice delays an invalidation.
     TrackersNeedNotice("trackers_need_notice", "ops", Gate),
-    /// A peer that cannot confirm its copy for a second does not tell its tracking clients to drop everything.
+    /// A peer that cannot confirm its copy for a second does not invalidate the tracked keys.
     CutOffTrackerUntold("cut_off_tracker_untold", "ops", Gate),
+    /// A peer that cannot confirm its copy sends its tracking clients a null instead of the names of their keys.
+    CutOffReportedAsFlush("cut_off_reported_as_flush", "ops", Gate),
+    /// A peer that reloads a database sends its tracking clients a null instead of the names of their keys.
+    ReloadReportedAsFlush("reload_reported_as_flush", "ops", Gate),
     /// A full table of tracked keys drops one without invalidating it.
     DroppedTrackedKeyUntold("dropped_tracked_key_untold", "ops", Gate),
     /// An invalidation waits for as long as an earlier command blocks.

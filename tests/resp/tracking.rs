@@ -3,8 +3,11 @@
 use super::serial::{block, connect, run, start};
 use super::valkey::Valkey;
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, Frontend, assert_contains, process, tools};
+use crate::harness::{Cluster, Frontend, assert_contains, machine, process, tools};
 use crate::resp_client::{Redis, encoded};
+use futures_util::future::join_all;
+use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Each command follows the letter of its connection. `a` and `b` speak RESP 3, and `c` and `d` RESP 2. `$c` is the id of `c`.
@@ -106,10 +109,18 @@ async fn replies_and_pushes_are_those_of_valkey() {
     assert_contains(&sharded.call("CLIENT TRACKING ON").await, &["-ERR", "serial port"]);
 }
 
-/// Waits for the invalidation of a key. On a busy machine, a peer may invalidate everything instead.
 async fn expect_invalidation(redis: &mut Redis, key: &str) {
-    let push = redis.next().await.expect("the connection stays open");
-    assert!([format!(">[invalidate [{key}]]"), ">[invalidate null]".into()].contains(&push), "{push}");
+    assert_eq!(redis.next().await.expect("the connection stays open"), format!(">[invalidate [{key}]]"));
+}
+
+/// Reads invalidations until each of these keys has been named.
+async fn expect_names(redis: &mut Redis, keys: &[String]) {
+    let mut missing = BTreeSet::from_iter(keys.iter().map(String::as_str));
+    while !missing.is_empty() {
+        let push = redis.next().await.expect("the connection stays open");
+        let names = push.strip_prefix(">[invalidate [").and_then(|rest| rest.strip_suffix("]]")).expect(&push);
+        names.split(' ').for_each(|name| _ = missing.remove(name));
+    }
 }
 
 #[tokio::test]
@@ -135,7 +146,35 @@ async fn a_write_an_expiry_or_an_eviction_at_another_peer_invalidates_and_so_doe
     assert_eq!(reader.call("GET k").await, "v");
     cluster.peers[1].kill().await;
     cluster.peers[2].kill().await;
-    assert_eq!(reader.next().await.unwrap(), ">[invalidate null]");
+    expect_invalidation(&mut reader, "k").await;
+}
+
+#[tokio::test]
+async fn during_a_stall_a_client_gets_the_names_of_all_its_keys_and_only_bcast_gets_a_null() {
+    machine::reserve_a_core();
+    let mut cluster = start("tracking-stall", 2, &["--serial-memory", "8MiB", "--sync", "never"]).await;
+    let mut broadcast = tracking(&cluster, 0, "ON BCAST").await;
+    let mut reader = tracking(&cluster, 0, "ON").await;
+    let mut worker = tracking(&cluster, 0, "ON").await;
+    // The table has 256 KiB. With these clients, the names of each of the two exceed its share of the backlogs.
+    let _idle = join_all((0..5).map(|_| tracking(&cluster, 0, "ON"))).await;
+
+    let keys = Vec::from_iter((0..1_000).map(|number| format!("key:{number}")));
+    let read = format!("EXISTS {}", keys.join(" "));
+    assert_eq!(reader.call(&read).await, ":0");
+    worker.send(format!("{read}\r\nBLPOP jobs 0\r\n").as_bytes()).await;
+    assert_eq!(worker.next().await.unwrap(), ":0");
+
+    cluster.peers[1].signal(Signal::STOP);
+    expect_names(&mut worker, &keys).await;
+    cluster.peers[1].signal(Signal::CONT);
+    expect_names(&mut reader, &keys).await;
+    assert_eq!(broadcast.next().await.unwrap(), ">[invalidate null]");
+
+    // The worker's names have overtaken the reply of BLPOP, and so are repeated after it.
+    assert_eq!(connect(&cluster, 0).await.call("RPUSH jobs first").await, ":1");
+    assert_eq!(worker.next().await.unwrap(), "[jobs first]");
+    expect_names(&mut worker, &keys).await;
 }
 
 #[tokio::test]

@@ -101,7 +101,7 @@ pub(super) fn copy_is_replaced(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, c]) = start_owners(seed, print_trace);
     check(&mut world, c, "SET page old", OK);
     let client = cache(&mut world, b, "ON", HEALTHY_STALE_MAX, &[&["GET page"]]);
-    check(&mut world, c, "FLUSHDB", OK);
+    observe(&mut world, c, "FLUSHDB", OK);
     observe(&mut world, c, "GET page", Null);
     world.join(client);
 
@@ -113,6 +113,25 @@ pub(super) fn copy_is_replaced(seed: u64, print_trace: bool) -> Vec<Violation> {
     }
     world.poll_until(3 * SECOND, "serial", "the journal is trimmed", |world| world.internal_keys_at(a) < 8);
     world.resume(b);
+    world.join(client);
+    finish(world)
+}
+
+/// A key is cached before the database has an entry. Peer b is frozen for less than a second, and then finds a snapshot.
+pub(super) fn first_copy_is_a_snapshot(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    let client = cache(&mut world, b, "ON", STALE_MAX, &[&["GET page"]]);
+    world.nodes[b].paused_until = world.time + 60 * SECOND;
+    observe(&mut world, a, "SET page new", OK);
+    for member in 0..14 {
+        check(&mut world, a, &format!("SADD members {member}"), Integer(1));
+    }
+    world.poll_until(SECOND, "serial", "a snapshot is written", |world| world.journal_keys_named(b'p') > 0);
+    wait(&mut world, PAUSE);
+
+    // A write makes b catch up at once, before its copy has been unconfirmed for a second.
+    world.resume(b);
+    check(&mut world, b, "SADD members last", Integer(1));
     world.join(client);
     finish(world)
 }

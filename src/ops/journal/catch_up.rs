@@ -18,8 +18,27 @@ const READ_KEYS_MAX: u64 = 128;
 /// A load starts over if a newer snapshot has replaced the one that it reads.
 const LOADS_MAX: usize = 4;
 
-/// A callback that gets the copy after each change, and the effects of that change.
-type Observer<'a> = dyn FnMut(&Replay, &[Effect]) + 'a;
+/// A callback that gets the copy after each step.
+type Observer<'a> = dyn FnMut(&Replay, Step<'_>) + 'a;
+
+/// One change of a copy that catches up.
+#[derive(Clone, Copy)]
+pub(crate) enum Step<'a> {
+    /// An entry with these effects has been applied.
+    Entry(&'a [Effect]),
+    /// The copy has been dropped, or replaced by a snapshot.
+    Reload,
+}
+
+impl<'a> Step<'a> {
+    /// A reload counts as a flush, since it may change any key.
+    pub fn effects(self) -> &'a [Effect] {
+        match self {
+            Step::Entry(effects) => effects,
+            Step::Reload => &[Effect::Flush],
+        }
+    }
+}
 
 /// Why a copy has not caught up.
 pub(crate) enum CatchUpError {
@@ -75,8 +94,7 @@ impl<B: Backend> Journal<'_, B> {
         Ok(snapshot.bytes.saturating_add(head.weight.saturating_sub(snapshot.head.weight)))
     }
 
-    /// Makes a copy include every entry from before the call. `observe` gets their effects, or a flush if the copy is replaced.
-    /// After an error, the copy is that of some earlier position.
+    /// Makes a copy include every entry from before the call. After an error, the copy is that of some earlier position.
     pub(crate) async fn catch_up(&self, copy: &mut Replay, observe: &mut Observer<'_>) -> Result<(), CatchUpError> {
         self.catch_up_keeping(copy, &mut None, observe).await
     }
@@ -103,7 +121,7 @@ impl<B: Backend> Journal<'_, B> {
                 *earlier = Some(copy.clone());
             }
             *copy = Replay::default();
-            observe(copy, &[Effect::Flush]);
+            observe(copy, Step::Reload);
             let catalog: Catalog = self.read(JournalKey::Catalog).await?;
             if loaded.as_ref() == Some(&catalog.snapshot) {
                 let is_newer = matches!(error, FormatError::Version(_));
@@ -120,7 +138,7 @@ impl<B: Backend> Journal<'_, B> {
         }
 
         *copy = Replay::default();
-        observe(copy, &[Effect::Flush]);
+        observe(copy, Step::Reload);
         Err(self.changes_too_fast().into())
     }
 
@@ -146,7 +164,7 @@ impl<B: Backend> Journal<'_, B> {
             let mut loading = Replay::default();
             self.replay(&mut loading, JournalKey::Part, snapshot.parts.clone(), snapshot.bytes, &mut |_, _| {}).await?;
             *copy = Replay::at(snapshot.head, loading.finish()?);
-            observe(copy, &[Effect::Flush]);
+            observe(copy, Step::Reload);
         }
         self.follow(copy, observe).await
     }
@@ -184,7 +202,7 @@ impl<B: Backend> Journal<'_, B> {
                     }
                 );
                 let effects = copy.push(&fragment.ok_or(FormatError::Incomplete)?)?;
-                observe(copy, &effects);
+                observe(copy, Step::Entry(&effects));
             }
             if let Some(loaded_bytes) = self.loaded_bytes {
                 loaded_bytes.store(copy.dataset.memory_bytes() + copy.unfinished_bytes(), Ordering::Relaxed);

@@ -6,7 +6,7 @@ mod resolve;
 mod restore;
 mod salvage;
 
-pub(crate) use catch_up::CatchUpError;
+pub(crate) use catch_up::{CatchUpError, Step};
 pub(crate) use compact::Compactor;
 pub(crate) use resolve::Resolution;
 pub(crate) use restore::RECORD_BYTES;

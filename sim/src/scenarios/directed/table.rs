@@ -1152,9 +1152,14 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ReloadKeepsTrackedKeys],
     },
     Directed {
+        name: "a tracking client's peer loads a snapshot",
+        run: tracking::first_copy_is_a_snapshot,
+        detects: &[Rule::ReloadReportedAsFlush],
+    },
+    Directed {
         name: "the peer of a tracking client is cut off",
         run: tracking::peer_is_cut_off,
-        detects: &[Rule::CutOffTrackerUntold],
+        detects: &[Rule::CutOffTrackerUntold, Rule::CutOffReportedAsFlush],
     },
     Directed { name: "the table of tracked keys is full", run: tracking::table_is_full, detects: &[Rule::DroppedTrackedKeyUntold] },
     Directed {

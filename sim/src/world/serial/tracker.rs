@@ -24,6 +24,7 @@ pub(crate) struct Tracker {
     /// Each command is tagged with its text and the time at which it was sent.
     queue: Queue<(String, u64)>,
     invalidations: Invalidations,
+    is_broadcast: bool,
     caches: Rc<RefCell<ClientCaches>>,
     /// The longest that a value may stay stale while the peer runs (microseconds).
     stale_max: u64,
@@ -52,7 +53,8 @@ impl Tracker {
     ) -> Tracker {
         assert_eq!(connection.send(format!("CLIENT TRACKING {options}")).await, OK);
         let invalidations = connection.invalidations().expect("the connection is tracking");
-        Tracker { id, connection, task, queue: Queue::default(), invalidations, caches, stale_max }
+        let is_broadcast = options.contains("BCAST");
+        Tracker { id, connection, task, queue: Queue::default(), invalidations, is_broadcast, caches, stale_max }
     }
 
     /// Adds a command to the pipeline. It starts once the client listens.
@@ -94,6 +96,10 @@ impl Tracker {
         // A pause counts as one tick at most, and a slow clock delays the peer's timers.
         let running_time = length.min((self.monotonic() - started).as_micros() as u64);
         let result = self.caches.borrow_mut().advance(self.id, running_time, self.task.true_time(), self.stale_max);
+        self.report(result);
+    }
+
+    fn report(&self, result: Result<(), String>) {
         if let Err(what) = result {
             self.task.effect(move |world| {
                 if !world.has_lost_majority(world.journal_partition()) {
@@ -140,7 +146,12 @@ impl Tracker {
                         dropped += u64::from(caches.invalidate(id, &String::from_utf8_lossy(key)));
                     }
                 }
-                Invalidation::All => caches.clear(id),
+                Invalidation::All => {
+                    if !self.is_broadcast {
+                        self.report(caches.check_null(id));
+                    }
+                    caches.clear(id);
+                }
                 Invalidation::RedirectBroken(_) => unreachable!("no simulated client redirects"),
             }
 

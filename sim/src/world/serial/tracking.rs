@@ -117,6 +117,9 @@ impl World {
     /// The body of a task that sends a command without tracking, and shows its result to the tracking oracle.
     pub(crate) fn observing_client(&mut self, node: usize, command: String) -> impl AsyncFnOnce(Task) -> Response + use<> {
         let caches = self.serial.tracking.caches.clone();
+        if command == "FLUSHDB" {
+            caches.borrow_mut().announce_flush();
+        }
         self.serial_client(node, async move |mut connection, task| {
             let sent_at = task.true_time();
             let reply = connection.send(command.clone()).await;

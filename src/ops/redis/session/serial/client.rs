@@ -4,7 +4,7 @@ use super::SerialDatabases;
 use super::inbox::Unblock;
 use super::reply_room::ReplyRoom;
 use super::request::{Program, Reply, Request, Sender};
-use super::tracking::{Invalidations, Tracking};
+use super::tracking::{Invalidations, Mailbox, Tracking};
 use super::watches::Watch;
 use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
@@ -54,7 +54,8 @@ impl ClientHandle {
 
 impl SerialClient {
     pub fn new(databases: Arc<SerialDatabases>) -> SerialClient {
-        SerialClient { databases, sender: Arc::default(), tracking: None }
+        let sender = Arc::new(Sender::new(Mailbox::new(databases.trackers.clone())));
+        SerialClient { databases, sender, tracking: None }
     }
 
     pub fn handle(&self) -> ClientHandle {
@@ -62,7 +63,7 @@ impl SerialClient {
     }
 
     pub fn invalidations(&self) -> Invalidations {
-        Invalidations::new(self.sender.clone())
+        Invalidations::new(self.sender.clone(), self.databases.trackers.clone())
     }
 
     /// Notes the connection's token, which decides the invalidations that it gets.

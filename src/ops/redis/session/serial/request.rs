@@ -65,6 +65,10 @@ pub(super) struct Sender {
 }
 
 impl Sender {
+    pub fn new(mailbox: Mailbox) -> Sender {
+        Sender { mailbox, ..Sender::default() }
+    }
+
     pub fn set_user(&self, user: &str) {
         user.clone_into(&mut self.user.lock().unwrap_or_else(PoisonError::into_inner));
     }

@@ -17,7 +17,7 @@ use crate::broken::mutant;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::Runtime;
-use crate::ops::journal::{CatchUpError, Journal};
+use crate::ops::journal::{CatchUpError, Journal, Step};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::session::script::Clock;
@@ -386,12 +386,13 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             // The reload reports the error.
             self.copy = Replay::default();
             self.is_behind = true;
+            self.tracked.borrow_mut().observe(Step::Reload);
             vec![Effect::Flush]
         });
         self.peeks.on_advance(head);
         self.confirmed_at = self.runtime().monotonic();
         observe(&mut self.waiters, &mut self.watches, &self.copy, &effects);
-        self.tracked.borrow_mut().observe(&effects);
+        self.tracked.borrow_mut().observe(Step::Entry(&effects));
         self.notifier.observe(&self.copy, &effects);
         self.evictor.on_writes(&effects, self.runtime());
     }
@@ -427,9 +428,10 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
     async fn read_journal(&mut self) -> Result<(), CatchUpError> {
         let waiters = RefCell::new(&mut self.waiters);
-        let mut observer = |copy: &Replay, effects: &[Effect]| {
+        let mut observer = |copy: &Replay, step: Step<'_>| {
+            let effects = step.effects();
             observe(&mut waiters.borrow_mut(), &mut self.watches, copy, effects);
-            self.tracked.borrow_mut().observe(effects);
+            self.tracked.borrow_mut().observe(step);
             self.notifier.observe(copy, effects);
             self.evictor.on_writes(effects, self.journal.backend.runtime());
         };

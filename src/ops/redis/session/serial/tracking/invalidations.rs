@@ -4,6 +4,8 @@
 //! all commands that were open when it arrived. If one of those is slow, as BLPOP is, it is sent ahead and then sent again.
 
 use super::super::request::Sender;
+use super::Trackers;
+use super::backlog::Backlog;
 use crate::broken::mutant;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -14,10 +16,6 @@ use std::time::Duration;
 
 /// How long an invalidation waits for earlier replies before a copy of it overtakes them.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// The memory of the invalidations that wait to be sent again.
-const REPEATED_BYTES_MAX: usize = 4 << 10;
-/// The approximate memory of a name, besides its bytes.
-const NAME_OVERHEAD_BYTES: usize = 96;
 
 /// A message to a client that caches replies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,13 +26,6 @@ pub enum Invalidation {
     All,
     /// An invalidation has been lost, because the connection with this id has closed.
     RedirectBroken(i64),
-}
-
-/// Invalidations in their order. If they take too much memory, [`Invalidation::All`] replaces them.
-#[derive(Default)]
-struct Backlog {
-    items: Vec<Invalidation>,
-    bytes: usize,
 }
 
 /// The invalidations that a connection has yet to take.
@@ -65,28 +56,14 @@ enum State {
     Overtaking,
 }
 
-impl Backlog {
-    fn push(&mut self, invalidation: Invalidation, bytes_max: usize) {
-        let Invalidation::Keys(names) = &invalidation else {
-            if !self.items.contains(&invalidation) {
-                self.items.push(invalidation);
-            }
-            return;
-        };
-
-        self.bytes += names.iter().map(|name| NAME_OVERHEAD_BYTES + name.len()).sum::<usize>();
-        if self.bytes <= bytes_max {
-            return self.items.push(invalidation);
-        }
-        self.items.retain(|earlier| !matches!(earlier, Invalidation::Keys(_)));
-        self.push(Invalidation::All, bytes_max);
-    }
-}
-
 impl Mailbox {
-    pub(super) fn push(&self, invalidation: Invalidation, bytes_max: usize) {
+    pub fn new(all: Arc<Trackers>) -> Mailbox {
+        Mailbox { backlog: Mutex::new(Backlog::new(all)), ..Mailbox::default() }
+    }
+
+    pub(super) fn push(&self, invalidation: Invalidation) {
         let mut backlog = self.backlog();
-        backlog.push(invalidation, bytes_max);
+        backlog.push(invalidation);
         self.has_mail.store(true, Ordering::Release);
         drop(backlog);
         self.reader.wake();
@@ -100,7 +77,7 @@ impl Mailbox {
     fn take(&self) -> Vec<Invalidation> {
         let mut backlog = self.backlog();
         self.has_mail.store(false, Ordering::Release);
-        std::mem::take(&mut *backlog).items
+        backlog.take()
     }
 
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
@@ -109,8 +86,8 @@ impl Mailbox {
 }
 
 impl Invalidations {
-    pub(in crate::ops::redis::session::serial) fn new(connection: Arc<Sender>) -> Invalidations {
-        Invalidations { connection, held: Backlog::default(), state: State::Idle }
+    pub(in crate::ops::redis::session::serial) fn new(connection: Arc<Sender>, all: Arc<Trackers>) -> Invalidations {
+        Invalidations { connection, held: Backlog::new(all), state: State::Idle }
     }
 
     /// Ready if [`Invalidations::take_due`] has new invalidations to consider.
@@ -138,7 +115,7 @@ impl Invalidations {
     /// The invalidations to write now. `unanswered` is the number of replies that the connection has yet to write.
     #[inline]
     pub fn take_due(&mut self, unanswered: usize, now: impl Fn() -> Duration) -> Vec<Invalidation> {
-        if self.held.items.is_empty() && !self.connection.mailbox.has_mail() {
+        if self.held.is_empty() && !self.connection.mailbox.has_mail() {
             return Vec::new();
         }
         self.advance(unanswered, now())
@@ -152,14 +129,14 @@ impl Invalidations {
         if let State::Waiting { replies, deadline } = self.state {
             if replies == 0 {
                 self.state = State::Idle;
-                due = std::mem::take(&mut self.held).items;
+                due = self.held.take();
             } else if now >= deadline {
                 mutant!(InvalidationAwaitsBlockedCommand, {
                     self.state = State::Waiting { replies, deadline: now + WAIT_MAX };
                     return due;
                 });
                 self.state = State::Overtaking;
-                due = std::mem::take(&mut self.held).items;
+                due = self.held.take();
             }
         }
 
@@ -167,13 +144,15 @@ impl Invalidations {
             State::Waiting { .. } => {}
             State::Overtaking => {
                 due.extend(mailbox.take());
-                due.iter().for_each(|sent| self.held.push(sent.clone(), REPEATED_BYTES_MAX));
+                due.iter().for_each(|sent| self.held.push(sent.clone()));
+            }
+            State::Idle if unanswered == 0 => {
+                due.extend(self.held.take());
+                due.extend(mailbox.take());
             }
             State::Idle => {
-                self.held.items.extend(mailbox.take());
-                if unanswered == 0 {
-                    due.extend(std::mem::take(&mut self.held).items);
-                } else if !self.held.items.is_empty() {
+                mailbox.take().into_iter().for_each(|new| self.held.push(new));
+                if !self.held.is_empty() {
                     self.state = State::Waiting { replies: unanswered, deadline: now + WAIT_MAX };
                 }
             }
@@ -193,31 +172,22 @@ mod tests {
     #[test]
     fn an_invalidation_follows_earlier_replies_and_is_repeated_if_it_has_overtaken_them() {
         let connection = Arc::new(Sender::default());
-        let mut invalidations = Invalidations::new(connection.clone());
-        connection.mailbox.push(key("a"), usize::MAX);
+        let mut invalidations = Invalidations::new(connection.clone(), Arc::default());
+        connection.mailbox.push(key("a"));
         assert_eq!(invalidations.take_due(1, || Duration::ZERO), []);
 
         // Later commands do not delay it.
         invalidations.on_reply();
         assert_eq!(invalidations.take_due(1, || Duration::ZERO), [key("a")]);
 
-        connection.mailbox.push(key("b"), usize::MAX);
+        connection.mailbox.push(key("b"));
         assert_eq!(invalidations.take_due(1, || Duration::ZERO), []);
         assert_eq!(invalidations.take_due(1, || WAIT_MAX), [key("b")]);
-        connection.mailbox.push(key("c"), usize::MAX);
+        connection.mailbox.push(key("c"));
         assert_eq!(invalidations.take_due(1, || WAIT_MAX), [key("c")]);
 
         invalidations.on_reply();
         assert_eq!(invalidations.take_due(0, || WAIT_MAX), [key("b"), key("c")]);
         assert_eq!(invalidations.deadline(), None);
-    }
-
-    #[test]
-    fn a_full_mailbox_invalidates_everything_once() {
-        let mailbox = Mailbox::default();
-        for _ in 0..100 {
-            mailbox.push(key("a"), 1_000);
-        }
-        assert_eq!(mailbox.take(), [Invalidation::All]);
     }
 }

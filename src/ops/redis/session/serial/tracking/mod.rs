@@ -3,6 +3,7 @@
 //! A connection's `commands` create a [`Tracker`]. Each sequencer keeps the keys that it has read in a `table`, and puts their
 //! `invalidations` into the mailbox of that connection, or of the one to which it redirects them.
 
+mod backlog;
 mod commands;
 mod invalidations;
 mod table;
@@ -21,10 +22,10 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// The tables may take this share of the peer's memory, and the mailboxes as much again.
+/// The tables may take this share of the peer's memory, and the backlogs as much again.
 const MEMORY_DIVISOR: usize = 64;
-/// A mailbox may always take this much, however many others there are.
-const MAILBOX_BYTES_MIN: usize = 4 << 10;
+/// A backlog may always take this much, however many others there are.
+const BACKLOG_BYTES_MIN: usize = 4 << 10;
 
 /// The trackers of one peer.
 #[derive(Default)]
@@ -32,6 +33,8 @@ pub(super) struct Trackers {
     bytes_max: usize,
     /// The memory of the tables of all databases.
     table_bytes: AtomicUsize,
+    /// The memory of the invalidations that wait for all connections.
+    backlog_bytes: AtomicUsize,
     count: AtomicUsize,
     last_id: AtomicU64,
     /// The trackers with BCAST. As in Redis, they cover every database.
@@ -102,6 +105,13 @@ impl Trackers {
         tracker
     }
 
+    /// True if one backlog may keep this much. Beyond its share it may use what the tables and the other backlogs leave free, so
+    /// that a table can be emptied into it.
+    fn allows_backlog(&self, bytes: usize) -> bool {
+        let share = (self.bytes_max / self.count.load(Relaxed).max(1)).max(BACKLOG_BYTES_MIN);
+        bytes <= share || self.table_bytes.load(Relaxed) + self.backlog_bytes.load(Relaxed) <= 2 * self.bytes_max
+    }
+
     fn change_broadcasts(&self, change: impl FnOnce(&mut Vec<Weak<Tracker>>)) {
         let mut broadcasts = self.broadcasts.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut broadcasts);
@@ -143,17 +153,16 @@ impl Tracker {
     }
 
     fn send(&self, invalidation: Invalidation) {
-        let bytes_max = (self.all.bytes_max / self.all.count.load(Relaxed).max(1)).max(MAILBOX_BYTES_MIN);
         let Settings { redirect, authorizer, .. } = &mut *self.settings();
-        let Some(redirect) = redirect else { return self.connection.mailbox.push(invalidation, bytes_max) };
+        let Some(redirect) = redirect else { return self.connection.mailbox.push(invalidation) };
 
         match redirect.target.upgrade().filter(|target| !target.discards_replies.load(Relaxed)) {
-            Some(target) if target.has_user(authorizer.user()) => target.mailbox.push(invalidation, bytes_max),
+            Some(target) if target.has_user(authorizer.user()) => target.mailbox.push(invalidation),
             // One of the two connections has changed its token since, so the target must not learn any names.
-            Some(target) => target.mailbox.push(Invalidation::All, bytes_max),
+            Some(target) => target.mailbox.push(Invalidation::All),
             None => {
                 redirect.has_closed = true;
-                self.connection.mailbox.push(Invalidation::RedirectBroken(redirect.client_id), bytes_max);
+                self.connection.mailbox.push(Invalidation::RedirectBroken(redirect.client_id));
             }
         }
     }

@@ -1,9 +1,11 @@
 //! The keys of one database that clients have cached. A key leaves the table only with its invalidation.
 
+use super::backlog::NAME_OVERHEAD_BYTES;
 use super::{Invalidation, Tracker, Trackers};
 use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::Runtime;
+use crate::ops::journal::Step;
 use crate::ops::redis::execution::tracked_reads::TrackedReads;
 use crate::serial::Effect;
 use bytes::Bytes;
@@ -16,10 +18,8 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
-/// Once a copy has not been known to be current for this long, its clients are told to drop everything.
+/// Once a copy has not been known to be current for this long, all tracked keys are invalidated.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(1);
-/// The approximate memory of an entry, besides its name.
-const ENTRY_BYTES: usize = 96;
 
 /// The name of a key, and the id of a tracker.
 type Entry = (Bytes, u64);
@@ -118,10 +118,13 @@ impl TrackedKeys {
         observe_until(self, effects.len(), None);
     }
 
-    /// Handles the effects that another peer has committed.
-    pub fn observe(&mut self, effects: &[Effect]) {
+    /// Handles a change of the copy that other peers have caused.
+    pub fn observe(&mut self, step: Step<'_>) {
         mutant!(TrackingMissesOtherPeers, return);
-        self.observe_writes(effects, None);
+        match step {
+            Step::Entry(effects) => self.observe_writes(effects, None),
+            Step::Reload => self.observe_reload(),
+        }
     }
 
     /// The tracker with the id `exempt` is not told of the keys.
@@ -131,7 +134,7 @@ impl TrackedKeys {
         }
         if effects.iter().any(|effect| matches!(effect, Effect::Flush)) {
             mutant!(ReloadKeepsTrackedKeys, return);
-            return self.invalidate_all();
+            return self.observe_flush();
         }
 
         let names = || effects.iter().flat_map(Effect::keys);
@@ -161,7 +164,7 @@ impl TrackedKeys {
     }
 
     fn insert(&mut self, name: Bytes, tracker: &Arc<Tracker>) {
-        let bytes = ENTRY_BYTES + name.len();
+        let bytes = NAME_OVERHEAD_BYTES + name.len();
         if !self.entries.insert((name, tracker.id)) {
             return;
         }
@@ -185,17 +188,46 @@ impl TrackedKeys {
         self.trackers.retain(|_, tracker| tracker.strong_count() > 0);
         if self.trackers.len() < before {
             self.entries.retain(|(_, id)| self.trackers.contains_key(id));
-            self.set_bytes(self.entries.iter().map(|(name, _)| ENTRY_BYTES + name.len()).sum());
+            self.set_bytes(self.entries.iter().map(|(name, _)| NAME_OVERHEAD_BYTES + name.len()).sum());
         }
     }
 
     fn invalidate(&self, (name, id): Entry) {
-        if let Some(tracker) = self.trackers.get(&id).and_then(Weak::upgrade) {
-            tracker.send(Invalidation::Keys(vec![name]));
+        self.send(id, Invalidation::Keys(vec![name]));
+    }
+
+    fn send(&self, tracker_id: u64, invalidation: Invalidation) {
+        if let Some(tracker) = self.trackers.get(&tracker_id).and_then(Weak::upgrade) {
+            tracker.send(invalidation);
         }
     }
 
+    fn observe_reload(&mut self) {
+        mutant!(ReloadKeepsTrackedKeys, return);
+        mutant!(ReloadReportedAsFlush, return self.observe_flush());
+        self.invalidate_all();
+    }
+
+    /// Tells each client the names of all its keys. Redis sends a null only for a flush, so some libraries fail on one, and keep
+    /// their caches. With BCAST the names are unknown.
     fn invalidate_all(&mut self) {
+        let mut names: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
+        for (name, id) in std::mem::take(&mut self.entries) {
+            names.entry(id).or_default().push(name);
+        }
+        // First, so that the backlogs can take over the memory.
+        self.set_bytes(0);
+
+        for (id, names) in names {
+            self.send(id, Invalidation::Keys(names));
+        }
+        self.trackers.clear();
+        for tracker in self.all.broadcasts() {
+            tracker.send(Invalidation::All);
+        }
+    }
+
+    fn observe_flush(&mut self) {
         self.entries.clear();
         self.set_bytes(0);
         let readers = std::mem::take(&mut self.trackers).into_values().filter_map(|tracker| tracker.upgrade());
@@ -206,7 +238,7 @@ impl TrackedKeys {
 
     fn remove(&mut self, entry: &Entry) {
         self.entries.remove(entry);
-        self.set_bytes(self.bytes - ENTRY_BYTES - entry.0.len());
+        self.set_bytes(self.bytes - NAME_OVERHEAD_BYTES - entry.0.len());
     }
 
     fn set_bytes(&mut self, bytes: usize) {
@@ -215,7 +247,7 @@ impl TrackedKeys {
     }
 }
 
-/// Invalidates everything whenever the copy may have missed writes for too long, and never ends. The sequencer cannot do that
+/// Invalidates all keys whenever the copy may have missed writes for too long, and never ends. The sequencer cannot do that
 /// itself, since a call to a majority that has gone takes seconds.
 ///
 /// Requires: the sequencer's task polls this after its own work, which is the only way in which the table comes into use.
@@ -234,6 +266,7 @@ pub(in crate::ops::redis::session::serial) async fn guard(table: &RefCell<Tracke
 
             since = runtime.monotonic();
             mutant!(CutOffTrackerUntold, continue);
+            mutant!(CutOffReportedAsFlush, table.borrow_mut().observe_flush());
             table.borrow_mut().invalidate_all();
         }
     }
