@@ -178,6 +178,43 @@ async fn during_a_stall_a_client_gets_the_names_of_all_its_keys_and_only_bcast_g
 }
 
 #[tokio::test]
+async fn a_redirect_is_broken_once_its_target_has_sent_quit() {
+    let cluster = start("tracking-quit", 1, &["--sync", "never"]).await;
+    let mut writer = connect(&cluster, 0).await;
+
+    // The peer keeps the first target for a moment after its QUIT, and the second for as long as its BLPOP waits.
+    for (commands, first_reply) in [("QUIT\r\n", "+OK"), ("PING\r\nBLPOP nothing 0\r\nQUIT\r\n", "+PONG")] {
+        let mut target = resp3(connect(&cluster, 0).await).await;
+        let id = target.call("CLIENT ID").await;
+        let mut reader = tracking(&cluster, 0, &format!("ON REDIRECT {}", &id[1..])).await;
+        reader.call("GET k").await;
+
+        target.send(commands.as_bytes()).await;
+        assert_eq!(target.next().await.unwrap(), first_reply);
+        assert_eq!(writer.call("SET k v").await, "+OK");
+        assert_eq!(reader.next().await.unwrap(), format!(">[tracking-redir-broken {id}]"));
+        assert_contains(&reader.call("CLIENT TRACKINGINFO").await, &["broken_redirect"]);
+    }
+}
+
+#[tokio::test]
+async fn a_redirect_is_broken_if_its_target_closes_with_an_invalidation_unwritten() {
+    let cluster = start("tracking-unwritten", 1, &["--sync", "never"]).await;
+    let mut writer = connect(&cluster, 0).await;
+    let mut target = resp3(connect(&cluster, 0).await).await;
+    let id = target.call("CLIENT ID").await;
+    let mut reader = tracking(&cluster, 0, &format!("ON REDIRECT {}", &id[1..])).await;
+    assert_eq!(reader.call("GET k").await, "null");
+
+    // The invalidation waits for the reply of BLPOP, even after a copy has overtaken that.
+    target.send(b"PING\r\nBLPOP nothing 0\r\n").await;
+    assert_eq!(target.next().await.unwrap(), "+PONG");
+    assert_eq!(writer.call("SET k v").await, "+OK");
+    assert_eq!(writer.call(&format!("CLIENT KILL ID {}", &id[1..])).await, ":1");
+    assert_eq!(reader.next().await.unwrap(), format!(">[tracking-redir-broken {id}]"));
+}
+
+#[tokio::test]
 async fn tracking_and_unblocking_stay_within_a_token_and_a_full_table_invalidates() {
     let cluster = start("tracking-tokens", 1, &["--serial-memory", "1MiB", "--sync", "never"]).await;
     let token = run(&cluster, "token create app --rights write --prefix app:", 0).await;

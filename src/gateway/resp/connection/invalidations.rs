@@ -21,6 +21,14 @@ impl Connection {
         }
     }
 
+    /// From now on, a client that redirects its invalidations here gets `tracking-redir-broken` instead.
+    #[cold]
+    pub(super) fn refuse_invalidations(&mut self) {
+        if let Some(invalidations) = &mut self.invalidations {
+            invalidations.close();
+        }
+    }
+
     #[inline]
     pub(super) fn takes_invalidations(&self) -> bool {
         self.invalidations.is_some() && !self.is_reset && !self.closing && !self.streamed.is_active() && self.can_buffer_response()

@@ -155,6 +155,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         connection.undo_unacknowledged_pops();
     }
     connection.report_unanswered();
+    connection.refuse_invalidations();
 
     // The writes that have started stay within the connection's budget until they end.
     connection.queue.abandon();
@@ -196,6 +197,9 @@ impl Connection {
             self.queue_messages();
             let needs_input = self.dispatch_buffered();
             self.encode_responses();
+            if self.closing || self.is_reset {
+                self.refuse_invalidations();
+            }
             self.confirm_recorded_pops();
             // Before the client has a reply, or its next command at another thread could find the memory still free.
             self.update_budget();

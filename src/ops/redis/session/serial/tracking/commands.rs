@@ -106,6 +106,7 @@ impl SerialClient {
         let current = self.tracking.as_ref().map(|tracking| &tracking.tracker);
         let mode = options.mode(self.tracking.as_ref().map(|tracking| tracking.mode))?;
         let prefixes = options.prefixes(current.map(|tracker| tracker.settings().prefixes.clone()).unwrap_or_default())?;
+        let target = redirect.as_ref().and_then(|redirect| redirect.target.upgrade());
         let settings = Settings { redirect, prefixes, skips_own_writes: options.skips_own_writes, authorizer };
 
         // The client keeps its cache, so its keys must stay tracked.
@@ -116,6 +117,9 @@ impl SerialClient {
             }
             None => self.databases.trackers.start(mode == Mode::Broadcast, self.sender.clone(), settings),
         };
+        if let Some(target) = target {
+            target.mailbox.add_redirector(&tracker);
+        }
         self.tracking = Some(Tracking { tracker, mode, is_exception: false });
 
         if mode == Mode::Broadcast {

@@ -4,13 +4,13 @@
 //! all commands that were open when it arrived. If one of those is slow, as BLPOP is, it is sent ahead and then sent again.
 
 use super::super::request::Sender;
-use super::Trackers;
 use super::backlog::Backlog;
+use super::{Tracker, Trackers};
 use crate::broken::mutant;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -31,11 +31,23 @@ pub enum Invalidation {
 /// The invalidations that a connection has yet to take.
 #[derive(Default)]
 pub(in crate::ops::redis::session::serial) struct Mailbox {
-    backlog: Mutex<Backlog>,
+    contents: Mutex<Contents>,
     /// Saves the lock after each reply.
     has_mail: AtomicBool,
     reader: AtomicWaker,
 }
+
+#[derive(Default)]
+struct Contents {
+    backlog: Backlog,
+    /// The trackers that have chosen this connection with REDIRECT.
+    redirectors: Vec<Weak<Tracker>>,
+    is_closed: bool,
+}
+
+/// The connection will write no more invalidations.
+#[derive(Debug)]
+pub(super) struct Closed;
 
 /// A connection's side of its mailbox.
 pub struct Invalidations {
@@ -58,15 +70,35 @@ enum State {
 
 impl Mailbox {
     pub fn new(all: Arc<Trackers>) -> Mailbox {
-        Mailbox { backlog: Mutex::new(Backlog::new(all)), ..Mailbox::default() }
+        let contents = Contents { backlog: Backlog::new(all), redirectors: Vec::new(), is_closed: false };
+        Mailbox { contents: Mutex::new(contents), ..Mailbox::default() }
     }
 
-    pub(super) fn push(&self, invalidation: Invalidation) {
-        let mut backlog = self.backlog();
-        backlog.push(invalidation);
+    pub(super) fn push(&self, invalidation: Invalidation) -> Result<(), Closed> {
+        let mut contents = self.contents();
+        if contents.is_closed {
+            return Err(Closed);
+        }
+
+        contents.backlog.push(invalidation);
         self.has_mail.store(true, Ordering::Release);
-        drop(backlog);
+        drop(contents);
         self.reader.wake();
+        Ok(())
+    }
+
+    pub(super) fn add_redirector(&self, tracker: &Arc<Tracker>) {
+        let added = Arc::downgrade(tracker);
+        let redirectors = &mut self.contents().redirectors;
+        redirectors.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&added));
+        redirectors.push(added);
+    }
+
+    /// Refuses further invalidations, and returns the trackers that may have sent the earlier ones.
+    fn close(&self) -> Vec<Weak<Tracker>> {
+        let mut contents = self.contents();
+        contents.is_closed = true;
+        std::mem::take(&mut contents.redirectors)
     }
 
     #[inline]
@@ -75,13 +107,13 @@ impl Mailbox {
     }
 
     fn take(&self) -> Vec<Invalidation> {
-        let mut backlog = self.backlog();
+        let mut contents = self.contents();
         self.has_mail.store(false, Ordering::Release);
-        backlog.take()
+        contents.backlog.take()
     }
 
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -119,6 +151,20 @@ impl Invalidations {
             return Vec::new();
         }
         self.advance(unanswered, now())
+    }
+
+    /// Reports that the connection will write no more invalidations. If any are lost by that, their senders are told.
+    pub(crate) fn close(&mut self) {
+        let mailbox = &self.connection.mailbox;
+        let redirectors = mailbox.close();
+        let lost = [mailbox.take(), self.held.take()];
+        if lost.iter().all(Vec::is_empty) {
+            return;
+        }
+
+        for tracker in redirectors.iter().filter_map(Weak::upgrade) {
+            tracker.on_target_closed(&self.connection);
+        }
     }
 
     fn advance(&mut self, unanswered: usize, now: Duration) -> Vec<Invalidation> {
@@ -173,17 +219,17 @@ mod tests {
     fn an_invalidation_follows_earlier_replies_and_is_repeated_if_it_has_overtaken_them() {
         let connection = Arc::new(Sender::default());
         let mut invalidations = Invalidations::new(connection.clone(), Arc::default());
-        connection.mailbox.push(key("a"));
+        connection.mailbox.push(key("a")).unwrap();
         assert_eq!(invalidations.take_due(1, || Duration::ZERO), []);
 
         // Later commands do not delay it.
         invalidations.on_reply();
         assert_eq!(invalidations.take_due(1, || Duration::ZERO), [key("a")]);
 
-        connection.mailbox.push(key("b"));
+        connection.mailbox.push(key("b")).unwrap();
         assert_eq!(invalidations.take_due(1, || Duration::ZERO), []);
         assert_eq!(invalidations.take_due(1, || WAIT_MAX), [key("b")]);
-        connection.mailbox.push(key("c"));
+        connection.mailbox.push(key("c")).unwrap();
         assert_eq!(invalidations.take_due(1, || WAIT_MAX), [key("c")]);
 
         invalidations.on_reply();

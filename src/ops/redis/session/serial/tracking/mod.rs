@@ -17,6 +17,7 @@ use crate::auth::Action;
 use crate::message::DatabaseId;
 use crate::ops::redis::backend::Authorizer;
 use bytes::Bytes;
+use invalidations::Closed;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -76,7 +77,7 @@ struct Settings {
 struct Redirect {
     client_id: i64,
     target: Weak<Sender>,
-    /// True once an invalidation has found that connection closed.
+    /// True once an invalidation has been lost, because that connection has closed or is about to.
     has_closed: bool,
 }
 
@@ -154,17 +155,36 @@ impl Tracker {
 
     fn send(&self, invalidation: Invalidation) {
         let Settings { redirect, authorizer, .. } = &mut *self.settings();
-        let Some(redirect) = redirect else { return self.connection.mailbox.push(invalidation) };
+        let Some(redirect) = redirect else { return self.send_to_own_connection(invalidation) };
 
-        match redirect.target.upgrade().filter(|target| !target.discards_replies.load(Relaxed)) {
+        let sent = match redirect.target.upgrade() {
             Some(target) if target.has_user(authorizer.user()) => target.mailbox.push(invalidation),
             // One of the two connections has changed its token since, so the target must not learn any names.
             Some(target) => target.mailbox.push(Invalidation::All),
-            None => {
-                redirect.has_closed = true;
-                self.connection.mailbox.push(Invalidation::RedirectBroken(redirect.client_id));
-            }
+            None => Err(Closed),
+        };
+        if sent.is_err() {
+            self.break_redirect(redirect);
         }
+    }
+
+    /// Handles the end of a connection that has not written all its invalidations.
+    fn on_target_closed(&self, target: &Arc<Sender>) {
+        if let Some(redirect) = &mut self.settings().redirect
+            && redirect.target.ptr_eq(&Arc::downgrade(target))
+        {
+            self.break_redirect(redirect);
+        }
+    }
+
+    fn break_redirect(&self, redirect: &mut Redirect) {
+        redirect.has_closed = true;
+        self.send_to_own_connection(Invalidation::RedirectBroken(redirect.client_id));
+    }
+
+    fn send_to_own_connection(&self, invalidation: Invalidation) {
+        // A client drops its cache when its connection closes.
+        _ = self.connection.mailbox.push(invalidation);
     }
 }
 
