@@ -7,6 +7,8 @@ mod files;
 mod haproxy;
 mod health;
 #[cfg(target_os = "linux")]
+mod link_local;
+#[cfg(target_os = "linux")]
 mod linux;
 mod lost_disk;
 mod operator;

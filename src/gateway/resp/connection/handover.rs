@@ -5,8 +5,7 @@
 use super::Connection;
 use crate::ops::Backend;
 use crate::ops::redis::{ErrorCode, Response};
-use crate::transport::send_queue;
-use tokio::net::TcpStream;
+use crate::transport::send_queue::unacknowledged_bytes;
 use tokio::time::Instant;
 
 impl Connection {
@@ -55,10 +54,4 @@ impl Connection {
             self.settle_deliveries();
         }
     }
-}
-
-/// How many written bytes the client's host has yet to receive: all after a reset, and none if the system cannot tell.
-fn unacknowledged_bytes(tcp: &TcpStream) -> u64 {
-    let (Ok(local), Ok(remote)) = (tcp.local_addr(), tcp.peer_addr()) else { return u64::MAX };
-    send_queue::unacknowledged_bytes(local, remote).unwrap_or(0).into()
 }
