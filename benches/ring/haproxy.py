@@ -4,7 +4,7 @@ import csv
 import http.client
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 
 from peers import ROOT, TIMEOUT_S, Cluster, Server, require, wait_until
@@ -23,21 +23,31 @@ def get(address: str, path: str) -> tuple[int, str]:
 
 
 class Proxy(Server):
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, settings: Mapping[str, str]) -> None:
         super().__init__(cluster.directory / "haproxy.log")
         self.ports = {name: next(cluster.ports) for name in [*FRONTENDS, "stats"]}
 
-        variables = {f"LISTEN_{name.upper()}": self.address(name) for name in self.ports}
-        variables["PATH"] = f"{os.environ['PATH']}:/usr/sbin"
+        self.variables = {f"LISTEN_{name.upper()}": self.address(name) for name in self.ports}
+        self.variables.update(settings, PATH=f"{os.environ['PATH']}:/usr/sbin")
         for number, peer in enumerate(cluster.members, 1):
-            variables[f"PEER_{number}"] = "127.0.0.1"
+            self.variables[f"PEER_{number}"] = "127.0.0.1"
             for name, option in FRONTENDS.items():
-                variables[f"PEER_{number}_{name.upper()}"] = peer.frontend(option).rpartition(":")[2]
+                self.variables[f"PEER_{number}_{name.upper()}"] = peer.frontend(option).rpartition(":")[2]
+        self.start()
 
+    def start(self, *options: str) -> None:
         # HAProxy must stop even if this process is killed.
-        command = ["setpriv", "--pdeathsig", "KILL", "haproxy", "-db", "-f", str(CONFIGURATION)]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=variables)
+        command = ["setpriv", "--pdeathsig", "KILL", "haproxy", "-db", "-f", str(CONFIGURATION), *options]
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.variables)
+
+    def reload(self) -> subprocess.Popen[bytes]:
+        """Hands the addresses to a new process. Returns the old one, once that only serves its open connections."""
+        old = self.process
+        assert old
+        self.start("-sf", str(old.pid))
+        wait_until("the old process to stop listening", lambda: "Proxy henge-stats stopped" in self.log.read_text())
+        return old
 
     def address(self, port: str) -> str:
         return f"127.0.0.1:{self.ports[port]}"
@@ -66,9 +76,9 @@ class Proxy(Server):
 
 
 @contextmanager
-def haproxy(cluster: Cluster) -> Iterator[Proxy]:
-    """A proxy at which all members are ready. They must have all of `FRONTENDS`."""
-    proxy = Proxy(cluster)
+def haproxy(cluster: Cluster, **settings: str) -> Iterator[Proxy]:
+    """A proxy at which all members are ready. They must have all of `FRONTENDS`. `settings` are further variables of the file."""
+    proxy = Proxy(cluster, settings)
     try:
         proxy.wait_for({peer.name for peer in cluster.members})
         yield proxy

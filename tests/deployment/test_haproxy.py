@@ -22,10 +22,10 @@ def network() -> None:
 
 
 @contextmanager
-def proxied_cluster(size: int) -> Iterator[tuple[Cluster, Proxy]]:
+def proxied_cluster(size: int, **settings: str) -> Iterator[tuple[Cluster, Proxy]]:
     with temporary_cluster(Path(os.environ["HENGE"]), frontends=list(FRONTENDS.values())) as cluster:
         cluster.form(size)
-        with haproxy(cluster) as proxy:
+        with haproxy(cluster, **settings) as proxy:
             yield cluster, proxy
 
 
@@ -79,6 +79,17 @@ def test_no_acknowledged_job_is_lost_when_the_peer_in_use_is_killed_frozen_or_cu
 
         jobs = list(queue.acknowledged)
         wait_until("every acknowledged job", lambda: not queue.missing(jobs))
+
+
+def test_clients_from_before_a_reload_leave_a_frozen_peer() -> None:
+    settings = {} if "HENGE_LONG" in os.environ else {"STOP_AFTER": "2s"}
+    with proxied_cluster(3, **settings) as (cluster, proxy), JobQueue(proxy.ports["serial"]) as queue:
+        victim = peer_in_use(cluster, proxy)
+        old = proxy.reload()
+        os.kill(pid_of(victim), signal.SIGSTOP)
+
+        queue.wait_for_progress()
+        wait_until("the old process to end", lambda: old.poll() is not None)
 
 
 def test_every_port_is_served_while_two_of_five_peers_are_down() -> None:
