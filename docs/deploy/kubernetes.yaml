@@ -10,6 +10,7 @@
 #   kubectl exec henge-0 -- sh -c 'henge form $HENGE_JOIN'
 # Run that once all three pods are running. It is safe to repeat: it forms a cluster only if none of them has one.
 # Clients need tls/ca.pem and the token. cert-manager can maintain henge-tls instead; peers reload it without a restart.
+# The proxy does not, so change the CA only as docs/operate/replace-ca.md describes.
 # Point a Redis application at the serial port, with the token as its password:
 #   redis-cli -u "rediss://default:$(cat token)@henge-proxy.default.svc:7800" --cacert tls/ca.pem LPUSH jobs first
 # S3 clients need credentials instead of the token:

@@ -14,7 +14,7 @@ from engine import Engine, run, until
 HOST_PROGRAMS = Path(__file__).parent / "host_programs"
 # A host sees the machine's files in these directories, except for the listed ones.
 SHADOWED = {
-    "/etc": ["henge", "systemd", "prometheus", "passwd", "group"],
+    "/etc": ["henge", "haproxy", "systemd", "prometheus", "passwd", "group"],
     "/usr/local/bin": ["henge"],
 }
 
@@ -51,6 +51,7 @@ class Host:
         mounts = ["mount -t tmpfs tmpfs /run", f"mount --bind {self.make_directory('/var/lib')} /var/lib"]
         mounts += [self.shadow(directory, hidden) for directory, hidden in SHADOWED.items()]
         self.make_directory("/etc/systemd/system")
+        self.make_directory("/etc/haproxy")
         self.make_directory("/etc/prometheus")
         self.path("/etc/passwd").write_text("root:x:0:0::/:/bin/sh\nprometheus:x:0:0::/:/bin/sh\n")
         self.path("/etc/group").write_text("root:x:0:\n")

@@ -1,6 +1,6 @@
 """Reads the steps of an operating page, and runs them on hosts.
 
-* In a `console` block, `ops# COMMAND` runs on the host `ops`, and `db-N# COMMAND` on each peer's host. The
+* In a `console` block, `ops# COMMAND` runs on the host `ops`, likewise for `app`, and `db-N# COMMAND` on each peer's host. The
   command must succeed and print the lines below it, in which `…` stands for any text. On a line of its own, it may also
   stand for no line. A backslash continues the command.
 * A block that begins with `# PATH, on HOST` is a file to write. `each host` gets it with its own name in place of the first `db-1`.
@@ -20,7 +20,7 @@ PAGES = Path(__file__).parents[3] / "docs/operate"
 PEERS = ["db-1", "db-2", "db-3"]
 
 BLOCK = re.compile(r"^ *```(?P<language>\w+)\n(?P<text>.*?)^ *```$|<!-- test:\s(?P<hidden>.*?)-->", re.MULTILINE | re.DOTALL)
-COMMAND = re.compile(r"^(?P<host>ops|db-\w)# (?P<command>(?:.*\\\n)*.*)\n?", re.MULTILINE)
+COMMAND = re.compile(r"^(?P<host>ops|app|db-\w)# (?P<command>(?:.*\\\n)*.*)\n?", re.MULTILINE)
 FILE = re.compile(r"# (?P<path>/\S+), on (?P<host>.+)\n")
 
 

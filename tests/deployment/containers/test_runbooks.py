@@ -8,10 +8,18 @@ from engine import DEPLOY, Engine
 from hosts import Host
 from runbook import PEERS, Command, File, follow, matches, steps
 
+# Debian's unit would need its user and its chroot.
+HAPROXY_UNIT = f"""
+[Service]
+Environment=PEER_1=db-1.example.org PEER_2=db-2.example.org PEER_3=db-3.example.org PEER_CA=/etc/haproxy/henge-ca.pem
+ExecStart=haproxy -W -f {DEPLOY / "haproxy.cfg"}
+ExecReload=/bin/kill -USR2 $MAINPID
+"""
+
 
 @pytest.fixture
 def hosts(engine: Engine) -> Iterator[dict[str, Host]]:
-    hosts = {name: Host(engine, name) for name in ["ops", *PEERS]}
+    hosts = {name: Host(engine, name) for name in ["ops", "app", *PEERS]}
 
     checkout = hosts["ops"].home / "henge"
     (checkout / "target/dist").mkdir(parents=True)
@@ -23,8 +31,21 @@ def hosts(engine: Engine) -> Iterator[dict[str, Host]]:
         host.power_off()
 
 
-def test_a_cluster_is_set_up_backed_up_upgraded_and_recovered(hosts):
-    for page in ["production.md", "backup.md", "upgrade.md", "recover.md"]:
+def start_haproxy(hosts: dict[str, Host]) -> None:
+    shutil.copy(hosts["ops"].home / "tls/ca.pem", hosts["app"].path("/etc/haproxy/henge-ca.pem"))
+    File("app", "/etc/systemd/system/haproxy.service", HAPROXY_UNIT).run(hosts)
+    Command("app", "systemctl start haproxy", "").run(hosts)
+    probe = "curl -s --cacert /etc/haproxy/henge-ca.pem https://localhost:7500/healthz"
+    Command("app", f"until {probe}; do sleep 0.1; done", "ok").run(hosts)
+
+
+def test_a_cluster_is_set_up_rekeyed_backed_up_upgraded_and_recovered(hosts):
+    follow("production.md", hosts)
+    start_haproxy(hosts)
+    follow("replace-ca.md", hosts)
+    Command("app", "systemctl stop haproxy", "").run(hosts)
+
+    for page in ["backup.md", "upgrade.md", "recover.md"]:
         follow(page, hosts)
 
 
