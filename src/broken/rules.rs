@@ -1007,6 +1007,8 @@ rules! {
     FieldExpiryUnlogged("field_expiry_unlogged", "ops", Gate),
     /// A snapshot leaves out the TTLs of hash fields.
     SnapshotDropsFieldTtls("snapshot_drops_field_ttls", "serial", Gate),
+    /// A library above 128 KiB is stored while a member may run a release that finds no functions in it.
+    LargeLibraryUngated("large_library_ungated", "ops", Gate),
     /// A batch with FCALL does not refresh the libraries, so a function that another peer has replaced runs in its old version.
     StaleLibraries("stale_libraries", "ops", Gate),
 }

@@ -39,6 +39,10 @@ impl Compatibility {
         Compatibility { protocol: None }
     }
 
+    pub fn protocol(self) -> Option<u16> {
+        self.protocol
+    }
+
     pub fn may_have_attributes(self) -> bool {
         self.protocol.is_none_or(|protocol| protocol >= PROTOCOL_ATTRIBUTES)
     }

@@ -77,6 +77,7 @@ struct Target {
     clock: RemoteClock,
     mode: RestoreMode,
     patience: Patience,
+    compatibility: Compatibility,
     /// [`BATCH_LATENCY_TARGET`] plus the time between the sites.
     latency_target: Duration,
 }
@@ -109,14 +110,15 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
     let clock = RemoteClock::of_cluster(&client).await?;
-    let destination = Destination { partitions, clock, compatibility: Compatibility::of_cluster(global).await };
+    let compatibility = Compatibility::of_cluster(global).await;
+    let destination = Destination { partitions, clock, compatibility };
 
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
     let round_trip_ms = round_trips::longest_ms(&client, &global.peer).await;
     let latency_target = BATCH_LATENCY_TARGET + Duration::from_millis(round_trip_ms.saturating_mul(BATCH_ROUND_TRIPS));
-    let target = Target { client, clock, mode, latency_target, patience: Patience::new(args.patience, &progress) };
+    let target = Target { client, clock, mode, compatibility, latency_target, patience: Patience::new(args.patience, &progress) };
 
     let cursor =
         if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };
@@ -173,7 +175,8 @@ impl Target {
                         }
                     },
                     Item::Libraries(sources) => {
-                        tally.libraries = LibraryReport::write(&self.client, &self.patience, &sources, &[], self.mode).await?;
+                        let Target { client, patience, compatibility, mode, .. } = self;
+                        tally.libraries = LibraryReport::write(client, patience, *compatibility, &sources, &[], *mode).await?;
                     }
                     Item::Refusal(failure) => return Err(failure),
                     Item::Skipped(key, result) => tally.add(&key, result),

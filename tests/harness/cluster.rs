@@ -59,7 +59,16 @@ impl Cluster {
     }
 
     /// Forms the cluster as earlier releases do, so that their peers could be members.
-    pub async fn form_at_protocol_1(mut self) -> Cluster {
+    pub async fn form_at_protocol_1(self) -> Cluster {
+        self.form_with_id(ClusterId(1)).await
+    }
+
+    /// Forms the cluster as a release from 0.4.0 on does whose newest protocol is this one.
+    pub async fn form_at_protocol(self, protocol: u16) -> Cluster {
+        self.form_with_id(ClusterId::with_protocol(1, protocol)).await
+    }
+
+    async fn form_with_id(mut self, cluster: ClusterId) -> Cluster {
         self.start().await;
 
         let client = Client::connect(&self.addresses(), Options::default()).await.unwrap();
@@ -67,8 +76,7 @@ impl Cluster {
         for address in self.addresses() {
             founders.push(client.describe_at(&address).await.unwrap().founder);
         }
-        let change =
-            Change::Formed { cluster: ClusterId(1), secret: [1; 16], partitions: 16, replicas: 3, placement_rule: 1, founders };
+        let change = Change::Formed { cluster, secret: [1; 16], partitions: 16, replicas: 3, placement_rule: 1, founders };
         for address in self.addresses() {
             client.form_at(&address, change.clone()).await.unwrap();
         }

@@ -3,7 +3,7 @@
 use super::serial::{connect, run, start};
 use super::valkey::Valkey;
 use super::{assert_replies, last_reply};
-use crate::harness::{Frontend, assert_contains, until};
+use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::join_all;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -175,6 +175,69 @@ async fn libraries_are_durable_and_the_same_at_every_peer() {
     assert_contains(&redis.call("FUNCTION STATS").await, &["libraries_count :5 functions_count :5"]);
 }
 
+/// A library of just under this many bytes, all of them code. Its function `job_N` adds N to a key.
+fn large_library(bytes: usize) -> String {
+    let mut source = String::from("#!lua name=large\n");
+    for number in 0.. {
+        let checks = (0..20).map(|field| format!("if args[{field}] == 'state_{number}' then return keys[{field}] .. ':id' end\n"));
+        let body = format!("{}return redis.call('incrby', 'total', {number})", String::from_iter(checks));
+        let function = format!("redis.register_function('job_{number}', function(keys, args)\n{body}\nend)\n");
+        if source.len() + function.len() > bytes {
+            break;
+        }
+        source += &function;
+    }
+    source
+}
+
+#[tokio::test]
+async fn one_library_may_take_the_room_of_all() {
+    let cluster = start("functions-large", 2, &["--sync", "never"]).await;
+    let mut redis = connect(&cluster, 0).await;
+    assert_eq!(load(&mut redis, &large_library((1 << 20) - 100)).await, "large");
+    assert_eq!(connect(&cluster, 1).await.call("FCALL job_700 0").await, ":700");
+
+    let other = library("other", "f", &" ".repeat(2_000));
+    assert_contains(&load(&mut redis, &other).await, &["-ERR", "all together may take 1048576"]);
+    assert_eq!(redis.call("FCALL job_1 0").await, ":701");
+}
+
+#[tokio::test]
+async fn a_large_library_waits_for_the_upgrade_on_every_way_in() {
+    let source = start("functions-large-source", 1, &["--sync", "never"]).await;
+    let from = source.peers[0].address_of(Frontend::Serial);
+    let large = large_library(147_000);
+    let mut redis = connect(&source, 0).await;
+    assert_eq!(load(&mut redis, &large).await, "large");
+    assert_eq!(load(&mut redis, &library("small", "f", "return 7")).await, "small");
+    run(&source, "backup $/backup", 0).await;
+
+    let target = Cluster::new("functions-large-target", 1).serving(&[Frontend::Serial]).form_at_protocol(8).await;
+    let to = target.peers[0].address_of(Frontend::Serial);
+    let mut redis = connect(&target, 0).await;
+    let commands = [format!("restore {}/backup", source.folder.path().display()), format!("load redis://{from} --serial")];
+
+    for refusal in [load(&mut redis, &large).await, copy_libraries(from, to, "FLUSH").await] {
+        assert_contains(&refusal, &["-ERR", "henge cluster upgrade"]);
+    }
+    for command in &commands {
+        assert_eq!(redis.call("FUNCTION FLUSH").await, "+OK");
+        let refused = henge(&Vec::from_iter(["--peer", &target.peers[0].address].into_iter().chain(command.split(' ')))).await;
+        assert_eq!(refused.code, Some(4), "{refused:?}");
+        assert_contains(&refused.stderr, &["function library large", "henge cluster upgrade"]);
+        assert_replies(&mut redis, &[("FCALL f 0", ":7"), ("FCALL job_0 0", "-ERR Function not found")]).await;
+    }
+
+    run(&target, "cluster upgrade --yes", 0).await;
+    assert_eq!(copy_libraries(from, to, "FLUSH").await, "+OK");
+    assert_eq!(redis.call("FCALL job_0 0").await, ":0");
+    for command in &commands {
+        assert_eq!(redis.call("FUNCTION DELETE large").await, "+OK");
+        assert_contains(&run(&target, command, 0).await, &["function libraries: 1 created, 1 matching"]);
+        assert_eq!(redis.call("FCALL job_0 0").await, ":0");
+    }
+}
+
 #[tokio::test]
 async fn functions_keep_to_their_limits_their_order_and_their_callers_rights() {
     let cluster = start("functions-limits", 1, &["--sync", "never"]).await;
@@ -185,7 +248,8 @@ async fn functions_keep_to_their_limits_their_order_and_their_callers_rights() {
         ("local function f() return 1 + f() end f()", "Error registering functions"),
         ("for i = 1, 2 do redis.register_function('f', function() end) end", "already exists in the library"),
         ("redis.register_function{function_name = 'f', callback = function() end, description = ('x'):rep(3e5)}", "at most"),
-        (&" ".repeat(200_000), "a library must be at most"),
+        (&" ".repeat(1 << 20), "a library must be at most"),
+        (&format!("local a return {}a", "a or ".repeat(200_000)), "at most 45000 of the words"),
     ] {
         assert_contains(&load(&mut redis, &format!("#!lua name=a\n{top_level}")).await, &["-ERR", reason]);
     }

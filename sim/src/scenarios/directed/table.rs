@@ -1177,5 +1177,10 @@ pub const DIRECTED: &[Directed] = &[
         run: field_ttls::ttl_is_only_in_a_snapshot,
         detects: &[Rule::SnapshotDropsFieldTtls],
     },
+    Directed {
+        name: "a large library awaits the upgrade",
+        run: functions::large_library_awaits_the_upgrade,
+        detects: &[Rule::LargeLibraryUngated],
+    },
     Directed { name: "another peer replaces a library", run: functions::library_is_replaced, detects: &[Rule::StaleLibraries] },
 ];

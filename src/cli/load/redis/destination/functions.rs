@@ -24,7 +24,7 @@ impl Destination {
         } else {
             self.compatibility.check_libraries()?;
             let outdated = Vec::from_iter(self.library_sources.iter().filter(|source| !sources.contains(source)).cloned());
-            LibraryReport::write(client, patience, &sources, &outdated, RestoreMode::Replace).await?
+            LibraryReport::write(client, patience, self.compatibility, &sources, &outdated, RestoreMode::Replace).await?
         };
 
         self.summary.libraries.update(report);

@@ -1,7 +1,10 @@
 //! One library: its first line, and the functions that its top level registers.
 
 use super::Failure;
+use crate::broken::mutant;
 use crate::limits::RESP_SCRIPT_BYTES_MAX;
+use crate::message::library_key::PROTOCOL_LARGE_LIBRARIES;
+use crate::ops::libraries::LIBRARIES_BYTES_MAX;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::session::script::{Abort, Clock, CountingClock, Lane, Meter, Script, Vm};
 use bytes::Bytes;
@@ -14,6 +17,12 @@ use std::time::Duration;
 
 /// The limits of a library's top level. Its time is counted in steps, so that all peers agree: this is a million instructions.
 const TOP_LEVEL: Allowance = Allowance { time: Duration::from_millis(10), memory_bytes: 8 << 20 };
+/// The compiled code counts towards that memory, so a large library gets more. A small one must be valid in older peers too.
+const LARGE_TOP_LEVEL: Allowance = Allowance { memory_bytes: 16 << 20, ..TOP_LEVEL };
+/// The words that can add a jump to one of the compiler's lists, which it walks from the start each time.
+const JUMP_WORDS: [&[u8]; 4] = [b"or", b"and", b"elseif", b"break"];
+/// The compiler cannot be interrupted, so a library may have only about as many of those as fit into a script.
+const JUMP_WORDS_MAX: usize = 45_000;
 /// The memory for the names and descriptions of one library's functions, which stay in memory.
 const FUNCTIONS_BYTES_MAX: usize = 256 << 10;
 /// In the order of FUNCTION LIST. All but the first concern states that a peer is never in.
@@ -61,7 +70,16 @@ impl Library {
     }
 
     /// A new library, which is checked at once.
-    pub fn checked(source: &[u8], request: Option<&Meter>) -> Result<Library, Failure> {
+    pub fn checked(source: &[u8], cluster_protocol: Option<u16>, request: Option<&Meter>) -> Result<Library, Failure> {
+        let mut is_upgraded = cluster_protocol >= Some(PROTOCOL_LARGE_LIBRARIES);
+        mutant!(LargeLibraryUngated, is_upgraded = true);
+        if !is_upgraded && (RESP_SCRIPT_BYTES_MAX + 1..=LIBRARIES_BYTES_MAX).contains(&source.len()) {
+            return Err(Failure::Invalid(format!(
+                "a library must be at most {RESP_SCRIPT_BYTES_MAX} bytes until the cluster has protocol \
+                 {PROTOCOL_LARGE_LIBRARIES}: upgrade every peer, and run `henge cluster upgrade`"
+            )));
+        }
+
         let library = Library::new(source);
         Ok(Library { functions: library.inspect(request)?.into(), ..library })
     }
@@ -81,13 +99,12 @@ impl Library {
     }
 
     fn inspect(&self, request: Option<&Meter>) -> Result<Vec<Function>, Failure> {
-        if self.source.len() > RESP_SCRIPT_BYTES_MAX {
-            return Err(Failure::Invalid(format!("a library must be at most {RESP_SCRIPT_BYTES_MAX} bytes")));
-        }
+        check_size(&self.source)?;
         request.map_or(Ok(()), Meter::check)?;
 
         let clock = TopLevelClock { steps: CountingClock::default(), request: request.cloned() };
-        let outcome = self.run_top_level(&Meter::start(Lane::Heavy, TOP_LEVEL, Rc::new(clock)));
+        let allowance = if self.source.len() > RESP_SCRIPT_BYTES_MAX { LARGE_TOP_LEVEL } else { TOP_LEVEL };
+        let outcome = self.run_top_level(&Meter::start(Lane::Heavy, allowance, Rc::new(clock)));
         let Err(Failure::Aborted(abort)) = outcome else { return outcome };
 
         // Only the limits of the top level itself say something about the library.
@@ -132,6 +149,21 @@ impl From<mlua::Error> for Failure {
     fn from(error: mlua::Error) -> Failure {
         Failure::Aborted(error.into())
     }
+}
+
+/// Refuses a source that cannot be stored, or that could occupy the compiler for minutes.
+fn check_size(source: &[u8]) -> Result<(), Failure> {
+    if source.len() > LIBRARIES_BYTES_MAX {
+        return Err(Failure::Invalid(format!("a library must be at most {LIBRARIES_BYTES_MAX} bytes")));
+    }
+
+    let words = source.split(|byte| !byte.is_ascii_alphabetic());
+    if words.filter(|word| JUMP_WORDS.contains(word)).count() > JUMP_WORDS_MAX {
+        return Err(Failure::Invalid(format!(
+            "a library must have at most {JUMP_WORDS_MAX} of the words `or`, `and`, `elseif` and `break`; split it into several"
+        )));
+    }
+    Ok(())
 }
 
 fn registration_error(message: &str) -> Failure {
