@@ -7,6 +7,7 @@ mod input;
 mod parts;
 mod serial_memory;
 mod tally;
+mod window;
 
 use super::backup::summary::{self, Summary, quoted};
 use super::clock::RemoteClock;
@@ -25,7 +26,7 @@ use crate::ops::snapshot;
 use crate::serial::Dataset;
 use bookmark::FileCursor;
 use bytes::Bytes;
-use input::{Batch, Destination, Input, Item};
+use input::{Batch, Destination, HeldKey, Input, Item};
 use serde_json::json;
 use serial_memory::SerialMemory;
 use std::fs::File;
@@ -35,13 +36,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tally::Tally;
 use tokio::task::JoinSet;
+use window::{BATCH_SLOTS, Window, slots_for};
 
-/// The most batches in flight, each of up to 256 keys. Together they keep the cluster busy while some wait for a sync.
-const BATCHES_IN_FLIGHT_MAX: usize = 16;
-/// A slower batch narrows the window. It has waited in queues, and so have the requests of the cluster's other clients.
-const BATCH_LATENCY_TARGET: Duration = Duration::from_millis(500);
-/// The most round trips of a batch that waits in no queue: to the proposer, and the four of its first round.
-const BATCH_ROUND_TRIPS: u64 = 5;
+/// An upload compares the key, opens the object's record, writes its chunks and publishes it.
+const UPLOAD_REQUESTS: u32 = 4;
 /// Generous, because a batch that times out may still be written, and is then read again in vain.
 const BATCH_DEADLINE_MS: u32 = 20_000;
 
@@ -78,14 +76,16 @@ struct Target {
     mode: RestoreMode,
     patience: Patience,
     compatibility: Compatibility,
-    /// [`BATCH_LATENCY_TARGET`] plus the time between the sites.
-    latency_target: Duration,
 }
 
-struct BatchDone {
+/// A finished batch or upload.
+struct Done {
     /// Each key with its result.
     results: Vec<(Bytes, Result<Restored, Failure>)>,
-    took: Duration,
+    /// Its share of the window.
+    slots: usize,
+    /// The mean time of its consecutive requests.
+    latency: Duration,
 }
 
 /// Restores or verifies, and prints the result.
@@ -116,9 +116,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
-    let round_trip_ms = round_trips::longest_ms(&client, &global.peer).await;
-    let latency_target = BATCH_LATENCY_TARGET + Duration::from_millis(round_trip_ms.saturating_mul(BATCH_ROUND_TRIPS));
-    let target = Target { client, clock, mode, compatibility, latency_target, patience: Patience::new(args.patience, &progress) };
+    let window = Window::new(round_trips::longest_ms(&client, &global.peer).await);
+    let target = Target { client, clock, mode, compatibility, patience: Patience::new(args.patience, &progress) };
 
     let cursor =
         if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };
@@ -126,7 +125,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Input::start(progress.wrap_read(file), cursor, filter, destination).map_err(|error| unreadable(&name, &error.into()))?;
 
     let mut tally = Tally::new(&progress);
-    let ended = match target.restore_all(&mut input, &mut tally).await {
+    let ended = match target.restore_all(&mut input, window, &mut tally).await {
         Ok(read) => read.map_err(|error| append(unreadable(&name, &error), "only the keys before that were restored")),
         Err(failure) => Err(append(failure.into(), "the restore is unfinished: run it again to continue")),
     };
@@ -140,33 +139,42 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
 impl Target {
     /// Restores every item of the input. The outer error is the cluster's, and the inner one the backup's.
-    async fn restore_all(&self, input: &mut Input, tally: &mut Tally) -> Result<Result<Summary, ReadError>, Failure> {
-        let mut batches = JoinSet::new();
-        let mut window = BATCHES_IN_FLIGHT_MAX / 4;
+    async fn restore_all(
+        &self,
+        input: &mut Input,
+        mut window: Window,
+        tally: &mut Tally,
+    ) -> Result<Result<Summary, ReadError>, Failure> {
+        let mut writes = JoinSet::new();
         let mut end = None;
         let mut serial_memory = SerialMemory::default();
 
-        while end.is_none() || !batches.is_empty() {
+        while end.is_none() || !writes.is_empty() {
             tokio::select! {
                 biased;
-                Some(done) = batches.join_next() => {
-                    let BatchDone { results, took } = done.map_err(|error| Failure::new(FailureKind::Unknown, error.to_string()))??;
+                Some(done) = writes.join_next() => {
+                    let done = done.map_err(|error| Failure::new(FailureKind::Unknown, error.to_string()));
+                    let Done { results, slots, latency } = done??;
                     for (key, result) in results {
                         tally.add(&key, result);
                     }
-                    window = if took > self.latency_target { window - 1 } else { window + 1 }.clamp(2, BATCHES_IN_FLIGHT_MAX);
+                    window.release(slots, latency);
                 }
-                item = input.next(), if end.is_none() && batches.len() < window => match item {
-                    Item::Batch(batch) => drop(batches.spawn(self.clone().restore_batch(batch))),
+                item = input.next(), if end.is_none() && window.has_room() => match item {
+                    Item::Batch(batch) => {
+                        window.take(BATCH_SLOTS);
+                        writes.spawn(self.clone().restore_batch(batch));
+                    }
+                    Item::Held(held) => {
+                        window.take(slots_for(held.bytes));
+                        writes.spawn(self.clone().restore_held(*held));
+                    }
                     // Until the bucket exists, FLUSHDB would delete the keys under it.
                     Item::Bucket(batch) => for (key, result) in self.clone().restore_batch(batch).await?.results {
                         tally.add(&key, result);
                     },
-                    Item::Large(large) => match parts::restore(self, &large, input).await {
-                        Err(failure) if !is_rejection(&failure) => return Err(failure),
-                        Err(failure) => tally.add(&large.key, Err(failure)),
-                        Ok(Some(restored)) => tally.add(&large.key, Ok(restored)),
-                        Ok(None) => {}
+                    Item::Large(large) => if let Some(result) = outcome_of_key(parts::restore(self, &large, input).await)? {
+                        tally.add(&large.key, result);
                     },
                     Item::Serial(database, dataset) => if serial_memory.admit(&self.client, &dataset).await {
                         match self.restore_serial(database, &dataset, tally).await {
@@ -199,7 +207,7 @@ impl Target {
     }
 
     /// Restores a batch. If it is rejected, it is split until the keys at fault are alone.
-    async fn restore_batch(self, batch: Batch) -> Result<BatchDone, Failure> {
+    async fn restore_batch(self, batch: Batch) -> Result<Done, Failure> {
         let mut pending = vec![&batch[..]];
         let mut results = Vec::new();
         let started = Instant::now();
@@ -212,7 +220,25 @@ impl Target {
                 (Err(_), _) => pending.extend(keys.chunks(keys.len().div_ceil(2))),
             }
         }
-        Ok(BatchDone { results, took: started.elapsed() })
+        Ok(Done { results, slots: BATCH_SLOTS, latency: started.elapsed() })
+    }
+
+    async fn restore_held(self, held: HeldKey) -> Result<Done, Failure> {
+        let key = held.key.clone();
+        let slots = slots_for(held.bytes);
+        let started = Instant::now();
+
+        let result = outcome_of_key(parts::restore_held(&self, held).await)?;
+        let results = Vec::from_iter(result.map(|result| (key, result)));
+        Ok(Done { results, slots, latency: started.elapsed() / UPLOAD_REQUESTS })
+    }
+}
+
+/// Separates a key's own result, if it has one, from a failure that ends the restore.
+fn outcome_of_key(restored: Result<Option<Restored>, Failure>) -> Result<Option<Result<Restored, Failure>>, Failure> {
+    match restored {
+        Err(failure) if !is_rejection(&failure) => Err(failure),
+        result => Ok(result.transpose()),
     }
 }
 

@@ -120,6 +120,20 @@ async fn an_interrupted_restore_continues_and_bad_input_is_named() {
     a_withdrawn_key_leaves_nothing_behind(&cluster, &records[start..=start + pieces]).await;
 }
 
+#[tokio::test]
+async fn a_key_that_is_streamed_may_be_withdrawn_too() {
+    let source = start("backup-streamed-source", 1, 4).await;
+    let db = connect(&source).await;
+    let context = db.put("siblings", "base").returning_context().await.unwrap();
+    for data in [b"small".to_vec(), vec![1; 5 << 20], vec![2; 5 << 20]] {
+        db.put_stream("siblings", &data[..]).context(&context).await.unwrap();
+    }
+    sh(&source, "henge backup all", 0).await;
+
+    let (_, records) = one_block_per_record(&source.folder.path().join("all"));
+    a_withdrawn_key_leaves_nothing_behind(&start("backup-streamed", 1, 4).await, &records[..records.len() - 1]).await;
+}
+
 /// `records` is a key with two objects, and their data.
 async fn a_withdrawn_key_leaves_nothing_behind(cluster: &Cluster, records: &[(Record, usize)]) {
     let Record::Key { snapshot, packed, .. } = &records[0].0 else { panic!("{:?}", records[0]) };

@@ -1,6 +1,7 @@
-//! Positions in a backup file, from which an interrupted upload reads its data again.
+//! The places from which an interrupted upload reads its data again.
 
 use crate::backup::Reader;
+use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
@@ -14,7 +15,13 @@ pub(super) struct FileCursor {
 }
 
 /// The start of a key's data.
-pub(super) struct Bookmark {
+pub(super) enum Bookmark {
+    File(Box<FilePosition>),
+    /// The data of each of its objects.
+    Memory(Vec<Bytes>),
+}
+
+pub(super) struct FilePosition {
     /// The start of the backup.
     backup: FileCursor,
     position: Reader<io::Empty>,
@@ -37,10 +44,12 @@ impl Read for FileCursor {
 
 impl Bookmark {
     /// Requires: `reader` began at `backup`, and its last record was a key.
-    pub fn new(backup: &FileCursor, reader: &Reader<impl Read>) -> Bookmark {
-        Bookmark { backup: backup.clone(), position: reader.fork(|_| io::empty()) }
+    pub fn in_file(backup: &FileCursor, reader: &Reader<impl Read>) -> Bookmark {
+        Bookmark::File(Box::new(FilePosition { backup: backup.clone(), position: reader.fork(|_| io::empty()) }))
     }
+}
 
+impl FilePosition {
     /// A reader at this position. The chain of checksums continues, so a file that has changed meanwhile reads as damaged.
     pub fn open(&self) -> Reader<FileCursor> {
         self.position.fork(|offset| FileCursor { offset: self.backup.offset + offset, ..self.backup.clone() })

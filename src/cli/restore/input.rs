@@ -26,6 +26,9 @@ pub(super) const WRITE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 const BATCH_BYTES: usize = 256 << 10;
 /// The memory of all unfinished batches. Beyond it, the largest is sent early.
 const BUFFERED_BYTES_MAX: usize = 24 << 20;
+/// A key of up to this size, with its large objects, is read into memory, so that the next ones need not wait for its upload. A
+/// larger one is streamed, and its own chunks keep the cluster busy.
+const HELD_BYTES_MAX: u64 = 8 << 20;
 /// The memory that a key takes besides its bytes. It also covers its overhead in a transaction.
 const KEY_OVERHEAD_BYTES: usize = 128;
 
@@ -43,6 +46,8 @@ pub(super) enum Item {
     Batch(Batch),
     /// The key of an S3 bucket.
     Bucket(Batch),
+    Held(Box<HeldKey>),
+    /// A key whose data follows.
     Large(Box<LargeKey>),
     /// The selected keys of a serial database.
     Serial(DatabaseId, Dataset),
@@ -68,6 +73,16 @@ pub(super) struct LargeKey {
     pub snapshot: KeySnapshot,
     /// `None` if the backup can be read only once.
     pub bookmark: Option<Bookmark>,
+}
+
+/// Like a [`LargeKey`], but with its data in memory.
+pub(super) struct HeldKey {
+    pub key: Bytes,
+    pub snapshot: KeySnapshot,
+    /// The data of each large object. The last ones are missing if the backup is unreadable there.
+    pub objects: Vec<Bytes>,
+    /// The size of the snapshot and the data.
+    pub bytes: usize,
 }
 
 pub(super) struct Input {
@@ -110,14 +125,27 @@ impl Input {
 
     /// An input that has only the data of one key. After a read error, that data ends early.
     pub fn reread(bookmark: &Bookmark) -> io::Result<Input> {
+        let mut reader = match bookmark {
+            Bookmark::Memory(objects) => return Ok(Input::of_objects(objects)),
+            Bookmark::File(position) => position.open(),
+        };
+
         let (sender, items) = mpsc::channel(2);
-        let mut reader = bookmark.open();
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             while let Ok(Record::Data(piece)) = reader.read()
                 && sender.blocking_send(Item::Data(piece)).is_ok()
             {}
         })?;
         Ok(Input { items, put_back: None })
+    }
+
+    /// An input that has only the data of these objects.
+    pub fn of_objects(objects: &[Bytes]) -> Input {
+        let (sender, items) = mpsc::channel(objects.len().max(1));
+        for object in objects {
+            sender.try_send(Item::Data(object.clone())).expect("the channel has room for all");
+        }
+        Input { items, put_back: None }
     }
 
     /// The next item. Cancel-safe.
@@ -225,8 +253,13 @@ impl Batcher {
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}
                 Record::Key { key, snapshot, packed } if packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some() => {
-                    let bookmark = cursor.as_ref().map(|cursor| Bookmark::new(cursor, &reader));
-                    self.send(Item::Large(Box::new(LargeKey { key, snapshot, bookmark })))?
+                    let bytes = snapshot.objects().map(|object| object.length).fold(packed.len() as u64, u64::saturating_add);
+                    if bytes <= HELD_BYTES_MAX {
+                        self.hold(HeldKey { key, snapshot, objects: Vec::new(), bytes: bytes as usize }, &mut reader)?;
+                    } else {
+                        let bookmark = cursor.as_ref().map(|cursor| Bookmark::in_file(cursor, &reader));
+                        self.send(Item::Large(Box::new(LargeKey { key, snapshot, bookmark })))?;
+                    }
                 }
                 Record::Key { key, packed, .. } if is_bucket_key(&key) => self.send(Item::Bucket(vec![(key, packed)]))?,
                 Record::Key { key, packed, .. } => self.add(key, packed)?,
@@ -252,6 +285,25 @@ impl Batcher {
                 }
             }
         }
+    }
+
+    /// Reads a key's data into memory and sends both, unless the backup withdraws the key.
+    fn hold(&self, mut held: HeldKey, reader: &mut Reader<impl Read>) -> Result<(), ReadError> {
+        let mut result = Ok(());
+        for object in held.snapshot.objects() {
+            match read_object(reader, object.length as usize) {
+                Ok(Some(data)) => held.objects.push(data),
+                Ok(None) => return Ok(()),
+                // The objects before the damage are intact, and are restored like the keys before it.
+                Err(error) => {
+                    result = Err(error);
+                    break;
+                }
+            }
+        }
+
+        self.send(Item::Held(Box::new(held)))?;
+        result
     }
 
     /// Returns whether the cluster can hold a key, and reports it if not.
@@ -303,4 +355,14 @@ impl Batcher {
     fn send(&self, item: Item) -> io::Result<()> {
         self.sender.blocking_send(item).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
+}
+
+/// Reads the data of the next object. `None` if the backup withdraws its key.
+fn read_object(reader: &mut Reader<impl Read>, length: usize) -> Result<Option<Bytes>, ReadError> {
+    let mut data = Vec::with_capacity(length);
+    while data.len() < length {
+        let Record::Data(piece) = reader.read()? else { return Ok(None) };
+        data.extend_from_slice(&piece);
+    }
+    Ok(Some(data.into()))
 }

@@ -5,7 +5,7 @@
 
 use super::Target;
 use super::bookmark::Bookmark;
-use super::input::{Input, LargeKey, ObjectData, WRITE_BYTES_MAX};
+use super::input::{HeldKey, Input, LargeKey, ObjectData, WRITE_BYTES_MAX};
 use crate::cli::backup::summary::quoted;
 use crate::client::upload::{INTERRUPTIONS_MAX, UploadError};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
@@ -50,6 +50,13 @@ pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input
         target.patience.retry(|| state.delete()).await?;
     }
     Ok(None)
+}
+
+/// Like [`restore`], but independent of the backup's input, so that many can run at once.
+pub(super) async fn restore_held(target: &Target, held: HeldKey) -> Result<Option<Restored>, Failure> {
+    let HeldKey { key, snapshot, objects, .. } = held;
+    let mut input = Input::of_objects(&objects);
+    restore(target, &LargeKey { key, snapshot, bookmark: Some(Bookmark::Memory(objects)) }, &mut input).await
 }
 
 impl KeyInParts<'_> {
