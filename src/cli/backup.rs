@@ -3,6 +3,7 @@
 mod offline;
 mod online;
 mod pace;
+mod prefetch;
 mod sink;
 pub(super) mod summary;
 

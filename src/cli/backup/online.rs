@@ -2,6 +2,7 @@
 
 use super::Args;
 use super::pace::Pace;
+use super::prefetch::{Prefetched, Prefetcher};
 use super::sink::{SerialData, Sink};
 use super::summary::{self, Summary, quoted};
 use crate::auth::is_bucket_key;
@@ -35,12 +36,14 @@ struct Source {
     patience: Patience,
     pace: Pace,
     large_reads: Arc<Semaphore>,
+    prefetcher: Prefetcher,
 }
 
 struct Fetched {
     key: Bytes,
     snapshot: KeySnapshot,
     packed: Bytes,
+    data: Option<Prefetched>,
     _large_read: Option<OwnedSemaphorePermit>,
 }
 
@@ -53,8 +56,9 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let progress = summary::progress(None);
     let patience = Patience::new(args.patience, &progress);
     let large_reads = Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT));
+    let pace = Pace::new(ring.members.len());
     let mut source =
-        Source { client, filter: filter.clone(), r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads };
+        Source { client, filter: filter.clone(), r: args.r, patience, pace, large_reads, prefetcher: Prefetcher::new() };
 
     // The format is fixed at the start, and a backup need not have the keys that are created later.
     if source.filter == KeyFilter::AllDatabases && !source.has_other_databases().await? {
@@ -160,7 +164,9 @@ impl Source {
             read = self.read(&key, u32::MAX).await?;
         }
 
-        Ok(whole(read)?.map(|(snapshot, packed)| Fetched { key, snapshot, packed, _large_read }))
+        let Some((snapshot, packed)) = whole(read)? else { return Ok(None) };
+        let data = self.prefetcher.download(&self.client, &key, &snapshot).await;
+        Ok(Some(Fetched { key, snapshot, packed, data, _large_read }))
     }
 
     async fn read(&self, key: &Bytes, bytes_max: u32) -> Result<SnapshotRead, Exit> {
@@ -174,7 +180,15 @@ impl Source {
     /// Writes the key whose read finishes next.
     async fn write_next(&self, reads: &mut JoinSet<Result<Option<Fetched>, Exit>>, sink: &mut Sink) -> Result<(), Exit> {
         let Some(read) = reads.join_next().await else { return Ok(()) };
-        let Some(Fetched { key, mut snapshot, mut packed, _large_read }) = read.map_err(aborted)?? else { return Ok(()) };
+        let Some(Fetched { key, mut snapshot, mut packed, data, _large_read }) = read.map_err(aborted)?? else { return Ok(()) };
+
+        if let Some(data) = data {
+            sink.key(&key, &snapshot, &packed).await?;
+            for piece in &data.pieces {
+                sink.data(piece).await?;
+            }
+            return Ok(());
+        }
 
         let mut backoff = self.patience.backoff();
         loop {
