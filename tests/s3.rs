@@ -6,6 +6,7 @@ mod conditions;
 pub mod contents;
 mod frontends;
 mod limits;
+mod prefixes;
 mod refusals;
 mod space;
 #[cfg(target_os = "linux")]

@@ -19,6 +19,7 @@ use super::patience::Patience;
 use super::serial::SerialTarget;
 use super::why::time_text;
 use super::{Exit, GlobalArgs, round_trips};
+use crate::auth::BUCKETS_ROOT;
 use crate::backup::{ReadError, Reader, Record, check_blocks};
 use crate::client::Client;
 use crate::message::{DatabaseId, Failure, FailureKind, RestoreMode, Restored};
@@ -173,6 +174,7 @@ impl Target {
                     Item::Bucket(batch) => for (key, result) in self.clone().restore_batch(batch).await?.results {
                         tally.add(&key, result);
                     },
+                    Item::NeededBucket(key, packed) => self.create_bucket(key, packed, tally).await?,
                     Item::Large(large) => if let Some(result) = outcome_of_key(parts::restore(self, &large, input).await)? {
                         tally.add(&large.key, result);
                     },
@@ -196,6 +198,36 @@ impl Target {
         }
         serial_memory.finish()?;
         Ok(end.expect("the loop has ended"))
+    }
+
+    /// Restores a bucket that is not selected, if it is missing. Its old policy or lifecycle rules must never replace newer ones.
+    async fn create_bucket(&self, key: Bytes, packed: Bytes, tally: &mut Tally) -> Result<(), Failure> {
+        let name = quoted(&key[BUCKETS_ROOT.len()..]);
+        let keeping = Target { mode: RestoreMode::Keep, ..self.clone() };
+        let results = match keeping.restore_batch(vec![(key.clone(), packed)]).await {
+            // A token for the objects alone can still restore those.
+            Err(failure) if failure.is_permission_denied() => {
+                let advice = "if it is missing, create it through S3";
+                tally.note(format!("the bucket {name} is left out, since the token may not write {}; {advice}", quoted(&key)));
+                return Ok(());
+            }
+            done => done?.results,
+        };
+
+        for (key, result) in results {
+            match result {
+                Ok(Restored::Created) => {
+                    tally.note(format!("the bucket {name} was missing, and is restored with its settings"));
+                    tally.add(&key, result);
+                }
+                Ok(Restored::Conflict) => {
+                    tally.note(format!("the bucket {name} has changed since the backup, and keeps its settings"))
+                }
+                Ok(_) => {}
+                Err(_) => tally.add(&key, result),
+            }
+        }
+        Ok(())
     }
 
     async fn restore_serial(&self, database: DatabaseId, source: &Dataset, tally: &mut Tally) -> Result<(), Failure> {

@@ -80,6 +80,7 @@ async fn flushdb_spares_objects_that_are_restored_before_their_bucket() {
     assert_eq!(redis.call("FLUSHALL").await, "+OK");
 
     run(&cluster, &["restore", BACKUP, "--prefix", "kept/"]).await;
+    assert_eq!(redis.call("DEL .buckets/kept").await, ":1");
     assert_eq!(redis.call("FLUSHDB").await, "+OK");
     run(&cluster, &["restore", BACKUP, "--prefix", ".buckets/"]).await;
     contents::assert(&s3);

@@ -46,6 +46,8 @@ pub(super) enum Item {
     Batch(Batch),
     /// The key of an S3 bucket.
     Bucket(Batch),
+    /// The key and the snapshot of an S3 bucket that is not selected, but is needed by the objects that are.
+    NeededBucket(Bytes, Bytes),
     Held(Box<HeldKey>),
     /// A key whose data follows.
     Large(Box<LargeKey>),
@@ -244,7 +246,7 @@ impl Batcher {
         loop {
             let record = reader.read()?;
             if let Record::Key { key, snapshot, .. } = &record {
-                is_selected = filter.contains(key) && self.admit(key, snapshot)?;
+                is_selected = (filter.contains(key) || filter.needs_bucket(key)) && self.admit(key, snapshot)?;
                 if filter.misses_only_database(DatabaseId::of(key), key_name(key)) {
                     other_databases.insert(DatabaseId::of(key));
                 }
@@ -252,7 +254,14 @@ impl Batcher {
 
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}
-                Record::Key { key, snapshot, packed } if packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some() => {
+                Record::Key { key, snapshot, packed } if filter.needs_bucket(&key) => {
+                    // A value that takes several writes is no bucket's configuration.
+                    is_selected = false;
+                    if !takes_several_writes(&snapshot, &packed) {
+                        self.send(Item::NeededBucket(key, packed))?;
+                    }
+                }
+                Record::Key { key, snapshot, packed } if takes_several_writes(&snapshot, &packed) => {
                     let bytes = snapshot.objects().map(|object| object.length).fold(packed.len() as u64, u64::saturating_add);
                     if bytes <= HELD_BYTES_MAX {
                         self.hold(HeldKey { key, snapshot, objects: Vec::new(), bytes: bytes as usize }, &mut reader)?;
@@ -355,6 +364,10 @@ impl Batcher {
     fn send(&self, item: Item) -> io::Result<()> {
         self.sender.blocking_send(item).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
+}
+
+fn takes_several_writes(snapshot: &KeySnapshot, packed: &[u8]) -> bool {
+    packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some()
 }
 
 /// Reads the data of the next object. `None` if the backup withdraws its key.

@@ -52,6 +52,11 @@ impl Tally {
         }
     }
 
+    /// Prints a note at once, above the progress bar.
+    pub fn note(&self, text: String) {
+        self.progress.suspend(|| output::eprint_line(format!("note: {text}")));
+    }
+
     /// Prints the counts and the first keys that were not restored. `summary` is present if the whole backup was processed.
     pub fn print(&self, summary: Option<&Summary>, elapsed: Duration, json: bool) -> Result<(), Exit> {
         let [created, replaced, unchanged, conflicts, expired] = self.counts;
