@@ -127,7 +127,7 @@ async fn the_commands_of_administrators_and_tools_count_against_neither_port() {
     // Without COMMAND, the server does not say which commands are an administrator's.
     assert_replies(&mut servers.redis, &[("ACL SETUSER default -command -config -function", "+OK")]).await;
     let report = servers.shell("henge load $URL --dry-run", 0).await.stdout;
-    assert_contains(report.split_once("Not checked:").unwrap().1, &["CONFIG", "FUNCTION"]);
+    assert_contains(report.split_once("Not checked:").unwrap().1, &["CONFIG"]);
 
     // An application may depend on this one.
     servers.redis.call("OBJECT IDLETIME k").await;

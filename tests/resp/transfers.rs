@@ -35,6 +35,37 @@ async fn empty(redis: &mut Redis) {
 }
 
 #[tokio::test]
+async fn the_manuals_user_copies_libraries_and_a_load_fails_if_they_are_withheld() {
+    let Some(mut servers) = Servers::start("transfer-rights").await else { return };
+    let mut serial = servers.connect(Frontend::Serial).await;
+    let manual = include_str!("../../docs/use/from-redis.md");
+    let create_user = manual.lines().find(|line| line.starts_with("ACL SETUSER mover")).unwrap();
+    assert_replies(&mut servers.redis, &[(create_user, "+OK"), ("SET a 1", "+OK")]).await;
+    load_library(&mut servers.redis, "answers", 42).await;
+
+    let [load, survey] =
+        ["--serial", "--dry-run"].map(|flag| format!("henge load redis://mover:PASSWORD@127.0.0.1:{} {flag}", servers.port));
+    assert_contains(&servers.shell(&format!("{load}; {load} --verify"), 0).await.stdout, &["function libraries: 1 matching"]);
+    assert_eq!(serial.call("FCALL answers 0").await, ":42");
+
+    empty(&mut serial).await;
+    assert_eq!(servers.redis.call("ACL SETUSER mover -function").await, "+OK");
+    for flags in ["", "--verify", "--follow"] {
+        assert_contains(&servers.shell(&format!("{load} {flags}"), 4).await.stderr, &["NOPERM", "+function|dump", "--match '*'"]);
+    }
+    assert_eq!(serial.call("DBSIZE").await, ":0");
+    assert_contains(&servers.shell(&survey, 4).await.stdout, &["cannot take the Redis functions"]);
+    assert_contains(&servers.shell(&format!("{load} --match '*'"), 0).await.stderr, &["functions are left out"]);
+
+    // Without libraries there is nothing to say, unless the server withholds their number too.
+    assert_eq!(servers.redis.call("FUNCTION FLUSH").await, "+OK");
+    let output = servers.shell(&format!("{load}; {load} --verify; {survey}"), 0).await;
+    assert!(!(output.stdout + &output.stderr).contains("Redis functions"));
+    assert_eq!(servers.redis.call("ACL SETUSER mover -info +info|keyspace +info|server").await, "+OK");
+    assert_contains(&servers.shell(&load, 4).await.stderr, &["+function|dump"]);
+}
+
+#[tokio::test]
 async fn libraries_and_field_ttls_move_in_from_valkey_and_out_again() {
     let Some(mut servers) = Servers::start("transfer-valkey").await else { return };
     let Some(valkey) = Valkey::start(&servers.cluster).await else { return };

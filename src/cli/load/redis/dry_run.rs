@@ -91,7 +91,7 @@ impl Survey {
     }
 
     pub fn add_libraries(&mut self, sources: Sources) {
-        match sources.map_err(|reason| reason.to_string()).and_then(|sources| LibraryReport::survey(&sources)) {
+        match sources.and_then(|sources| LibraryReport::survey(&sources)) {
             Ok(report) => self.libraries = report,
             Err(reason) => self.library_problem = Some(format!("The serial port cannot take the Redis functions: {reason}.")),
         }

@@ -223,10 +223,7 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
         let mut survey = survey_source(&mut source, &selection, &progress).await?;
         progress.finish_and_clear();
         survey.unchecked.extend(unchecked);
-        match source.libraries().await? {
-            Some(sources) => survey.add_libraries(sources),
-            None => _ = survey.unchecked.insert("Redis functions, since the server refuses FUNCTION DUMP".into()),
-        }
+        survey.add_libraries(source.libraries().await?);
         notes.extend(source.final_notes().await?);
         return survey.report(&Vec::from_iter(notes), global.json);
     }
@@ -271,11 +268,7 @@ async fn survey_source(source: &mut Source, selection: &Selection, progress: &Pr
 }
 
 async fn copy_libraries(source: &mut Source, destination: &mut Destination) -> Result<(), Exit> {
-    let Some(sources) = source.libraries().await? else {
-        destination.summary.note("any Redis functions are left out, since the server refuses FUNCTION DUMP".into());
-        return Ok(());
-    };
-    destination.take_libraries(sources).await
+    destination.take_libraries(source.libraries().await?).await
 }
 
 async fn copy_once(source: &mut Source, destination: &mut Destination, progress: &ProgressBar) -> Result<(), Exit> {

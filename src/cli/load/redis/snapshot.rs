@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use tokio::sync::{mpsc, oneshot};
 
 /// The source of each function library, or why they cannot be read.
-pub(super) type Sources = Result<Vec<Bytes>, rdb::Unsupported>;
+pub(super) type Sources = Result<Vec<Bytes>, String>;
 
 /// The findings at the end of a snapshot, or at the place where it cannot be read any further.
 pub(super) struct End {
@@ -44,7 +44,8 @@ pub(super) async fn read(mut reader: rdb::Reader<'static>, sender: mpsc::Sender<
 
         // The receivers have gone if the load has failed.
         _ = sender.blocking_send(batch);
-        _ = finish.send(End { notes: reader.notes.iter().map(ToString::to_string).collect(), libraries: reader.libraries, error });
+        let notes = reader.notes.iter().map(ToString::to_string).collect();
+        _ = finish.send(End { notes, libraries: reader.libraries.map_err(|reason| reason.to_string()), error });
     });
     finished.await.map_err(|_| Exit::new(Exit::USAGE, "the reading of the snapshot has failed"))
 }

@@ -77,19 +77,19 @@ impl Source {
         self.servers.iter().map(|server| server.continuity.selected_keys()).fold(0, u64::saturating_add)
     }
 
-    /// The function libraries of all servers, each once. `None` if a server withholds them.
-    pub async fn libraries(&mut self) -> Result<Option<Sources>, Exit> {
+    /// The function libraries of all servers, each once.
+    pub async fn libraries(&mut self) -> Result<Sources, Exit> {
         let mut sources = BTreeSet::new();
         for server in &mut self.servers {
             match server.libraries().await? {
-                Some(Ok(own)) => sources.extend(own),
-                other => return Ok(other),
+                Ok(own) => sources.extend(own),
+                unreadable => return Ok(unreadable),
             }
         }
 
         // A server that has restarted may have lost them.
         self.check().await?;
-        Ok(Some(Ok(Vec::from_iter(sources))))
+        Ok(Ok(Vec::from_iter(sources)))
     }
 
     /// How the reading has gone.

@@ -1,5 +1,6 @@
 //! Tells whether a server is fit to be loaded, and what its user should know.
 
+use super::super::connection::number_in;
 use super::super::reply::Reply;
 use super::super::snapshot::Sources;
 use super::super::{Exit, notifications};
@@ -56,14 +57,23 @@ impl Server {
         Ok(notes)
     }
 
-    /// The function libraries. `None` if the server withholds them.
-    pub async fn libraries(&mut self) -> Result<Option<Sources>, Exit> {
-        Ok(match self.link.try_call("FUNCTION DUMP").await? {
-            Reply::Bytes(encoded) => Some(payload::decode_libraries(&encoded)),
-            // Functions came with PEXPIRETIME, in Redis 7.
-            _ if self.has_absolute_expiries => None,
-            _ => Some(Ok(Vec::new())),
-        })
+    /// The function libraries. A server that withholds them is believed if it says that it has none.
+    pub async fn libraries(&mut self) -> Result<Sources, Exit> {
+        let reply = self.link.try_call("FUNCTION DUMP").await?;
+        if let Reply::Bytes(encoded) = &reply {
+            return Ok(payload::decode_libraries(encoded).map_err(|reason| reason.to_string()));
+        }
+
+        // A server without functions neither counts them nor has a right for them.
+        let lacks_right = matches!(&reply, Reply::Error(error) if error.starts_with("NOPERM"));
+        let count = number_in(&self.link.info(&["memory"]).await?, "number_of_libraries");
+        if !count.map_or(lacks_right, |count| count > 0) {
+            return Ok(Ok(Vec::new()));
+        }
+
+        let refusal = self.link.refused("FUNCTION DUMP", &reply).message.unwrap_or_default();
+        let remedy = if lacks_right { "give the user the right +function|dump" } else { "load a snapshot instead" };
+        Ok(Err(format!("{refusal}; {remedy}, or copy only the keys with --match '*'")))
     }
 
     /// How the reading has gone.
