@@ -232,6 +232,13 @@ async fn a_table_with_repeated_keys_loads_verifies_and_exports() {
 }
 
 #[tokio::test]
+async fn import_suggests_load() {
+    let output = henge(&["import", "people.csv"]).await;
+    assert_eq!(output.code, Some(2));
+    assert!(output.stderr.contains("'load'") && !output.stderr.contains("export"), "{output:?}");
+}
+
+#[tokio::test]
 async fn load_reports_bad_input_with_its_exit_code() {
     let cluster = Cluster::formed("import-errors", 1).await;
     save(&cluster, "lines", "'a\\u001b' : 1\n'b' 2\n'a\\u001b' : 3\n");

@@ -63,6 +63,7 @@ mod shell;
 mod signals;
 mod size;
 mod status;
+mod synonyms;
 mod tally;
 mod tls;
 mod token;
@@ -168,7 +169,8 @@ pub fn main() -> u8 {
     let parsed = Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (cli, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => {
+        Err(mut error) => {
+            synonyms::suggest(&mut error, std::env::args_os());
             help::print(&error);
             return if error.use_stderr() { Exit::USAGE } else { 0 };
         }
