@@ -217,6 +217,7 @@ async fn a_table_with_repeated_keys_loads_verifies_and_exports() {
     let summary = report(&cluster, load, 0).await;
     assert_eq!([&summary["lines"], &summary["records"], &summary["acked"], &summary["repeated"]], [1_603, 1_600, 1_600, 399]);
     assert_eq!(summary["repeated_lines"][0], json!({ "line": 8, "key": "0000" }));
+    assert_contains(&summary["notes"].to_string(), &["give --key for each"]);
     let client = cluster.client().await;
     assert_eq!(value(&read(&client, "0000").await)["n"], 1_596);
     assert_eq!(value(&read(&client, "0007").await)["id"], "0007");

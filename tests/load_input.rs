@@ -6,6 +6,7 @@ use henge::cli::load_input::{Content, Options, Reader};
 use henge::message::Body;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
+use std::collections::BTreeSet;
 
 const CSV: &str = "id,name,a.b\n007,Zoë,\"x, \"\"y\"\"\"\n1e3,Alan,\n";
 const JSON_LINES: &str =
@@ -31,7 +32,7 @@ fn read(input: impl AsRef<[u8]>, flags: &str) -> Outcome {
     let (options, mut outcome) =
         (Flags::parse_from(["load"].into_iter().chain(flags.split_whitespace())).options, Outcome::default());
     let result = Reader::new(input.as_ref(), &options).and_then(|mut reader| {
-        while let Some(entry) = reader.read()? {
+        while let Some(entry) = reader.read().inspect_err(|_| outcome.notes = reader.take_notes())? {
             match entry.map(|record| (record.key, record.content)) {
                 Ok((key, Content::Body(Body::Json(json)))) => {
                     outcome.records.push(String::from_utf8([key, json].join(&b' ')).unwrap())
@@ -40,7 +41,7 @@ fn read(input: impl AsRef<[u8]>, flags: &str) -> Outcome {
                 Err(bad) => outcome.messages.push(format!("line {}, column {}: {}", bad.line, bad.column, bad.reason)),
             }
         }
-        outcome.notes = reader.take_notes();
+        outcome.notes.extend(reader.take_notes());
         Ok(())
     });
     outcome.messages.extend(result.err().map(|error| format!("stopped at line {}: {}", error.line.unwrap_or(0), error.reason)));
@@ -206,6 +207,121 @@ fn a_bad_row_is_reported_with_its_line_and_skipped() {
 }
 
 #[test]
+fn a_key_may_have_several_parts() {
+    let table = "video,user,rating\n7,ada,5\n7,alan,3\n";
+    let json = "{\"video\":\"7\",\"user\":\"ada\",\"rating\":\"5\"}\n{\"video\":\"7\",\"user\":\"alan\",\"rating\":\"3\"}\n";
+    let keys = |input: &str, flags: &str| {
+        let outcome = read(input, flags);
+        assert!(outcome.messages.is_empty(), "{outcome:?}");
+        Vec::from_iter(outcome.records.iter().map(|record| record.split_once(" {").unwrap().0.to_owned()))
+    };
+    for input in [table, json] {
+        assert_eq!(keys(input, "--key video --key user"), ["7:ada", "7:alan"]);
+        assert_eq!(
+            keys(input, "--key user --key video --key rating --key-prefix r/ --key-separator /"),
+            ["r/ada/7/5", "r/alan/7/3"]
+        );
+        assert_message(input, "--key video --key name", 0, &["stopped", "\"name\"", "\"rating\""]);
+    }
+
+    assert_eq!(keys("a,b\nx:y,z\nx,y:z\nx\\,12:30\n", "--key a --key b"), [r"x\:y:z", "x:y:z", r"x\\:12:30"]);
+    assert_eq!(keys(r#"{"a":{"b":1e3},"c":{"$oid":"f0"}}"#, "--key a.b --key c"), ["1e3:f0"]);
+    assert_message("a,b\n1,2\n3,\n", "--key a --key b", 1, &["line 3, column 2", "\"b\" is empty"]);
+    assert_message("{\"a\":1,\"b\":2}\n{\"a\":1,\"b\":\"\"}", "--key a --key b", 1, &["line 2, column 8", "\"b\" is empty"]);
+    assert_message(table, "--key video,user", 0, &["repeat --key"]);
+    assert_eq!(Flags::parse_from(["load", "--key", "a", "--key", "b"]).options.key.as_deref(), Some("a"));
+}
+
+#[test]
+fn different_parts_never_give_one_key() {
+    // Every text of one or two characters that can be mistaken for one another.
+    let characters = ["a", ":", "\\"];
+    let parts = Vec::from_iter(["", "a", ":", "\\"].iter().flat_map(|first| characters.map(|last| format!("{first}{last}"))));
+    let mut table = String::new();
+    for x in &parts {
+        for y in &parts {
+            table.extend(parts.iter().map(|z| format!("{x},{y},{z}\n")));
+        }
+    }
+
+    for separator in [":", "a"] {
+        let records = read(&table, &format!("--columns x,y,z --key x --key y --key z --key-separator {separator}")).records;
+        let keys = BTreeSet::from_iter(records.iter().map(|record| record.split_once(' ').unwrap().0));
+        assert_eq!(keys.len(), parts.len().pow(3));
+    }
+}
+
+#[test]
+fn a_row_that_lacks_its_unnamed_key_column_is_malformed() {
+    assert_message("a,b,\n1,2,k\n3,4\n", "--key a --key column3", 1, &["line 3, column 3", "is empty"]);
+}
+
+#[test]
+fn columns_take_the_place_of_a_header() {
+    let flags = "--key id --columns id,name,a.b";
+    let rows = CSV.split_once('\n').unwrap().1;
+    let semicolons = "007;Zoë;\"x, \"\"y\"\"\"\n1e3;Alan;\n";
+    for text in [rows, semicolons, &format!("sep=;\n{semicolons}"), &format!("\n,,\n{}", rows.replace('\n', ",\r\n")), CSV] {
+        assert_records(text, flags, &RECORDS);
+    }
+    assert_eq!(read(CSV.replace("name", "Name"), flags).notes, ["ignoring line 1, which has the names of --columns"]);
+    assert_records("007, Zoë, x\n", flags, &[r#"007 {"id":"007","name":"Zoë","a.b":"x"}"#]);
+    assert_records("007, Zoë,x\n", flags, &[r#"007 {"id":"007","name":" Zoë","a.b":"x"}"#]);
+    assert_records("a;b\nc\n", "--key id --columns id", &[r#"a;b {"id":"a;b"}"#, r#"c {"id":"c"}"#]);
+    assert_records("1,2;3\n4;5\n", "--key a --columns a,b --parse b", &[r#"1,2 {"a":"1,2","b":3}"#, r#"4 {"a":"4","b":5}"#]);
+    assert_records("", &format!("{flags} --format csv"), &[]);
+
+    assert_message(rows, "--key id", 0, &["no column \"id\"", "--columns"]);
+    assert_message(rows, "--key id --columns id,name,a,b", 0, &["--columns has 4 names, but the first row has 3 cells"]);
+    assert_message(rows, "--key id --columns id,a,a", 0, &["--columns has two columns named \"a\""]);
+    assert_message(rows, "--key key --columns id,name,a", 0, &["no column \"key\"; --columns has \"id\""]);
+    assert_message(format!("{rows}3,Ada\n"), flags, 2, &["line 3", "2 cells, but --columns has 3"]);
+    assert_message("1,2;3\n", "--key a --columns a,b", 0, &["',' or ';'"]);
+    assert_message(JSON_LINES, flags, 0, &["only to CSV"]);
+}
+
+/// Cells as they are in a file with escapes, and their text. cqlsh quotes a cell only if it has a delimiter or a line break.
+const ESCAPED_CELLS: [(&str, &str); 9] = [
+    (r#"say \"hi\""#, r#"say "hi""#),
+    (r#""say \"hi\"""#, r#"say "hi""#),
+    (r#"\"hi\" first"#, r#""hi" first"#),
+    (r#""a \"b\", c""#, r#"a "b", c"#),
+    (r#""dir,\\""#, r"dir,\"),
+    (r"c:\\dir", r"c:\dir"),
+    (r"a\,b", "a,b"),
+    ("a\\\nb", "a\nb"),
+    (r#""a\d ""b""""#, r#"a\d "b""#),
+];
+
+#[test]
+fn an_escape_works_inside_and_outside_of_quotes() {
+    for (cell, text) in ESCAPED_CELLS {
+        let record = format!("1 {}", serde_json::json!({ "a": text, "id": "1" }));
+        let outcome = read(format!("{cell},1\r\n"), r"--key id --columns a,id --escape \");
+        assert!(outcome.records == [record.as_str()] && outcome.messages.is_empty() && outcome.notes.is_empty(), "{outcome:?}");
+        assert_records(format!("a ,id\n{cell},1"), r"--key id --escape \", &[&record]);
+    }
+    assert_records("id,a\n1,x^,y\\", "--key id --escape ^", &[r#"1 {"id":"1","a":"x,y\\"}"#]);
+    assert_message("id,a\n1,\"x\\\"\n", r"--key id --escape \", 0, &["stopped at line 2", "never closed"]);
+    assert_message("id;a\n", "--key id --delimiter ; --escape ;", 0, &["--escape is also the delimiter"]);
+
+    let notes = read("id,a\n1,x\n2,a\\\\nb\n3,\\\\n\n", r"--key id --escape \").notes;
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    assert_contains(&notes[0], &["line 3", r"two characters \n"]);
+}
+
+#[test]
+fn an_escape_that_is_not_declared_is_named() {
+    for (cell, _) in &ESCAPED_CELLS[..6] {
+        let outcome = read(format!("id,a\n1,x\n2,{cell}\n3,{cell}\n"), "--key id");
+        assert_eq!(outcome.notes.len(), 1, "{cell}: {outcome:?}");
+        assert_contains(&outcome.notes[0], &["line 3", r"--escape '\'"]);
+    }
+    assert_message("id,a\n1,\"say \\\"hi\\\", Ada\"\n", "--key id", 0, &["line 2", r"backslash", r"--escape '\'"]);
+    assert!(read("id,a\n1,c:\\new\\dir\n", "--key id").notes.is_empty());
+}
+
+#[test]
 fn an_ambiguous_table_stops_with_one_message() {
     assert_message("id,a,a\n1,2,3\n", "--key id", 0, &["stopped at line 1", "two columns named \"a\""]);
     assert_message("id,a;id\n1,2;3\n", "--key id", 0, &["',' or ';'", "--delimiter"]);
@@ -316,5 +432,22 @@ proptest! {
         cells.iter().for_each(|cell| writer.write_record([cell, "k"]).unwrap());
         let expected: Vec<_> = cells.iter().map(|cell| format!("k {}", serde_json::json!({ "cell": cell, "id": "k" }))).collect();
         prop_assert_eq!(read(writer.into_inner().unwrap(), "--key id").records, expected);
+    }
+
+    #[test]
+    fn any_cells_survive_escapes(
+        cells in prop::collection::vec(("[an\",;\r\n é\\\\]{0,6}", any::<bool>()), 1..6),
+        padding in 32_750..32_770_usize,
+    ) {
+        // The padding moves the cells across the end of a buffer.
+        let mut table = format!("{},k\n", "x".repeat(padding));
+        for (cell, is_quoted) in &cells {
+            let (quote, special) = if *is_quoted { ("\"", "\"\\") } else { ("", "\"\\,\r\n") };
+            let escaped = String::from_iter(cell.chars().flat_map(|c| special.contains(c).then_some('\\').into_iter().chain([c])));
+            table += &format!("{quote}{escaped}{quote},k\n");
+        }
+        let record = |cell: &String| format!("k {}", serde_json::json!({ "cell": cell, "id": "k" }));
+        let expected = Vec::from_iter(cells.iter().map(|(cell, _)| record(cell)));
+        prop_assert_eq!(&read(table, r"--key id --columns cell,id --escape \ --delimiter ,").records[1..], expected);
     }
 }

@@ -36,7 +36,7 @@ const IN_FLIGHT_DEFAULT: usize = 256;
 #[command(after_help = "A snapshot of Redis, Valkey or KeyDB (dump.rdb) is recognized by its contents. A running server is \
                   given as redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], with rediss:// for TLS, or as the path of its \
                   Unix socket; REDISCLI_AUTH may hold the password. \
-                  With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV with a header. Without it, \
+                  With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV. Without it, \
                   lines look like {\"key\": …, \"value\": …}, as from `henge export`, or like 'key1' : {'city': 'Rome'} with \
                   single or double quotes. Malformed records are reported and skipped. Repeated keys are reported, and the last \
                   one wins. A write with an unknown outcome is resent as a new write and counted. Exit code 0: every record \

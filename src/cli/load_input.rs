@@ -5,23 +5,26 @@
 //!                       └─ table: header, rows ────────┘
 //! ```
 
+mod backslashes;
+mod columns;
 mod envelope;
 mod header;
 mod json;
 mod json_stream;
+mod key;
 mod lines;
 mod position;
 mod rows;
 mod table;
 mod text;
 
-use super::load_lines::check_key;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Body;
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use header::Header;
 use json::{Framing, JsonReader};
+use key::{FurtherKeys, KeyFields};
 use std::collections::VecDeque;
 use std::io::Read;
 use table::TableReader;
@@ -36,12 +39,18 @@ const LOOKAHEAD_RECORDS: usize = 1_000;
 #[derive(clap::Args, Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// Store each object or row as a document, under the value of this field, path or column
-    #[arg(long, value_name = "FIELD", help_heading = "Input")]
+    // This must come first, since `key` removes all values of the flag from clap's matches.
+    #[command(flatten)]
+    further_keys: FurtherKeys,
+    /// Store each object or row as a document, under the value of this field, path or column. Repeat it for a key of several parts
+    #[arg(long, value_name = "FIELD", action = clap::ArgAction::Append, help_heading = "Input")]
     pub key: Option<String>,
     /// With --key, put this text before each key, such as user:
     #[arg(long, value_name = "TEXT", requires = "key", help_heading = "Input")]
     pub key_prefix: Option<String>,
+    /// Join the parts of a key with this character [default: :]
+    #[arg(long, value_name = "CHAR", value_parser = key::parse_separator, requires = "key", help_heading = "Input")]
+    key_separator: Option<char>,
     /// Input format; detected by default
     #[arg(long, value_enum, help_heading = "Input")]
     pub format: Option<Format>,
@@ -54,6 +63,12 @@ pub struct Options {
     /// Treat quotes in a table as ordinary text
     #[arg(long, requires = "key", help_heading = "Input")]
     pub no_quoting: bool,
+    /// The character that makes a quote or a delimiter in a table ordinary text, such as '\' for cqlsh
+    #[arg(long, value_name = "CHAR", value_parser = header::parse_escape, requires = "key", help_heading = "Input")]
+    escape: Option<u8>,
+    /// The names of all columns, for a table without a header
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',', requires = "key", help_heading = "Input")]
+    columns: Vec<String>,
     /// Columns that hold numbers, booleans or other JSON; the rest are strings
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', requires = "key", help_heading = "Input")]
     pub parse: Vec<String>,
@@ -189,8 +204,7 @@ impl<'a> Reader<'a> {
 
 impl<'a> Parser<'a> {
     fn new(text: Text<'a>, options: &Options) -> Result<Parser<'a>, InputError> {
-        let key = options.key.as_ref().map(|name| KeyField { name: name.clone(), prefix: options.key_prefix.clone() });
-        let has_table_options = options.delimiter.is_some() || options.no_quoting || !options.parse.is_empty();
+        let key = KeyFields::of(options);
         let framing = match options.format {
             Some(Format::Jsonl) => Some(Framing::Lines),
             Some(Format::Json) => Some(Framing::Stream),
@@ -201,12 +215,13 @@ impl<'a> Parser<'a> {
         };
 
         match (framing, key) {
-            (Some(_), _) if has_table_options => {
-                Err(InputError::whole("it is JSON, but --delimiter, --no-quoting and --parse apply only to CSV and TSV"))
-            }
+            (Some(_), _) if options.has_table_flags() => Err(InputError::whole(
+                "it is JSON, but --delimiter, --no-quoting, --escape, --columns and --parse apply only to CSV and TSV; \
+                 leave them out, or pass --format csv if it is a table",
+            )),
             (Some(framing), key) => Ok(Parser::Json(JsonReader::new(text, framing, key))),
             (None, None) => Err(InputError::whole("a table needs --key COLUMN, to name the column that holds the keys")),
-            (None, Some(key)) => match (Header::find(text.head(), &key.name, options), Framing::detect(text.head(), 10)) {
+            (None, Some(key)) => match (Header::find(text.head(), &key.names[0], options), Framing::detect(text.head(), 10)) {
                 (Ok(header), _) => Ok(Parser::Table(TableReader::new(text, header, key, options)?)),
                 // JSON below a title or a code fence. The JSON reader names the line that is in the way.
                 (Err(_), Some(framing)) if options.format.is_none() => Ok(Parser::Json(JsonReader::new(text, framing, Some(key)))),
@@ -223,28 +238,14 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The field or column that holds the keys.
-struct KeyField {
-    name: String,
-    prefix: Option<String>,
-}
-
-impl KeyField {
-    /// The key for this value of the field, or the reason why it cannot be one.
-    fn key(&self, value: &str) -> Result<Bytes, String> {
-        if value.trim().is_empty() {
-            return Err(format!("the key {:?} is empty; fill it in or remove the record", self.name));
-        }
-        let key = [self.prefix.as_deref().unwrap_or_default(), value].concat();
-        check_key(key.as_bytes(), 0).map_err(|(_, reason)| reason)?;
-        Ok(key.into())
-    }
-}
-
 impl Options {
     /// True if any is given. The others require `--key`.
     pub(super) fn is_set(&self) -> bool {
         self.key.is_some() || self.format.is_some() || self.encoding.is_some()
+    }
+
+    fn has_table_flags(&self) -> bool {
+        self.delimiter.is_some() || self.no_quoting || self.escape.is_some() || !self.columns.is_empty() || !self.parse.is_empty()
     }
 }
 

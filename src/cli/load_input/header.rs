@@ -1,5 +1,8 @@
-//! Finds the header and the delimiter of a table. The header is the first row that names the key column.
+//! Finds the header and the delimiter of a table. The header is the first row that names the key column, unless `--columns` takes
+//! its place.
 
+use super::super::layout::plural;
+use super::rows::{Dialect, Rows};
 use super::text::INVALID_TEXT;
 use super::{Format, InputError, Options, list_names};
 use std::cmp::Reverse;
@@ -15,8 +18,8 @@ const POSITIONAL_PREFIX: &str = "column";
 /// The place of the header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
-    pub(super) delimiter: u8,
-    /// The number of rows above it, not counting empty lines.
+    pub(super) dialect: Dialect,
+    /// The number of rows above it, not counting empty lines. With `--columns`, the number above the data.
     pub(super) rows_above: usize,
 }
 
@@ -30,7 +33,21 @@ impl Header {
     pub(super) fn find(head: &[u8], key: &str, options: &Options) -> Result<Header, InputError> {
         let declared = options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or_else(|| sep_line(head));
         let delimiters = declared.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
-        let mut rows: Vec<Candidate> = delimiters.iter().flat_map(|delimiter| candidates(head, *delimiter, options)).collect();
+        let delimiters = delimiters.iter().filter(|delimiter| options.escape != Some(**delimiter));
+        let dialect = |delimiter: &u8| Dialect { delimiter: *delimiter, is_quoting: !options.no_quoting, escape: options.escape };
+        let dialects = Vec::from_iter(delimiters.map(dialect));
+
+        if dialects.is_empty() {
+            Err(InputError::whole("--escape is also the delimiter; correct it, or set --delimiter"))
+        } else if options.columns.is_empty() {
+            Header::find_named(head, key, &dialects)
+        } else {
+            Header::find_by_width(head, options.columns.len(), &dialects)
+        }
+    }
+
+    fn find_named(head: &[u8], key: &str, dialects: &[Dialect]) -> Result<Header, InputError> {
+        let mut rows: Vec<Candidate> = dialects.iter().flat_map(|dialect| candidates(head, *dialect)).collect();
 
         // Any row with an empty cell has a positional name, so a name from the file has priority.
         let is_in_file = rows.iter().flat_map(|row| &row.names).any(|name| name.eq_ignore_ascii_case(key));
@@ -51,10 +68,41 @@ impl Header {
         };
 
         let is_rival = |row: &&Candidate| row.header.rows_above == best.header.rows_above && row.names.len() > 1;
-        if let [first, second, ..] = named().filter(is_rival).map(|row| char::from(row.header.delimiter)).collect::<Vec<_>>()[..] {
-            return Err(InputError::whole(format!("the delimiter could be {first:?} or {second:?}; choose one with --delimiter")));
+        if let [first, second, ..] = named().filter(is_rival).map(|row| row.header.dialect).collect::<Vec<_>>()[..] {
+            return Err(ambiguous(first, second));
         }
         Ok(best.header)
+    }
+
+    /// For a table without a header: chooses the delimiter with which the most rows have `width` cells.
+    fn find_by_width(head: &[u8], width: usize, dialects: &[Dialect]) -> Result<Header, InputError> {
+        let rows_above = usize::from(sep_line(head).is_some());
+        let data = |dialect: Dialect| candidates(head, dialect).skip(rows_above).filter(|row| row.filled_width() > 0);
+        let fits = |row: &Candidate| (row.filled_width()..=row.names.len()).contains(&width);
+        let mut ranked = Vec::from_iter(dialects.iter().map(|dialect| (data(*dialect).filter(fits).count(), *dialect)));
+        ranked.sort_by_key(|(count, _)| Reverse(*count));
+
+        match ranked[..] {
+            [(0, _), ..] => {
+                if let Some(widest) = dialects.iter().filter_map(|dialect| data(*dialect).next()).max_by_key(|row| row.names.len())
+                {
+                    let (names, cells) = (plural(width, "name"), plural(widest.names.len(), "cell"));
+                    let advice = "name every column, or set --delimiter";
+                    return Err(InputError::whole(format!("--columns has {names}, but the first row has {cells}; {advice}")));
+                }
+            }
+            // A single column has no delimiter, so any will do.
+            [(most, first), (count, second), ..] if count == most && width > 1 => return Err(ambiguous(first, second)),
+            _ => {}
+        }
+        Ok(Header { dialect: ranked[0].1, rows_above })
+    }
+}
+
+impl Candidate {
+    /// The number of its cells, without the empty ones at the end.
+    fn filled_width(&self) -> usize {
+        self.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1)
     }
 }
 
@@ -69,19 +117,21 @@ pub(super) fn name_by_position(names: &mut [String]) {
     }
 }
 
-/// Configures the parser. Rows of any length are returned, including the header.
-pub(super) fn csv_builder(delimiter: u8, options: &Options) -> csv::ReaderBuilder {
-    let mut builder = csv::ReaderBuilder::new();
-    builder.delimiter(delimiter).quoting(!options.no_quoting).has_headers(false).flexible(true);
-    builder
-}
-
 /// Parses `--delimiter`.
 pub(super) fn parse_delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if is_delimiter(*byte) => Ok(*byte),
         _ => Err("expected tab, or one ASCII character other than a quote or a line break".into()),
+    }
+}
+
+/// Parses `--escape`.
+pub(super) fn parse_escape(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
+        b"\"" => Err("a doubled quote is understood without --escape".into()),
+        [byte] if byte.is_ascii_punctuation() => Ok(*byte),
+        _ => Err(r"expected one ASCII punctuation mark, as in --escape '\'".into()),
     }
 }
 
@@ -97,12 +147,20 @@ pub(super) fn sep_line(head: &[u8]) -> Option<u8> {
     }
 }
 
-fn candidates(head: &[u8], delimiter: u8, options: &Options) -> impl Iterator<Item = Candidate> {
-    let rows = csv_builder(delimiter, options).from_reader(head).into_byte_records().map_while(Result::ok);
-    rows.take(ROWS_SEARCHED).enumerate().map(move |(rows_above, row)| {
-        let names = row.iter().map(|name| String::from_utf8_lossy(name).trim().to_owned()).collect();
-        Candidate { header: Header { delimiter, rows_above }, names }
+fn candidates(head: &[u8], dialect: Dialect) -> impl Iterator<Item = Candidate> {
+    let mut rows = Rows::new(head, dialect);
+    (0..ROWS_SEARCHED).map_while(move |rows_above| {
+        if rows.advance() != Ok(true) {
+            return None;
+        }
+        let names = rows.unchecked_cells().map(|name| String::from_utf8_lossy(name).trim().to_owned()).collect();
+        Some(Candidate { header: Header { dialect, rows_above }, names })
     })
+}
+
+fn ambiguous(first: Dialect, second: Dialect) -> InputError {
+    let [first, second] = [first, second].map(|dialect| char::from(dialect.delimiter));
+    InputError::whole(format!("the delimiter could be {first:?} or {second:?}; choose one with --delimiter"))
 }
 
 /// Shows the likeliest header, which is the first of the fullest rows.
@@ -113,7 +171,11 @@ fn not_found(rows: &[Candidate], key: &str) -> InputError {
         Some(row) if row.names.iter().any(|name| name.contains(char::REPLACEMENT_CHARACTER)) => INVALID_TEXT.into(),
         Some(row) => {
             let names = list_names(row.names.iter().map(String::as_str));
-            let advice = if row.names.len() == 1 { "set --delimiter" } else { "add a header row" };
+            let advice = match row.names.len() {
+                1 => "set --delimiter",
+                _ if key.contains(',') => "repeat --key for each column of a key",
+                _ => "name the columns with --columns if there is no header",
+            };
             format!("there is no column {key:?}; the header seems to be {names}; set --key to one of these, or {advice}")
         }
     })

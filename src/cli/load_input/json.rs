@@ -2,10 +2,11 @@
 
 use super::super::load_lines::{Failure, Object, parse_line, parse_object};
 use super::json_stream::JsonStream;
+use super::key::KeyFields;
 use super::lines::Lines;
 use super::position::Position;
 use super::text::{HEAD_BYTES, INVALID_TEXT, Text};
-use super::{Entry, InputError, KeyField, Malformed, RECORD_BYTES_MAX, Record, envelope, list_names, quote};
+use super::{Entry, InputError, Malformed, RECORD_BYTES_MAX, Record, envelope, list_names, quote};
 use crate::vclock::Path;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -56,7 +57,7 @@ enum Framer<'a> {
 pub(super) struct JsonReader<'a> {
     framer: Framer<'a>,
     /// `None` for envelopes.
-    key: Option<KeyField>,
+    key: Option<KeyFields>,
     /// The text of the current record.
     text: Vec<u8>,
     /// The text of the first malformed record.
@@ -66,7 +67,7 @@ pub(super) struct JsonReader<'a> {
 }
 
 impl<'a> JsonReader<'a> {
-    pub(super) fn new(text: Text<'a>, framing: Framing, key: Option<KeyField>) -> JsonReader<'a> {
+    pub(super) fn new(text: Text<'a>, framing: Framing, key: Option<KeyFields>) -> JsonReader<'a> {
         let framer = match framing {
             Framing::Lines => Framer::Lines(Lines::new(text, key.is_none())),
             Framing::Stream => Framer::Stream(JsonStream::new(text.into_reader())),
@@ -101,10 +102,11 @@ impl<'a> JsonReader<'a> {
     pub(super) fn common_cause(&self, count: usize) -> Option<String> {
         let first = String::from_utf8_lossy(self.first_malformed.as_ref()?);
         let object = parse_object(first.trim_start_matches('\u{feff}'), 0).ok();
-        let key = self.key.as_ref().map_or("key", |key| &key.name);
         let names: Vec<&str> = object.iter().flat_map(|object| &object.members).map(|member| &*member.name).collect();
-        let has_key = object.as_ref().is_some_and(|object| find_field(object, key).is_some());
-        if has_key || (self.key.is_none() && names == ["value"]) {
+        let keys = self.key.as_ref().map_or(vec!["key"], |key| key.names.iter().map(String::as_str).collect());
+        let is_missing = |key: &&str| object.as_ref().is_none_or(|object| find_field(object, key).is_none());
+        let key = keys.into_iter().find(is_missing)?;
+        if self.key.is_none() && names == ["value"] {
             return None;
         }
 
@@ -172,10 +174,17 @@ impl<'a> JsonReader<'a> {
     }
 }
 
-/// A key is spelled as in the file, so the number `1e3` is the key `1e3`.
-fn plain_record(object: Object, field: &KeyField, line: u64) -> Result<Record, Failure> {
-    let Some((at, mut value)) = find_field(&object, &field.name) else {
-        return Err((0, format!("the key {:?} is missing; add it or remove the record", field.name)));
+fn plain_record(object: Object, fields: &KeyFields, line: u64) -> Result<Record, Failure> {
+    let (offsets, parts): (Vec<usize>, Vec<String>) =
+        fields.names.iter().map(|name| key_part(&object, name)).collect::<Result<_, _>>()?;
+    let key = fields.key(&parts).map_err(|(part, reason)| (offsets[part], reason))?;
+    Ok(Record::document(line, key, object.json))
+}
+
+/// The offset and the text of a field of the key. It is spelled as in the file, so the number `1e3` is the key `1e3`.
+fn key_part(object: &Object, name: &str) -> Result<(usize, String), Failure> {
+    let Some((at, mut value)) = find_field(object, name) else {
+        return Err((0, format!("the key {name:?} is missing; add it or remove the record")));
     };
 
     // MongoDB wraps its types, as in `{"$oid": "…"}`.
@@ -185,15 +194,14 @@ fn plain_record(object: Object, field: &KeyField, line: u64) -> Result<Record, F
         value = only.get();
     }
 
-    let key = match serde_json::from_str::<String>(value) {
-        Ok(text) => field.key(&text),
-        Err(_) if value.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => field.key(value),
+    match serde_json::from_str::<String>(value) {
+        Ok(text) => Ok((at, text)),
+        Err(_) if value.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => Ok((at, value.into())),
         Err(_) if value.starts_with('{') => {
-            Err(format!("the key {:?} is {}; give --key the path of a string or a number in it", field.name, quote(value)))
+            Err((at, format!("the key {name:?} is {}; give --key the path of a string or a number in it", quote(value))))
         }
-        Err(_) => Err(format!("the key {:?} must be a string or a number, found {}", field.name, quote(value))),
-    };
-    Ok(Record::document(line, key.map_err(|reason| (at, reason))?, object.json))
+        Err(_) => Err((at, format!("the key {name:?} must be a string or a number, found {}", quote(value)))),
+    }
 }
 
 /// The member with this name or else the value at this path, and the offset in the input of the top-level member that holds it.

@@ -2,19 +2,27 @@
 
 use super::super::layout::plural;
 use super::super::load_lines::{parse_member_value, push_string};
-use super::header::{Header, name_by_position, sep_line};
-use super::rows::{Cell, Rows};
+use super::columns::{Column, Names};
+use super::header::{Header, sep_line};
+use super::key::KeyFields;
+use super::rows::{Cell, MISPLACED_QUOTE, Rows};
 use super::text::Text;
-use super::{Entry, InputError, KeyField, Malformed, Options, Record, list_names, quote};
-use std::collections::BTreeSet;
+use super::{Entry, InputError, Malformed, Options, Record, backslashes, quote};
 
 pub(super) struct TableReader<'a> {
     rows: Rows<'a>,
     columns: Vec<Column>,
-    key: KeyField,
-    /// The header has spaces around its names, so the spaces around unquoted cells are padding too.
+    /// What has named the columns, for messages.
+    names_origin: &'static str,
+    key: KeyFields,
+    /// The index in `columns` of each part of the key.
+    key_columns: Vec<usize>,
+    /// The header or the first row is padded, so the spaces around all unquoted cells are padding.
     is_padded: bool,
-    is_quoting: bool,
+    /// True until the first row of a table with `--columns`, which shows what a header would.
+    awaits_first_row: bool,
+    escape: Option<u8>,
+    has_noted_backslash: bool,
     /// The line of the latest row, if its key is one of `TOTALS_LABELS`.
     totals_line: Option<u64>,
     pub(super) notes: Vec<String>,
@@ -22,17 +30,6 @@ pub(super) struct TableReader<'a> {
 
 /// A totals row is valid data, so it is loaded, but with a note.
 const TOTALS_LABELS: [&str; 4] = ["total", "totals", "grand total", "sum"];
-
-struct Column {
-    name: String,
-    /// True if the column's cell in the header is empty. Its other empty cells are left out, since it may only separate its
-    /// neighbours.
-    is_unnamed: bool,
-    /// True if the column has had a value, and its name has been reported.
-    is_noted: bool,
-    is_key: bool,
-    is_parsed: bool,
-}
 
 /// The cell that makes a row malformed.
 struct CellError {
@@ -42,38 +39,47 @@ struct CellError {
 }
 
 impl<'a> TableReader<'a> {
-    pub(super) fn new(text: Text<'a>, header: Header, key: KeyField, options: &Options) -> Result<TableReader<'a>, InputError> {
+    pub(super) fn new(text: Text<'a>, header: Header, key: KeyFields, options: &Options) -> Result<TableReader<'a>, InputError> {
         let sep_lines = usize::from(sep_line(text.head()).is_some());
-        let mut rows = Rows::new(text.into_reader(), header.delimiter, options);
+        let mut rows = Rows::new(text.into_reader(), header.dialect);
         let mut titles = 0;
-        for index in 0..=header.rows_above {
+        for index in 0..header.rows_above {
             rows.advance()?;
-            titles += usize::from((sep_lines..header.rows_above).contains(&index) && !rows.is_blank());
+            titles += usize::from(index >= sep_lines && !rows.is_blank());
         }
 
-        let in_header = |reason: String| InputError::at(rows.line, reason);
-        let cells = rows.cells()?.map_err(|error| in_header(format!("column {}: {}", error.column, error.reason)))?;
-        let is_quoting = !options.no_quoting;
-        if is_quoting && let Some(index) = cells.iter().position(has_misplaced_quote) {
-            return Err(in_header(format!("column {}: {MISPLACED_QUOTE}", index + 1)));
-        }
-
-        let is_padded = cells.iter().any(|cell| !cell.is_quoted && cell.text != cell.text.trim());
-        let columns = columns(&cells, &key.name, &options.parse).map_err(in_header)?;
+        let has_header = options.columns.is_empty();
+        let names = if has_header { Names::read(&mut rows)? } else { Names::given(&options.columns) };
+        let invalid = |reason| InputError { line: has_header.then_some(rows.line), reason };
+        let columns = names.columns(&options.parse).map_err(invalid)?;
+        let key_columns = names.find_all(&key.names).map_err(invalid)?;
 
         let mut notes = Vec::new();
         if titles > 0 {
             notes.push(format!("ignoring {} above the header on line {}", plural(titles, "row"), rows.line));
         }
-        if is_padded {
+        if names.is_padded {
             notes.push("the header has spaces around its names, so unquoted cells are trimmed too".to_string());
         }
 
-        Ok(TableReader { rows, columns, key, is_padded, is_quoting, totals_line: None, notes })
+        Ok(TableReader {
+            rows,
+            columns,
+            names_origin: names.origin,
+            key,
+            key_columns,
+            is_padded: names.is_padded,
+            awaits_first_row: !has_header,
+            escape: options.escape,
+            has_noted_backslash: false,
+            totals_line: None,
+            notes,
+        })
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Entry>, InputError> {
         while self.rows.advance()? {
+            self.note_backslash();
             let cells = match self.rows.cells()? {
                 Ok(_) if self.rows.is_blank() => continue,
                 Ok(cells) => cells,
@@ -81,6 +87,17 @@ impl<'a> TableReader<'a> {
             };
 
             let line = self.rows.line;
+            if std::mem::take(&mut self.awaits_first_row) {
+                if has_space_after_each_delimiter(&cells) {
+                    self.is_padded = true;
+                    self.notes.push(format!("line {line} has a space after each delimiter, so unquoted cells are trimmed"));
+                }
+                if has_names(&cells, &self.columns) {
+                    self.notes.push(format!("ignoring line {line}, which has the names of --columns"));
+                    continue;
+                }
+            }
+
             let malformed = |CellError { index, reason }| Malformed { line, column: index + 1, reason };
             if let Err(problem) = self.check_shape(&cells) {
                 return Ok(Some(Err(malformed(problem))));
@@ -89,12 +106,15 @@ impl<'a> TableReader<'a> {
             for ((column, cell), position) in self.columns.iter_mut().zip(&cells).zip(1..) {
                 if column.is_unnamed && !column.is_noted && !cell.text.trim().is_empty() {
                     column.is_noted = true;
-                    self.notes.push(format!("column {position} has no name in the header, so it is stored as {:?}", column.name));
+                    self.notes.push(format!(
+                        "column {position} has no name in {}, so it is stored as {:?}",
+                        self.names_origin, column.name
+                    ));
                 }
             }
 
             let is_label = |text: &str| TOTALS_LABELS.iter().any(|label| label.eq_ignore_ascii_case(text.trim()));
-            let is_totals = self.columns.iter().zip(&cells).any(|(column, cell)| column.is_key && is_label(cell.text));
+            let is_totals = self.key_columns.iter().any(|index| cells.get(*index).is_some_and(|cell| is_label(cell.text)));
             self.totals_line = is_totals.then_some(line);
             return Ok(Some(self.record(&cells).map_err(malformed)));
         }
@@ -109,11 +129,19 @@ impl<'a> TableReader<'a> {
         self.rows.position.lines()
     }
 
+    fn note_backslash(&mut self) {
+        if !self.has_noted_backslash
+            && let Some(note) = backslashes::note(&self.rows, self.escape)
+        {
+            self.has_noted_backslash = true;
+            self.notes.push(note);
+        }
+    }
+
     /// Checks that a row fits the header and does not repeat it.
     fn check_shape(&self, cells: &[Cell<'_>]) -> Result<(), CellError> {
         if self.is_padded
-            && self.is_quoting
-            && let Some(index) = cells.iter().position(has_misplaced_quote)
+            && let Some(index) = cells.iter().position(|cell| cell.has_misplaced_quote)
         {
             return Err(CellError { index, reason: MISPLACED_QUOTE.into() });
         }
@@ -124,7 +152,7 @@ impl<'a> TableReader<'a> {
         let has_surplus = cells.iter().skip(width).any(|cell| !cell.text.trim().is_empty());
         if has_surplus || cells.len() < width {
             let advice = if has_surplus { "quote cells that contain the delimiter" } else { "add the missing cells, or remove it" };
-            let reason = format!("the row has {}, but the header has {width}; {advice}", plural(cells.len(), "cell"));
+            let reason = format!("the row has {}, but {} has {width}; {advice}", plural(cells.len(), "cell"), self.names_origin);
             return Err(CellError { index: cells.len().min(width), reason });
         }
 
@@ -139,13 +167,19 @@ impl<'a> TableReader<'a> {
 
     /// Converts a row to a document.
     fn record(&self, cells: &[Cell<'_>]) -> Result<Record, CellError> {
+        // A row may lack the unnamed columns at the end.
+        let text_at = |index: usize| match cells.get(index) {
+            Some(cell) if self.is_padded && !cell.is_quoted => cell.text.trim(),
+            Some(cell) => cell.text,
+            None => "",
+        };
+
+        let parts = Vec::from_iter(self.key_columns.iter().map(|index| text_at(*index)));
+        let key = self.key.key(&parts).map_err(|(part, reason)| CellError { index: self.key_columns[part], reason })?;
+
         let mut json = String::new();
-        let mut key = Default::default();
-        for (index, (column, cell)) in self.columns.iter().zip(cells).enumerate() {
-            let text = if self.is_padded && !cell.is_quoted { cell.text.trim() } else { cell.text };
-            if column.is_key {
-                key = self.key.key(text).map_err(|reason| CellError { index, reason })?;
-            }
+        for (index, column) in self.columns.iter().enumerate() {
+            let text = text_at(index);
             if column.is_unnamed && text.trim().is_empty() {
                 continue;
             }
@@ -164,38 +198,13 @@ impl<'a> TableReader<'a> {
     }
 }
 
-const MISPLACED_QUOTE: &str = "a space precedes the opening quote; remove the spaces after the delimiters";
-
-fn has_misplaced_quote(cell: &Cell<'_>) -> bool {
-    !cell.is_quoted && cell.text.trim_start().starts_with('"')
+fn has_space_after_each_delimiter(cells: &[Cell<'_>]) -> bool {
+    cells.len() > 1 && cells[1..].iter().all(|cell| !cell.is_quoted && cell.text.starts_with(' '))
 }
 
-fn columns(header: &[Cell<'_>], key: &str, parsed: &[String]) -> Result<Vec<Column>, String> {
-    let mut names: Vec<String> = header.iter().map(|cell| cell.text.trim().to_owned()).collect();
-    name_by_position(&mut names);
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut distinct = BTreeSet::new();
-    if let Some(name) = names.iter().find(|name| !distinct.insert(**name)) {
-        return Err(format!("the header has two columns named {}; rename one", quote(name)));
-    }
-
-    let key = find_column(&names, key)?;
-    let parsed = parsed.iter().map(|name| find_column(&names, name)).collect::<Result<Vec<_>, _>>()?;
-    let column = |(name, cell): (&str, &Cell<'_>)| Column {
-        name: name.into(),
-        is_unnamed: cell.text.trim().is_empty(),
-        is_noted: false,
-        is_key: name == key,
-        is_parsed: parsed.contains(&name),
-    };
-    Ok(names.into_iter().zip(header).map(column).collect())
-}
-
-/// Finds a column by name. Letter case matters only if it distinguishes two columns.
-fn find_column<'a>(names: &[&'a str], wanted: &str) -> Result<&'a str, String> {
-    let similar: Vec<&str> = names.iter().copied().filter(|name| name.eq_ignore_ascii_case(wanted)).collect();
-    let found = similar.iter().find(|name| similar.len() == 1 || **name == wanted);
-    found.copied().ok_or_else(|| format!("there is no column {wanted:?}; the header has {}", list_names(names.iter().copied())))
+fn has_names(cells: &[Cell<'_>], columns: &[Column]) -> bool {
+    cells.len() >= columns.len()
+        && columns.iter().zip(cells).all(|(column, cell)| column.name.eq_ignore_ascii_case(cell.text.trim()))
 }
 
 /// Converts a cell in a column of `--parse`. Spreadsheets write booleans in capitals.

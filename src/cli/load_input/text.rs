@@ -7,6 +7,7 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 /// Formats and headers are detected within this many bytes.
 pub(super) const HEAD_BYTES: usize = 64 << 10;
 const BUFFER_BYTES: usize = 32 << 10;
+const UTF_8_BOM: [u8; 3] = *b"\xef\xbb\xbf";
 
 /// The reason to give for a record that is not UTF-8 after decoding.
 pub(super) const INVALID_TEXT: &str =
@@ -45,12 +46,15 @@ impl<'a> Text<'a> {
         let (encoding, bom_bytes) =
             Encoding::for_bom(&text.head).unwrap_or_else(|| (declared.unwrap_or_else(|| unmarked_encoding(&text.head)), 0));
         text.head.drain(..bom_bytes);
-        if encoding == UTF_8 {
-            return Ok(text);
+        if encoding != UTF_8 {
+            let decoder = Some(encoding.new_decoder_without_bom_handling());
+            text = Text::buffer_head(Box::new(Transcoder { input: text.into_reader(), decoder, output: Cursor::default() }))?;
         }
 
-        let decoder = Some(encoding.new_decoder_without_bom_handling());
-        Text::buffer_head(Box::new(Transcoder { input: text.into_reader(), decoder, output: Cursor::default() }))
+        // A program that took the mark for text has saved the file with a second one.
+        let marks = text.head.as_chunks().0.iter().take_while(|bytes| **bytes == UTF_8_BOM).count();
+        text.head.drain(..marks * UTF_8_BOM.len());
+        Ok(text)
     }
 
     fn buffer_head(mut rest: Box<dyn Read + 'a>) -> Result<Text<'a>, InputError> {

@@ -2,16 +2,20 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
+use clap::{Args, FromArgMatches};
 use henge::cli::load_input::{Content, Entry, InputError, Options, Reader};
 use henge::limits::KEY_BYTES_MAX;
 use henge::message::Body;
 use henge::vclock::{DocumentError, Path, leaves_from_json};
+use std::collections::BTreeMap;
 
 const DICTIONARY: &[&[u8]] = &[
     b"\"",
     b"\"\"",
     b"'",
     b"\\",
+    b"\\\"",
+    b":",
     b",",
     b";",
     b"\t",
@@ -45,6 +49,7 @@ const OBJECTS: &[&str] = &[
     "{\"id\":\"007\",\"n\":[1,{}]}\r\n\r\n{\"id\":1e3}\r\n",
     "{\"id\":{\"$oid\":\"65f0\"},\"n\":1}\n",
     "// people\n[\n  {\"id\": \"a\\\"]\", \"b\": {}},\n  {'id': 2},\n]\n",
+    "[{\"id\":1,\"key\":\"a\",\"flags\":0,\"value\":\"AA==\"}]",
     "{\n  \"id\": 1\n}\n{\n  \"id\": 2\n}\n",
 ];
 const NESTED_KEYS: &[&str] =
@@ -56,6 +61,12 @@ const TABLES: &[&str] = &[
     "sep=;\r\nPeople\r\n;\r\nn;id;\r\nTRUE;x;\r\n",
     "n\tid\r[1]\té\r",
     "id, n\n\"a\" , 2\n",
+];
+const ESCAPED_TABLES: &[&str] =
+    &["1,say \\\"hi\\\"\r\n2,\"a, \\\"b\\\"\"\r\n", "a\\;b;c:\\\\d\\\n\\n\n", "sep=|\nID|n\n1|\"\"\"\"\n"];
+const COMPOSITE_KEYS: &[&str] = &[
+    "a,b\nx:y,z\nx,y:z\nx\\,:y\nx\\:,y\n",
+    "{\"a\":\"x:\",\"b\":\"y\"}\n{\"a\":\"x\",\"b\":\":y\"}\n{\"a\":\"x\\\\\",\"b\":\":y\"}\n",
 ];
 
 pub(super) fn targets() -> Vec<Target> {
@@ -70,11 +81,17 @@ pub(super) fn targets() -> Vec<Target> {
         memory_max: |bytes| (192 << 10) + 400 * bytes,
     };
     vec![
-        target("load-envelopes", || seeds(ENVELOPES), |input, probe| check(input, probe, None, &[])),
-        target("load-objects", || seeds(OBJECTS), |input, probe| check(input, probe, Some("id"), &[])),
-        target("load-tables", || seeds(TABLES), |input, probe| check(input, probe, Some("id"), &["n"])),
-        target("load-nested-keys", || seeds(NESTED_KEYS), |input, probe| check(input, probe, Some("a.0.id"), &[])),
-        target("load-unnamed-keys", || seeds(UNNAMED_KEYS), |input, probe| check(input, probe, Some("column1"), &[])),
+        target("load-envelopes", || seeds(ENVELOPES), |input, probe| check(input, probe, "")),
+        target("load-objects", || seeds(OBJECTS), |input, probe| check(input, probe, "--key id")),
+        target("load-tables", || seeds(TABLES), |input, probe| check(input, probe, "--key id --parse n")),
+        target("load-nested-keys", || seeds(NESTED_KEYS), |input, probe| check(input, probe, "--key a.0.id")),
+        target("load-unnamed-keys", || seeds(UNNAMED_KEYS), |input, probe| check(input, probe, "--key column1")),
+        target(
+            "load-escaped-tables",
+            || seeds(ESCAPED_TABLES),
+            |input, probe| check(input, probe, r"--key id --columns id,n --escape \"),
+        ),
+        target("load-composite-keys", || seeds(COMPOSITE_KEYS), check_composite_keys),
     ]
 }
 
@@ -91,9 +108,32 @@ fn read_all(input: &[u8], options: &Options) -> Result<Vec<Entry>, InputError> {
     std::iter::from_fn(|| reader.read().transpose()).collect()
 }
 
-fn check(input: &[u8], probe: &mut Probe, key: Option<&str>, parse: &[&str]) -> Result<Outcome, String> {
-    let mut options = Options::default();
-    (options.key, options.parse) = (key.map(String::from), parse.iter().map(|name| name.to_string()).collect());
+fn parse_flags(flags: &str) -> Options {
+    let command = Options::augment_args(clap::Command::new("load").no_binary_name(true));
+    Options::from_arg_matches(&command.get_matches_from(flags.split_whitespace())).expect("the flags are valid")
+}
+
+/// Also checks that records with one key agree in both of its parts.
+fn check_composite_keys(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let flags = "--key a --key b";
+    let outcome = check(input, probe, flags)?;
+
+    let mut parts_by_key = BTreeMap::new();
+    for record in read_all(input, &parse_flags(flags)).into_iter().flatten().flatten() {
+        let Content::Body(Body::Json(json)) = &record.content else { return Err(format!("{record:?} is no document")) };
+        let document: serde_json::Value = serde_json::from_slice(json).unwrap_or_default();
+        let (Some(a), Some(b)) = (document["a"].as_str(), document["b"].as_str()) else { continue };
+
+        let parts = (a.to_owned(), b.to_owned());
+        if *parts_by_key.entry(record.key.clone()).or_insert_with(|| parts.clone()) != parts {
+            return Err(format!("{record:?} has the key of a record with other parts"));
+        }
+    }
+    Ok(outcome)
+}
+
+fn check(input: &[u8], probe: &mut Probe, flags: &str) -> Result<Outcome, String> {
+    let options = parse_flags(flags);
     let entries = match probe.decode(|| read_all(input, &options)) {
         Ok(entries) => entries,
         Err(error) => return Ok(Outcome::Rejected(outcome_class(&error.reason.chars().take(16).collect::<String>(), &[]))),
