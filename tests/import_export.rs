@@ -233,6 +233,42 @@ async fn a_table_with_repeated_keys_loads_verifies_and_exports() {
 }
 
 #[tokio::test]
+async fn the_advice_for_a_dump_in_base64_loads_its_values_decoded() {
+    if !tools::available("jq", &["--version"]) {
+        return;
+    }
+    let cluster = Cluster::formed("import-dumps", 1).await;
+    let consul = r#"[{"key": "app/", "flags": 0, "value": ""}, {"key": "app/port", "flags": 0, "value": "ODA4MA=="}]"#;
+    let consul_api = r#"[{"Key": "app/", "Flags": 0, "Value": null, "ModifyIndex": 1},
+        {"Key": "app/port", "Flags": 0, "Value": "ODA4MA==", "ModifyIndex": 2}]"#;
+    let etcd_records = [
+        r#"{"key": "YXBwLw==", "create_revision": 2, "mod_revision": 2}"#,
+        r#"{"key": "YXBwL3BvcnQ=", "create_revision": 3, "mod_revision": 3, "value": "ODA4MA=="}"#,
+    ];
+    let etcd = format!(r#"{{"header": {{"revision": 3}}, "kvs": [{}], "count": 2}}"#, etcd_records.join(","));
+
+    for (dump, flags, code) in [
+        (consul, "--key key", 0),
+        (consul, "", 4),
+        (consul_api, "--key Key", 0),
+        (&etcd, "", 4),
+        (&etcd, "--key key", 4),
+        (&etcd_records.join("\n"), "--key key", 0),
+    ] {
+        save(&cluster, "FILE", dump);
+        let output = shell(&cluster, &format!("henge put app/ old; henge put app/port old; henge load FILE {flags}")).await;
+        assert_eq!(output.code, Some(code), "{output:?}");
+
+        let advice = output.stderr.split('`').nth(1).unwrap_or_else(|| panic!("{output:?}"));
+        let exported = shell(&cluster, &format!("{advice} >&2 && henge export --prefix app/")).await;
+        assert_eq!(exported.stdout, "{\"key\":\"app/\",\"text\":\"\"}\n{\"key\":\"app/port\",\"text\":\"8080\"}\n", "{exported:?}");
+    }
+
+    save(&cluster, "decoded", r#"{"key": "app/host", "flags": 0, "value": "db.example.org"}"#);
+    assert_eq!(shell(&cluster, "henge load decoded --key key").await.stderr, "");
+}
+
+#[tokio::test]
 async fn import_suggests_load() {
     let output = henge(&["import", "people.csv"]).await;
     assert_eq!(output.code, Some(2));

@@ -7,6 +7,7 @@
 
 mod backslashes;
 mod columns;
+mod dumps;
 mod envelope;
 mod header;
 mod json;
@@ -196,7 +197,7 @@ impl<'a> Reader<'a> {
     /// Warnings about the interpretation of the input, since the last call.
     pub fn take_notes(&mut self) -> Vec<String> {
         match &mut self.parser {
-            Parser::Json(_) => Vec::new(),
+            Parser::Json(json) => std::mem::take(&mut json.notes),
             Parser::Table(table) => std::mem::take(&mut table.notes),
         }
     }

@@ -6,7 +6,7 @@ use super::key::KeyFields;
 use super::lines::Lines;
 use super::position::Position;
 use super::text::{HEAD_BYTES, INVALID_TEXT, Text};
-use super::{Entry, InputError, Malformed, RECORD_BYTES_MAX, Record, envelope, list_names, quote};
+use super::{Entry, InputError, Malformed, RECORD_BYTES_MAX, Record, dumps, envelope, list_names, quote};
 use crate::vclock::Path;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -64,6 +64,8 @@ pub(super) struct JsonReader<'a> {
     first_malformed: Option<Vec<u8>>,
     /// The number of malformed records that resemble rows of a table.
     table_rows: usize,
+    has_read_record: bool,
+    pub(super) notes: Vec<String>,
 }
 
 impl<'a> JsonReader<'a> {
@@ -72,12 +74,24 @@ impl<'a> JsonReader<'a> {
             Framing::Lines => Framer::Lines(Lines::new(text, key.is_none())),
             Framing::Stream => Framer::Stream(JsonStream::new(text.into_reader())),
         };
-        JsonReader { framer, key, text: Vec::new(), first_malformed: None, table_rows: 0 }
+        JsonReader {
+            framer,
+            key,
+            text: Vec::new(),
+            first_malformed: None,
+            table_rows: 0,
+            has_read_record: false,
+            notes: Vec::new(),
+        }
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Entry>, InputError> {
         while let Some(start) = self.read_text()? {
             let Some(entry) = self.parse(start)? else { continue };
+            if !std::mem::replace(&mut self.has_read_record, true) {
+                let is_in_array = matches!(&self.framer, Framer::Stream(stream) if stream.is_in_array);
+                self.notes.extend(dumps::advice_for_record(&String::from_utf8_lossy(&self.text), is_in_array));
+            }
             if entry.is_err() {
                 self.first_malformed.get_or_insert_with(|| self.text.clone());
                 self.table_rows += usize::from(resembles_row(&self.text));
@@ -101,6 +115,10 @@ impl<'a> JsonReader<'a> {
     /// Explains why the `count` records so far were all malformed, if the options do not fit the file.
     pub(super) fn common_cause(&self, count: usize) -> Option<String> {
         let first = String::from_utf8_lossy(self.first_malformed.as_ref()?);
+        if let Some(advice_for_dump) = self.notes.first() {
+            return Some(advice_for_dump.clone());
+        }
+
         let object = parse_object(first.trim_start_matches('\u{feff}'), 0).ok();
         let names: Vec<&str> = object.iter().flat_map(|object| &object.members).map(|member| &*member.name).collect();
         let keys = self.key.as_ref().map_or(vec!["key"], |key| key.names.iter().map(String::as_str).collect());
@@ -114,6 +132,9 @@ impl<'a> JsonReader<'a> {
             && (object.is_some() || first.len() > RECORD_BYTES_MAX)
             && let Some(name) = wrapper_name(&first)
         {
+            if let Some(advice) = dumps::advice_for_wrapper(&first, name) {
+                return Some(advice);
+            }
             let jq = "extract the array with jq, as in `jq .data FILE | henge load - --key FIELD`";
             return Some(format!("it is one object with no field {key:?}; if the records are inside {}, {jq}", quote(name)));
         }

@@ -8,7 +8,7 @@ use std::io::BufRead;
 pub(super) struct JsonStream<'a> {
     input: TextReader<'a>,
     pub(super) position: Position,
-    is_in_array: bool,
+    pub(super) is_in_array: bool,
 }
 
 impl<'a> JsonStream<'a> {
