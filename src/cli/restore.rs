@@ -34,12 +34,14 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use tally::Tally;
 use tokio::task::JoinSet;
 use window::{BATCH_SLOTS, Window, slots_for};
 
-/// An upload compares the key, opens the object's record, writes its chunks and publishes it.
+/// An upload may compare the key, and then opens the object's record, writes its chunks and publishes it.
 const UPLOAD_REQUESTS: u32 = 4;
 /// Generous, because a batch that times out may still be written, and is then read again in vain.
 const BATCH_DEADLINE_MS: u32 = 20_000;
@@ -77,6 +79,8 @@ struct Target {
     mode: RestoreMode,
     patience: Patience,
     compatibility: Compatibility,
+    /// False if the latest object that was compared with the cluster was already there.
+    expects_absent_keys: Arc<AtomicBool>,
 }
 
 /// A finished batch or upload.
@@ -118,7 +122,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
     let window = Window::new(round_trips::longest_ms(&client, &global.peer).await);
-    let target = Target { client, clock, mode, compatibility, patience: Patience::new(args.patience, &progress) };
+    let patience = Patience::new(args.patience, &progress);
+    let target = Target { client, clock, mode, patience, compatibility, expects_absent_keys: Arc::new(AtomicBool::new(true)) };
 
     let cursor =
         if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };

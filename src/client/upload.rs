@@ -99,7 +99,9 @@ impl Client {
         let mut length = 0;
         let mut hasher = Box::<XxHash3_64>::default();
         let mut is_complete = false;
-        let mut buffer = vec![0; OBJECT_CHUNK_BYTES as usize];
+        // One more byte than was declared leaves room to find the end of the source, or its excess.
+        let buffer_bytes = upload.length.unwrap_or(u64::MAX).saturating_add(1).min(OBJECT_CHUNK_BYTES.into());
+        let mut buffer = vec![0; buffer_bytes as usize];
         let send = async {
             let mut keep_alive_at = Instant::now() + KEEP_ALIVE_INTERVAL;
             loop {

@@ -11,6 +11,8 @@ use crate::client::upload::{INTERRUPTIONS_MAX, UploadError};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
 use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
 use bytes::Bytes;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::io::AsyncRead;
 
 /// A key that is being restored part by part.
 struct KeyInParts<'a> {
@@ -33,8 +35,7 @@ struct Probe {
 pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input) -> Result<Option<Restored>, Failure> {
     let LargeKey { key, snapshot, bookmark } = large;
     let mut state = KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), bookmark: bookmark.as_ref(), written: None };
-    let is_expired = KeySnapshot::of(snapshot.entry(), target.clock.earliest_ms()).is_empty();
-    let restored = if is_expired { Ok(Some(Restored::Expired)) } else { state.write_all(input).await };
+    let restored = if has_expired(target, snapshot) { Ok(Some(Restored::Expired)) } else { state.write_all(input).await };
     if restored.as_ref().is_err_and(|failure| !super::is_rejection(failure)) {
         // This ends the whole restore, so the rest of the key's data need not be read.
         return restored;
@@ -54,9 +55,28 @@ pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input
 
 /// Like [`restore`], but independent of the backup's input, so that many can run at once.
 pub(super) async fn restore_held(target: &Target, held: HeldKey) -> Result<Option<Restored>, Failure> {
+    // Comparing a key first is one transaction of three. It can be saved while the keys turn out to be absent.
+    if target.expects_absent_keys.load(Relaxed) && create(target, &held).await {
+        return Ok(Some(Restored::Created));
+    }
+
     let HeldKey { key, snapshot, objects, .. } = held;
     let mut input = Input::of_objects(&objects);
-    restore(target, &LargeKey { key, snapshot, bookmark: Some(Bookmark::Memory(objects)) }, &mut input).await
+    let restored = restore(target, &LargeKey { key, snapshot, bookmark: Some(Bookmark::Memory(objects)) }, &mut input).await?;
+    target.expects_absent_keys.store(restored == Some(Restored::Created), Relaxed);
+    Ok(restored)
+}
+
+/// Makes one attempt to upload a key that is a single object, on the condition that it is absent. Returns true if that has worked.
+async fn create(target: &Target, HeldKey { key, snapshot, objects, .. }: &HeldKey) -> bool {
+    let parts = snapshot.parts(WRITE_BYTES_MAX);
+    let ([part], [data]) = (&parts[..], &objects[..]) else { return false };
+    if has_expired(target, snapshot) {
+        return false;
+    }
+
+    let sent = send(target, key, part, Condition::Absent, RestoreMode::Add, &mut &data[..]).await;
+    matches!(sent, Ok(Verdict::Applied { .. }))
 }
 
 impl KeyInParts<'_> {
@@ -101,7 +121,7 @@ impl KeyInParts<'_> {
             // The main input cannot rewind, so data that a failed attempt has consumed must be read again from the bookmark.
             let partial_upload_failure = if data.is_started { last_failure } else { None };
             let sent = match (partial_upload_failure, self.bookmark) {
-                (None, _) => self.send(&self.parts[index], condition, mode, data).await,
+                (None, _) => send(self.target, self.key, &self.parts[index], condition, mode, data).await,
                 (Some(failure), None) => return Err(self.cannot_resend(failure, "the backup is not a regular file")),
                 (Some(failure), Some(bookmark)) => {
                     // Only the main input can tell whether the backup withdraws the key.
@@ -132,25 +152,7 @@ impl KeyInParts<'_> {
         }
     }
 
-    async fn send(
-        &self,
-        part: &KeySnapshot,
-        condition: Condition,
-        mode: RestoreMode,
-        data: &mut ObjectData<'_>,
-    ) -> Result<Verdict, UploadError> {
-        let client = &self.target.client;
-        let key = self.key.clone();
-        let Some(object) = part.objects().next() else {
-            let restored = snapshot::restore_if(client, key, condition, part.encode(), mode).await;
-            return restored.map_err(|failure| UploadError::Request(failure.into()));
-        };
-
-        let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };
-        client.upload(&upload, Some(Mutation::Restore(part.encode(), mode)), data).await.map(|sent| sent.verdict)
-    }
-
-    /// Like `send`, but reads the part's data a second time.
+    /// Like [`send`], but reads the part's data a second time.
     async fn resend(
         &self,
         index: usize,
@@ -164,7 +166,7 @@ impl KeyInParts<'_> {
         }
 
         let part = &self.parts[index];
-        self.send(part, condition, mode, &mut input.object(data_length(part))).await
+        send(self.target, self.key, part, condition, mode, &mut input.object(data_length(part))).await
     }
 
     fn cannot_resend(&self, failure: Failure, reason: &str) -> Failure {
@@ -198,6 +200,30 @@ impl KeyInParts<'_> {
         let (index, etag) = snapshot::find_digest(&self.target.client, self.key.clone(), &last_first).await?;
         Ok(Probe { parts: index.map(|index| self.parts.len() - index), etag })
     }
+}
+
+/// Writes one part. `data` is that of its large object, if it has one.
+async fn send(
+    target: &Target,
+    key: &Bytes,
+    part: &KeySnapshot,
+    condition: Condition,
+    mode: RestoreMode,
+    data: &mut (dyn AsyncRead + Send + Unpin + '_),
+) -> Result<Verdict, UploadError> {
+    let client = &target.client;
+    let key = key.clone();
+    let Some(object) = part.objects().next() else {
+        let restored = snapshot::restore_if(client, key, condition, part.encode(), mode).await;
+        return restored.map_err(|failure| UploadError::Request(failure.into()));
+    };
+
+    let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };
+    client.upload(&upload, Some(Mutation::Restore(part.encode(), mode)), data).await.map(|sent| sent.verdict)
+}
+
+fn has_expired(target: &Target, snapshot: &KeySnapshot) -> bool {
+    KeySnapshot::of(snapshot.entry(), target.clock.earliest_ms()).is_empty()
 }
 
 /// The size of a part's large object, in bytes; 0 without one.
