@@ -88,7 +88,7 @@ async fn cli_paths_index_into_arrays() {
     assert_eq!(store.stdout("query u.tags.0").await, "z");
     assert_contains(&store.stdout("why u.tags.0").await, &["tags"]);
     assert_contains(&store.stderr("patch u.tags.2 z", 4).await, &["tags.2", "length 2"]);
-    assert_contains(&store.stderr("incr u.tags.0", 4).await, &["inside an array"]);
+    assert_contains(&store.stderr("incr u.tags.0", 4).await, &["`tags.0` holds a string"]);
     store.stdout("del u.tags.1").await;
     store.stderr("query u.tags.1", 1).await;
     assert_eq!(store.stdout("get u").await, r#"{"tags":["z"]}"#);
@@ -157,7 +157,8 @@ async fn commands_report_values_that_they_cannot_change() {
         assert_contains(&store.stderr(line, 4).await, &["holds bytes"]);
     }
     assert_eq!(store.stdout("get raw").await, r#"{"a":1}"#);
-    store.stderr("incr raw --json", 5).await;
+    assert_contains(&store.stderr("incr raw --json", 4).await, &["nothing was written"]);
+    assert_eq!(store.stdout("get raw").await, r#"{"a":1}"#);
 }
 
 #[tokio::test]

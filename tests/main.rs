@@ -58,4 +58,5 @@ mod siblings;
 mod stale_data_dir;
 mod tour;
 mod transactions;
+mod values;
 mod zones;

@@ -671,6 +671,12 @@ rules! {
     AmountDropsExpiry("amount_drops_expiry", "coordinator", Gate),
     /// A native increment starts a permanent counter at a replica that has missed the key.
     StaleIncrementUnread("stale_increment_unread", "peer", Gate),
+    /// A native increment of a value that is not a counter becomes its sibling.
+    TypeUnchecked("type_unchecked", "peer", Gate),
+    /// A replica that has missed the delete of a value refuses an increment because of its type.
+    StaleTypeRefuses("stale_type_refuses", "peer", Gate),
+    /// An increment of a plain integer replaces a counter that is its losing sibling.
+    SumReplacesCounter("sum_replaces_counter", "coordinator", Gate),
     /// Every increment folds earlier amounts, also without a majority read.
     FoldsUnread("folds_unread", "peer", Gate),
     /// The delete of a counter collects its amounts from a majority only.

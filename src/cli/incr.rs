@@ -6,7 +6,7 @@ use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
-use crate::message::Receipt;
+use crate::message::{Receipt, Value};
 use crate::ops::{Change, Lookup, Part, Read, Write};
 use crate::vclock::SignedContext;
 use serde_json::json;
@@ -16,9 +16,9 @@ use serde_json::json;
 #[command(
     allow_negative_numbers = true,
     after_help = "Concurrent increments are never lost. In KEY.path the key ends at the first dot; write \\. for a literal \
-                  dot. The value is read after the increment, so it may include other clients' increments. Incrementing a \
-                  value that is not a counter creates a sibling (exit code 5). Counters are signed 64-bit integers; an \
-                  increment past that range is rejected (exit code 4)."
+                  dot. The value is read after the increment, so it may include other clients' increments. A missing \
+                  value becomes a counter. An integer from `put` or a Redis client keeps its type, and needs a majority of \
+                  the key's owners. Any other value is rejected (exit code 4), as is a sum outside the signed 64-bit range."
 )]
 pub struct Args {
     /// KEY, or KEY.path
@@ -60,26 +60,35 @@ async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) ->
         dotted_key::check(args.db, &args.key, Access::Increment, client).await?;
     }
 
-    let receipt = Write { key: target.key.clone(), change, options }.send(client).await?.into_receipt()?;
+    let written = Write { key: target.key.clone(), change, options }.send(client).await?;
+    let sum = written.sum();
+    let receipt = written.into_receipt()?;
     if !json {
         receipt::show("incremented", &target.key, &receipt, flags, client, false)?;
     }
-    show_counter(&target, &receipt, deadline_ms, client, json).await
+
+    let value = match sum {
+        Some(sum) => Some(Value::Counter(sum.to_string().into())),
+        None => read_counter(&target, &receipt, deadline_ms, client).await?,
+    };
+    show_counter(&target, &receipt, value, json)
 }
 
-/// Reads and prints the counter. The increment has been applied even if this read fails.
-async fn show_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, client: &Client, json: bool) -> Result<(), Exit> {
+/// The increment has been applied even if this read fails.
+async fn read_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, client: &Client) -> Result<Option<Value>, Exit> {
     let part = Part::Path(target.path.clone());
     let session = receipt.context.clone();
     let read = Read { part, session, deadline_ms, ..Read::of(target.key.clone()) };
-    let value = match read.send(client).await.and_then(Lookup::without_objects) {
-        Ok(lookup) => lookup.into_found().and_then(|found| found.value),
+    match read.send(client).await.and_then(Lookup::without_objects) {
+        Ok(lookup) => Ok(lookup.into_found().and_then(|found| found.value)),
         Err(failure) => {
             let message = format!("the increment was applied, but reading the counter failed: {}", failure.message);
-            return Err(Exit { message: Some(message), ..failure.into() });
+            Err(Exit { message: Some(message), ..failure.into() })
         }
-    };
+    }
+}
 
+fn show_counter(target: &KeyPath, receipt: &Receipt, value: Option<Value>, json: bool) -> Result<(), Exit> {
     if json {
         let fields =
             json!({ "path": target.path, "acks": receipt.acks.len(), "context": SignedContext::to_text(&receipt.context) });

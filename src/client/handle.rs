@@ -10,10 +10,10 @@ use super::{ClientError, Connector, Options, Read};
 use crate::hedging::Budget;
 use crate::limits;
 use crate::message::{
-    Attempt, Description, Failure, FailureKind, Form, Get, List, Listed, Put, Receipt, Remove, Reply, Request, Retry, RingTable,
-    Status, Update,
+    Attempt, Description, Expiry, Failure, FailureKind, Form, Get, List, Listed, PatchBody, Put, Receipt, Remove, Reply, Request,
+    Retry, RingTable, Status, TTL_ABSOLUTE, Update,
 };
-use crate::ops::unexpected;
+use crate::ops::{self, Write, WriteOptions, unexpected};
 use crate::ring::Change;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -122,9 +122,22 @@ impl Client {
         into_receipt(self.request(Request::Remove(remove)).await)
     }
 
-    /// Changes some paths of a document. Fails as described for [`Client::request`].
+    /// Changes some paths of a document, a counter or a set. Fails as described for [`Client::request`].
+    ///
+    /// An increment of an integer that is not a counter runs as a transaction, as in [`Db::increment`](crate::Db::increment). If
+    /// it has a `retry` token, it is refused instead, because a transaction cannot recognize the caller's retries.
     pub async fn update(&self, update: Update) -> Result<Receipt, Failure> {
-        into_receipt(self.request(Request::Update(update)).await)
+        match update {
+            Update { key, patch: PatchBody::Increment { path, amount }, context, w, deadline_ms, retry: None, strict, ttl_ms }
+                if ttl_ms < TTL_ABSOLUTE =>
+            {
+                let expiry = Expiry::from_ttl(ttl_ms);
+                let options = WriteOptions { expiry, context, w, strict, deadline_ms, ..WriteOptions::default() };
+                let write = Write { key, change: ops::Change::Increment { path, amount }, options };
+                Ok(write.send(self).await?.into_receipt()?)
+            }
+            update => into_receipt(self.request(Request::Update(update)).await),
+        }
     }
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].

@@ -17,6 +17,7 @@ mod scan;
 mod selection;
 mod tally;
 mod transaction;
+mod type_check;
 pub(crate) mod update;
 mod why;
 mod write;

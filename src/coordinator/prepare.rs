@@ -29,6 +29,12 @@ pub(crate) enum PrepareError {
     CrdtInArray(Path),
     #[error("`{0}` is inside a set, whose members have no positions or values: add or remove members, or replace the whole set")]
     InsideSet(Path),
+    #[error("{} holds {found}, not {expected}; nothing was written. To change its type, replace or delete it", subject(path))]
+    WrongType { path: Path, found: &'static str, expected: &'static str },
+    #[error("{} has siblings; nothing was written. Read it, and write one value with the context of that read", subject(.0))]
+    HasSiblings(Path),
+    #[error("{} holds an integer that is not a counter", subject(.0))]
+    PlainInteger(Path),
     #[error("`{0}` is in a sorted set, so its value must be a number: write one, or replace the whole key")]
     NotAScore(Path),
     #[error(
@@ -42,6 +48,10 @@ pub(crate) enum PrepareError {
     TtlTooLong,
 }
 
+fn subject(path: &Path) -> String {
+    if path.is_root() { "the key".to_string() } else { format!("`{path}`") }
+}
+
 impl From<PrepareError> for RequestError {
     fn from(error: PrepareError) -> RequestError {
         use DraftError::{Behind, DocumentTooLarge, SiblingsTooLarge, TooManyMembers, TooManySiblings, ValueTooLarge};
@@ -51,7 +61,9 @@ impl From<PrepareError> for RequestError {
                                write without a context";
                 return RequestError::new(FailureKind::Unavailable, message);
             }
+            PrepareError::PlainInteger(_) => return RequestError::plain_integer(error),
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
+            | PrepareError::HasSiblings(_)
             | PrepareError::ArrayConflict(_)
             | PrepareError::ArrayChanged(_)
             | PrepareError::CounterChanged => FailureKind::TooManySiblings,
@@ -162,7 +174,7 @@ fn is_in_set(view: View<'_>, path: &Path) -> bool {
     sets.any(|set| set != *path && set.contains(path))
 }
 
-fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
+pub(super) fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
     let expiries = view.entry.expiries();
     view.entry.live().iter().filter(move |version| !expiries.has_expired(version, view.wall_ms))
 }

@@ -29,6 +29,11 @@ impl Intent {
             }
         }
 
+        if let Some(crdt) = self.crdt() {
+            // These show a value of another type that is in its way.
+            selection.add_object(&crdt.path);
+            selection.add_sets_above(&crdt.path);
+        }
         if !self.only_removes() {
             // Another member shows whether the key is a sorted set.
             selection.add_object(&Path::ROOT);

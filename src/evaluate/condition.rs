@@ -2,7 +2,9 @@
 
 use crate::broken::mutant;
 use crate::message::{Condition, ETag, Expiry, KeySnapshot, Manifest, ObjectId, ValueType};
-use crate::vclock::{Dot, Entry, ExpiresAt, ExpiryOf, Path, Rendered, Selection, Value, render_winner, render_with, tagged};
+use crate::vclock::{
+    Dot, Entry, ExpiresAt, ExpiryOf, Kind, Path, Rendered, Selection, Value, at_path, render_winner, render_with, tagged,
+};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -116,6 +118,17 @@ impl<'a> Current<'a> {
 
     pub(super) fn is_counter(&self) -> bool {
         matches!(self.value(), Some(Value::Counter(_)))
+    }
+
+    /// True if the key has a counter at this path, even one that loses to a sibling.
+    pub(super) fn has_amount_at(&self, path: &Path) -> bool {
+        let mut amounts = at_path(self.entry.live(), path).iter().filter(|version| version.kind == Kind::Amount);
+        amounts.any(|amount| !self.entry.expiries().has_expired(amount, self.wall_ms))
+    }
+
+    /// True if this path of the key leads into an array.
+    pub(super) fn has_array_above(&self, path: &Path) -> bool {
+        self.entry.live().iter().any(|version| version.is_array_above(path))
     }
 
     pub(super) fn manifest(&self) -> Option<Manifest> {

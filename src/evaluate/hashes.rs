@@ -97,6 +97,6 @@ fn to_json(value: &[u8]) -> Bytes {
     json.into()
 }
 
-fn unquoted(json: &[u8]) -> &[u8] {
+pub(super) fn unquoted(json: &[u8]) -> &[u8] {
     if let [b'"', text @ .., b'"'] = json { text } else { json }
 }

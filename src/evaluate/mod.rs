@@ -22,6 +22,7 @@ mod view;
 pub(crate) use condition::Current;
 pub(crate) use evaluation::Evaluation;
 pub(crate) use floats::FLOAT_BYTES_MAX;
+pub(crate) use native::integer_in;
 pub(crate) use serial::{evaluate_serial, typed};
 pub(crate) use sorted_sets::scores_in;
 pub(crate) use strings::parse_integer;
@@ -62,7 +63,7 @@ pub(crate) fn evaluate(operation: &Operation, key: &KeyView<'_>) -> Result<Evalu
         Operation::SetJson(write) => json::set(key, write),
         Operation::DeleteJson(path) => json::delete(key, path),
 
-        Operation::AddToValue(amount) => strings::add_to_value(&key.whole()?, *amount),
+        Operation::AddToValue(amount) => native::add(&key.whole()?, *amount),
         Operation::AddAtPath(path, amount) => native::add_at_path(&key.whole()?, path, *amount),
         Operation::AppendToValue(suffix) => native::append(&key.whole()?, suffix),
     }

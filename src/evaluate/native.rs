@@ -1,19 +1,57 @@
 //! The additions of native transactions, which accept more types than those of Redis commands.
+//!
+//! A frontend of protocol 6 sends INCR and HINCRBY as these too. Its steps see only winners, and keep the rules of Redis.
 
 use super::condition::Current;
 use super::evaluation::Evaluation;
 use super::{hashes, strings};
-use crate::message::operation::OperationError;
-use crate::message::{FailureKind, RequestError, ValueType};
-use crate::vclock::Path;
+use crate::broken::mutant;
+use crate::message::operation::{OperationError, Outcome};
+use crate::message::{Expiry, FailureKind, RequestError, ValueType};
+use crate::vclock::{Path, Value};
+
+/// The integer in a JSON number or string, or in bytes, which may end with a newline like the output of a shell command.
+pub(crate) fn integer_in(value: &Value) -> Option<i64> {
+    match value {
+        Value::Json(json) => strings::parse_integer(hashes::unquoted(json)),
+        Value::Bytes(bytes) => strings::parse_integer(bytes.trim_ascii_end()),
+        Value::Typed(typed) => strings::parse_integer(typed.bytes().trim_ascii_end()),
+        Value::Counter(_) | Value::Set(_) => None,
+    }
+}
+
+/// Only the digits change.
+pub(super) fn add(whole: &Current<'_>, amount: i64) -> Result<Evaluation, OperationError> {
+    check_no_hidden_counter(whole, &Path::ROOT)?;
+    let before = if whole.last_writer_wins { None } else { whole.value().and_then(integer_in) };
+    let Some(before) = before else { return strings::add_to_value(whole, amount) };
+
+    let sum = before.checked_add(amount).ok_or(OperationError::Overflow)?;
+    let text = String::from_utf8_lossy(&whole.bytes_or(b"")).replacen(&before.to_string(), &sum.to_string(), 1);
+    Ok(Evaluation::update(strings::put_number(whole, text.into()), Outcome::Number(sum.into())))
+}
 
 /// `whole` is the key's value.
 pub(super) fn add_at_path(whole: &Current<'_>, path: &str, amount: i64) -> Result<Evaluation, OperationError> {
     let path = Path::parse(path).map_err(|error| bad_request(&error.to_string()))?;
-    if whole.value().is_some_and(|value| ValueType::of(value) != ValueType::Map) {
+    let field = whole.at_path(&path);
+    let is_element = field.exists() && whole.has_array_above(&path);
+    if !is_element && whole.value().is_some_and(|value| ValueType::of(value) != ValueType::Map) {
         return Err(bad_request("cannot add to a field: the value is not a JSON object"));
     }
-    hashes::add_at(&whole.at_path(&path), &path, amount)
+    check_no_hidden_counter(&field, &path)?;
+
+    let mut evaluation = hashes::add_at(&field, &path, amount)?;
+    // A field may end before its key. The write of an element or an amount finds that expiry by itself.
+    let keeps_own_expiry = !whole.last_writer_wins && !is_element && !field.is_counter();
+    if keeps_own_expiry
+        && let Some(expires_at) = field.expires_at()
+        && Some(expires_at) != whole.expires_at()
+        && let Some(edit) = &mut evaluation.edit
+    {
+        edit.expiry = Expiry::exactly(expires_at);
+    }
+    Ok(evaluation)
 }
 
 pub(super) fn append(whole: &Current<'_>, suffix: &[u8]) -> Result<Evaluation, OperationError> {
@@ -21,6 +59,16 @@ pub(super) fn append(whole: &Current<'_>, suffix: &[u8]) -> Result<Evaluation, O
         return Err(bad_request("cannot append to a set"));
     }
     strings::append(whole, suffix)
+}
+
+/// A replica that had missed the number may have started a counter beside it. The sum would replace those increments.
+fn check_no_hidden_counter(current: &Current<'_>, path: &Path) -> Result<(), OperationError> {
+    mutant!(SumReplacesCounter, return Ok(()));
+    if !current.last_writer_wins && !current.is_counter() && current.has_amount_at(path) {
+        let message = "cannot add to a number that has a counter as a sibling: read both, and write their total with that context";
+        return Err(RequestError::new(FailureKind::TooManySiblings, message).into());
+    }
+    Ok(())
 }
 
 fn bad_request(message: &str) -> OperationError {

@@ -44,7 +44,7 @@ pub(super) fn float_sum(digits: &[u8], amount: &[u8]) -> Result<Bytes, Operation
 }
 
 /// A JSON number stays one, and a string keeps its content type.
-fn put_number(current: &Current<'_>, digits: Bytes) -> Change {
+pub(super) fn put_number(current: &Current<'_>, digits: Bytes) -> Change {
     Change::Put(if let Some(Value::Json(_)) = current.value() { Body::Json(digits) } else { with_content_type(current, digits) })
 }
 

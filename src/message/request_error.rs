@@ -30,6 +30,8 @@ pub(crate) enum FailureReason {
     Starting = 3,
     /// A replica has got a deadline without the values that it governs, and needs the whole entry.
     LacksValues = 4,
+    /// An increment has found an integer that is not a counter, and needs a transaction.
+    PlainInteger = 5,
 }
 
 impl RequestError {
@@ -58,6 +60,10 @@ impl RequestError {
         self.reason == Some(FailureReason::Denied)
     }
 
+    pub(crate) fn is_of_plain_integer(&self) -> bool {
+        self.reason == Some(FailureReason::PlainInteger)
+    }
+
     /// The coordinator cannot read the key's record. Waiting does not cure that.
     pub(crate) fn unreadable(cause: impl Display) -> RequestError {
         RequestError::new(FailureKind::Storage, cause.to_string()).retry_after(0)
@@ -76,7 +82,7 @@ impl RequestError {
 }
 
 impl FailureReason {
-    const ALL: [FailureReason; 4] = [Self::Denied, Self::Stopping, Self::Starting, Self::LacksValues];
+    const ALL: [FailureReason; 5] = [Self::Denied, Self::Stopping, Self::Starting, Self::LacksValues, Self::PlainInteger];
 }
 
 impl From<FailureReason> for u8 {

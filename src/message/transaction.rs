@@ -120,15 +120,17 @@ pub enum Mutation {
     Expire(Expiry),
     /// Appends to the value's bytes, and keeps its content type and expiry. A document or counter becomes bytes.
     Append(Bytes),
-    /// Adds to a value that is a decimal `i64`, or to 0 if there is none, and keeps its content type and expiry. A counter becomes
-    /// bytes. Any other value, or an overflow, is a `BadRequest`.
+    /// Adds to a value that is a decimal `i64`, or to 0 if there is none, and keeps its type and expiry. The digits may be in
+    /// a JSON string, or be followed by a newline. Any other value, or an overflow, is a `BadRequest`. If a counter is a losing
+    /// sibling of the value, it fails as `TooManySiblings`.
     Add(i64),
     /// Like `Put`, but supersedes only the versions in a signed context. Others become siblings.
     PutWithContext(Body, Expiry, Bytes),
     /// Writes a key from a backup, with its siblings, timestamps and expiry times. See `spec/protocol.md`. The result has
     /// a [`Restored`](super::Restored) as its number, and neither a new tag nor a receipt.
     Restore(Bytes, RestoreMode),
-    /// Adds the first list of members to the set at a dotted path, and removes the second. A member of both is added.
+    /// Adds the first list of members to the set at a dotted path, and removes the second. A member of both is added. Adding
+    /// to a value of another type is a `BadRequest`.
     Elements(String, Vec<Bytes>, Vec<Bytes>, Expiry),
     /// Like `Add`, for the number or the string of digits at a dotted path of a document. A missing one becomes a string.
     AddToField(String, i64),

@@ -9,6 +9,7 @@
 
 mod attempts;
 mod backend;
+mod increment;
 #[cfg(feature = "server")]
 pub(crate) mod journal;
 #[cfg(feature = "server")]

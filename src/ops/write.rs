@@ -1,5 +1,6 @@
 //! Writes of one key, and the choice between a plain write and a transaction.
 
+use super::increment::Increment;
 use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
 use crate::message::operation::Edit;
 use crate::message::{
@@ -116,11 +117,15 @@ impl Guard {
 impl Write {
     /// Uses a plain write if one can express this, since that needs no majority of owners. Otherwise runs a transaction.
     pub async fn send(self, backend: &impl Backend) -> Result<Written, RequestError> {
+        // The other branches are boxed, so that they do not enlarge the future of every plain write.
         if self.is_plain() {
+            if let Change::Increment { path, amount } = self.change {
+                let Write { key, options, .. } = self;
+                return Box::pin(Increment { key, path, amount, options }.send(backend)).await;
+            }
             return Written::of(backend.call(self.into_request()).await);
         }
 
-        // Boxed, so that they do not enlarge the future of every plain write.
         if self.options.expiry == Expiry::Keep && self.options.guard.is_empty() && self.change != Change::Expire {
             return Box::pin(self.send_keeping_expiry(backend)).await;
         }
@@ -213,6 +218,11 @@ impl Written {
             PlainReply::Missing(_) => Ok(Written::Missing),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// The new value, if an increment has added to a plain integer.
+    pub(crate) fn sum(&self) -> Option<i64> {
+        if let Written::Transacted(outcome) = self { outcome.results.first()?.number } else { None }
     }
 
     /// The receipt of a write that has no guard, and is not a [`Change::Expire`].

@@ -101,8 +101,9 @@ async fn check_no_update_is_lost(redis: &mut Redis, addresses: &[String]) {
 
 async fn check_counter_beside_string(redis: &mut Redis, cluster: &Cluster) {
     assert_eq!(redis.call("SET both 100 NX").await, "+OK");
-    // Native writes take no lock. This one is like an unordered INCR that found the key missing just before.
-    cluster.client().await.update(Update::increment("both".into(), "", 1)).await.expect("written");
+    // This is the write of an unordered INCR that found the key missing just before (spec/protocol.md §4).
+    let increment = Update { ttl_ms: 0b111 << 61, ..Update::increment("both".into(), "", 1) };
+    cluster.client().await.update(increment).await.expect("written");
     let visible: i64 = redis.call("GET both").await.parse().expect("a number");
     let next = (visible + 1).to_string();
     assert_replies(redis, &[("INCR both", &format!(":{next}")), ("GETDEL both", &next), ("EXISTS both", ":0")]).await;

@@ -16,6 +16,7 @@ use crate::workload::redis::expiry::{KeyType, Step};
 use crate::world::redis::{Connection, Form, Frontend};
 use crate::world::{Action, World};
 use henge::limits::VALUE_BYTES_MAX;
+use henge::message::Expiry;
 use henge::object::Settings;
 use henge::unstable::redis::Response;
 use henge::unstable::{Backend, Change, Runtime, Write, WriteOptions};
@@ -114,9 +115,10 @@ pub(super) fn last_member_of_a_winning_set(seed: u64, print_trace: bool) -> Vec<
             connection.send(format!("SET {key} old")).await;
             frontend.runtime().sleep(Duration::from_secs(1)).await;
 
-            // Unlike SADD, a native client may add a member beside a string.
+            // A write that keeps the expiry of its key passes for an SADD that has found no string, so the types are not checked.
             let change = Change::Elements { path: String::new(), add: vec!["x".into()], remove: Vec::new() };
-            Write { key: key.clone().into(), change, options: WriteOptions::default() }.send(&frontend).await.ok()?;
+            let options = WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() };
+            Write { key: key.clone().into(), change, options }.send(&frontend).await.ok()?;
 
             let removal = format!("SREM {key} x");
             let members = connection.send(format!("SCARD {key}")).await;

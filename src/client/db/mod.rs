@@ -104,6 +104,9 @@ impl Db {
     }
 
     /// Adds to a counter, which starts at 0. Concurrent increments all count. Read the total with [`get_json`](Db::get_json).
+    ///
+    /// It also adds to an integer that was written whole, which keeps its type. That takes a transaction, and so a majority of the
+    /// key's owners, whatever the quorum. Any other value is refused, and nothing is written.
     pub fn increment(&self, key: impl AsRef<[u8]>, amount: i64) -> WriteBuilder {
         WriteBuilder::new(self, copy(key), Ok(Change::Increment { path: String::new(), amount }))
     }

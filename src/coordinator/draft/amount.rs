@@ -84,11 +84,11 @@ impl Draft {
 }
 
 impl<'a> View<'a> {
-    /// How many amounts a plain increment could fold. `None` if the counter has no live amount at all.
-    pub(crate) fn count_foldable(self, path: &Path) -> Option<usize> {
+    /// How many amounts a plain increment could fold.
+    pub(crate) fn count_foldable(self, path: &Path) -> usize {
         let expiries = self.entry.expiries();
-        let current = longest_lived(self.amounts(path), &expiries).filter(|amount| !expiries.has_expired(amount, self.wall_ms))?;
-        Some(self.foldable(current, &expiries, FoldScope::ALL).count())
+        let current = longest_lived(self.amounts(path), &expiries).filter(|amount| !expiries.has_expired(amount, self.wall_ms));
+        current.map_or(0, |current| self.foldable(current, &expiries, FoldScope::ALL).count())
     }
 
     /// The writer's amounts that have the life and expiry of `current`, oldest first.

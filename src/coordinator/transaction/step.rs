@@ -32,6 +32,8 @@ struct Write {
     signed: Option<SignedContext>,
     /// True for a Redis command.
     last_writer_wins: bool,
+    /// False if its client sees only the winners of conflicts. A Redis command has checked their type.
+    needs_type_check: bool,
 }
 
 impl Write {
@@ -55,7 +57,7 @@ impl Write {
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
         let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });
-        Ok(Write { intent, expires_at, kept, signed: None, last_writer_wins: false })
+        Ok(Write { intent, expires_at, kept, signed: None, last_writer_wins: false, needs_type_check: false })
     }
 }
 
@@ -136,7 +138,8 @@ impl Evaluator<'_> {
         let kept = if edit.expiry == Expiry::Keep { key.expires_at() } else { None };
         // Native and HTTP clients, which get the full detail, can still read the losers.
         let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
-        let write = Write { signed, last_writer_wins, ..Write::of(edit, kept, self.env.expiry_limit, wall_ms)? };
+        let write = Write::of(edit, kept, self.env.expiry_limit, wall_ms)?;
+        let write = Write { signed, last_writer_wins, needs_type_check: !lww, ..write };
         let written = self.write(&step.key, entry, write, changes)?;
 
         if self.detail == Detail::Full {
@@ -207,10 +210,13 @@ impl Evaluator<'_> {
 
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
-        let Write { intent, expires_at, kept, signed, last_writer_wins } = write;
+        let Write { intent, expires_at, kept, signed, last_writer_wins, needs_type_check } = write;
         let wall_ms = self.env.time.unix_ms();
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
+        if needs_type_check {
+            intent.check_type(view)?;
+        }
 
         let lifetime = Lifetime {
             expires_at,

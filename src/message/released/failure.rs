@@ -13,6 +13,8 @@ const DENIED_PREFIX: &str = "permission denied: ";
 const STOPPING_PREFIX: &str = "this peer is stopping; ";
 const STARTING_SUFFIX: &str = " (this peer is starting)";
 const LACKS_VALUES: &str = "the replica lacks the values of a deadline";
+const PLAIN_INTEGER_SUFFIX: &str =
+    "; nothing was written. Add to it in a transaction, as `henge incr` and `Db::increment` do from 0.7.0 on";
 
 /// The failures whose wording is fixed.
 impl RequestError {
@@ -27,6 +29,10 @@ impl RequestError {
 
     pub(crate) fn lacks_values() -> RequestError {
         RequestError::new(FailureKind::Unavailable, LACKS_VALUES).because(FailureReason::LacksValues)
+    }
+
+    pub(crate) fn plain_integer(detail: impl std::fmt::Display) -> RequestError {
+        RequestError::new(FailureKind::BadRequest, format!("{detail}{PLAIN_INTEGER_SUFFIX}")).because(FailureReason::PlainInteger)
     }
 
     /// Marks a failure of a peer that is waiting for its first links, if they may cure it.
@@ -62,6 +68,7 @@ impl Failure {
     pub(crate) fn reason(&self) -> Option<FailureReason> {
         match self.kind {
             FailureKind::BadRequest if self.message.starts_with(DENIED_PREFIX) => Some(FailureReason::Denied),
+            FailureKind::BadRequest if self.message.ends_with(PLAIN_INTEGER_SUFFIX) => Some(FailureReason::PlainInteger),
             FailureKind::Unavailable if self.message.starts_with(STOPPING_PREFIX) => Some(FailureReason::Stopping),
             FailureKind::Unavailable if self.message.ends_with(STARTING_SUFFIX) => Some(FailureReason::Starting),
             FailureKind::Unavailable if self.message == LACKS_VALUES => Some(FailureReason::LacksValues),
@@ -110,8 +117,9 @@ mod tests {
         let plain = RequestError::new(FailureKind::Unavailable, "too few owners");
         let mut starting = plain.clone();
         starting.mark_starting();
+        let denied = RequestError::permission_denied("no write");
 
-        for error in [plain, starting, RequestError::stopping(), RequestError::permission_denied("no write")] {
+        for error in [plain, starting, denied, RequestError::stopping(), RequestError::plain_integer("a number")] {
             assert_eq!(RequestError::from(Failure::from(error.clone())), error);
         }
     }

@@ -8,6 +8,7 @@ use super::prior_read::PriorRead;
 use super::quorum::{read_quorum, write_quorum};
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
+use super::type_check::needs_type_check;
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
@@ -133,6 +134,7 @@ impl Requests {
         }
 
         let id = write.retry.map(|retry| WriteId::new(retry, write.digest()));
+        let needs_type_check = needs_type_check(&write);
         let intent = Intent::of(write.change, write.expiry).map_err(PrepareError::from)?;
 
         // Replicas reclaim a value unless one of a majority of the owners has its extension.
@@ -207,6 +209,7 @@ impl Requests {
             expires_at,
             kept: write.expiry.kept(),
             last_writer_wins: write.last_writer_wins && write.context.is_empty(),
+            needs_type_check,
             id,
             caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
             reported: None,

@@ -24,15 +24,9 @@ pub(super) fn folding(cx: &Cx<'_>, write: &PendingWrite, view: View<'_>) -> Resu
         return Ok(FoldScope::ALL);
     }
 
-    let amounts = view.count_foldable(path);
-    let is_due = amounts >= Some(AMOUNTS_KEPT);
-    // A replica that has missed the counter or its extension would start a permanent one.
-    let mut lacks_expiry = amounts.is_none() && write.kept.is_none();
-    mutant!(StaleIncrementUnread, lacks_expiry = false);
-
-    // A smaller W must not wait for other sites.
-    let waits_for_majority = write.concern.w > cx.cluster.owners_of(write.partition).len() / 2;
-    if (is_due || lacks_expiry) && !has_read && waits_for_majority && write.may_read_majority(cx, path) {
+    let is_due = view.count_foldable(path) >= AMOUNTS_KEPT;
+    let waits_for_majority = write.waits_for_majority(cx);
+    if is_due && !has_read && waits_for_majority && write.may_read_majority(cx, path) {
         return Err(NotPrepared::ReadFirst(path.clone(), PriorRead::Optional));
     }
 

@@ -31,6 +31,7 @@ mod scan;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
+mod type_check;
 mod waiting_read;
 mod why;
 mod write;

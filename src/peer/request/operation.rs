@@ -121,6 +121,8 @@ pub(in crate::peer) struct PendingWrite {
     pub kept: Option<KeyRead>,
     /// See `PlainWrite::last_writer_wins`.
     pub last_writer_wins: bool,
+    /// True if the write must not add to a value of another type.
+    pub needs_type_check: bool,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
     /// The subtree that has been read from other owners to bring the local replica up to date.

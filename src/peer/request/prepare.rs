@@ -14,6 +14,7 @@ use super::local_entry::LocalEntry;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
 use super::prior_read::{PriorRead, live_majority};
 use super::retry::plan_retry;
+use super::type_check::check_type;
 use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
@@ -313,6 +314,9 @@ impl Requests {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
             intent.draft(view, signed).map_err(PrepareError::from)
         } else {
+            if pending.needs_type_check {
+                check_type(cx, pending, view)?;
+            }
             let folding = folding(cx, pending, view)?;
             let is_cut_off = !cx.health().has_majority(*partition);
             let time = expired::time_of_expiry_change(cx, pending, entry)?;

@@ -33,6 +33,11 @@ impl PendingWrite {
         matches!(self.caught_up.as_deref(), Some((read, PriorRead::Majority | PriorRead::Optional)) if read.contains(path))
     }
 
+    /// False for a smaller W, which must not wait for a read from other sites.
+    pub fn waits_for_majority(&self, cx: &Cx<'_>) -> bool {
+        self.concern.w > cx.cluster.owners_of(self.partition).len() / 2
+    }
+
     /// True if an optional read of this path is worth its wait.
     pub fn may_read_majority(&self, cx: &Cx<'_>, path: &Path) -> bool {
         let has_tried =

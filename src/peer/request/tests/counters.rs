@@ -85,19 +85,6 @@ fn nested_counter_reads_as_a_number_and_survives_other_patches() {
 }
 
 #[test]
-fn incrementing_a_non_counter_creates_a_sibling() {
-    let mut cluster = TestCluster::new(3);
-    cluster.put(0, "k", "\"text\"", &NONE);
-    written(cluster.request(1, increment("k", "", 1)));
-    let found = cluster.found(2, "k");
-    assert_eq!((found.value, found.conflicts.len()), (None, 1));
-    let values = &found.conflicts[0].values;
-    assert!(values.len() == 2 && values.contains(&Value::Json(bytes("\"text\""))) && values.contains(&Value::Counter(bytes("1"))));
-    cluster.put(2, "k", "\"again\"", &NONE);
-    assert_eq!(cluster.found(0, "k").value, json("\"again\""), "a write without a context replaces both");
-}
-
-#[test]
 fn retried_increment_counts_once() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");

@@ -13,6 +13,7 @@ mod overload;
 mod reads;
 mod scans;
 mod sets;
+mod types;
 mod values;
 mod why;
 mod writes;

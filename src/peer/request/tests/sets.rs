@@ -80,15 +80,6 @@ fn add_wins_over_a_concurrent_remove() {
 }
 
 #[test]
-fn set_and_plain_value_become_siblings() {
-    let mut cluster = TestCluster::new(3);
-    cluster.put(0, "k", "\"text\"", &NONE);
-    written(cluster.request(0, elements("k", "", &[b"a"], &[])));
-    let found = cluster.found(1, "k");
-    assert_eq!((found.value, found.conflicts.len(), found.conflicts[0].values.len()), (None, 1, 2));
-}
-
-#[test]
 fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":{"c":[1]}}"#, &NONE);
