@@ -28,7 +28,8 @@ pub use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
 pub use crate::ops::journal::JournalSettings;
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
-    Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
+    Backend, Change, Guard, Lookup, Page, Read, Renewal, RenewalError, Runtime, Scan, ScanError, Swap, Verdict, Write,
+    WriteOptions, Written, redis,
 };
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};

@@ -452,13 +452,13 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
         ("GET", "/nowhere", 404, "no-such-place"),
         ("GET", "/kv", 404, "no-such-place"),
         ("POST", "/kv/a", 405, "method-not-allowed"),
-        ("PATCH", "/kv/a", 405, "method-not-allowed"),
+        ("PATCH", "/kv/a", 400, "bad-query"),
         ("PUT", "/status", 405, "method-not-allowed"),
         ("BREW", "/kv/a", 405, "method-not-allowed"),
     ] {
         one.request(method, path, &[], None).await.assert_status(status, kind);
     }
-    assert_eq!(one.request("POST", "/kv/a", &[], None).await.header("allow"), Some("GET,HEAD,PUT,DELETE"));
+    assert_eq!(one.request("POST", "/kv/a", &[], None).await.header("allow"), Some("GET,HEAD,PUT,PATCH,DELETE"));
     let options = one.request("OPTIONS", "/doc/a", &[("Origin", "http://elsewhere.example")], None).await;
     assert_eq!(options.assert_status(204, "").header("allow"), Some("GET,HEAD,PUT,PATCH,DELETE"));
     assert!(options.headers.iter().all(|(name, _)| !name.starts_with("access-control")));

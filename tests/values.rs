@@ -1,6 +1,7 @@
 //! Values that one frontend writes and another changes.
 
 mod increments;
+mod sessions;
 
 use crate::harness::http::Endpoint;
 use crate::harness::process::CommandOutput;

@@ -677,6 +677,12 @@ rules! {
     StaleTypeRefuses("stale_type_refuses", "peer", Gate),
     /// An increment of a plain integer replaces a counter that is its losing sibling.
     SumReplacesCounter("sum_replaces_counter", "coordinator", Gate),
+    /// A new expiry with a patch creates a key that has ended.
+    RenewalCreatesKey("renewal_creates_key", "ops", Gate),
+    /// A new expiry with a patch leaves the expiry of the other fields.
+    RenewalSkipsOldFields("renewal_skips_old_fields", "ops", Gate),
+    /// The fields that are patched together with a new expiry never expire.
+    RenewedPatchIsPermanent("renewed_patch_is_permanent", "ops", Gate),
     /// Every increment folds earlier amounts, also without a majority read.
     FoldsUnread("folds_unread", "peer", Gate),
     /// The delete of a counter collects its amounts from a majority only.

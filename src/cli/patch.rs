@@ -68,7 +68,14 @@ async fn write(mut update: Write, args: &Args, client: &Client, json: bool) -> R
         update.options.context = context.ok_or_else(|| holds_bytes(&update.key))?;
     }
 
-    args.condition.write("patched", update, &args.flags, client, json).await.map(drop)
+    let receipt = args.condition.write("patched", update, &args.flags, client, json).await?;
+    if args.ttl.is_some() && receipt.is_some_and(|receipt| receipt.dots.is_empty()) {
+        output::eprint_line(
+            "warning: --ttl applies only to the values that a patch writes, and this one wrote none; `henge expire` sets the \
+             expiry of the whole key",
+        );
+    }
+    Ok(())
 }
 
 /// A patch would replace opaque bytes whole, even JSON text that `put --file` or a Redis client has stored.

@@ -18,6 +18,7 @@ pub(crate) mod patch;
 mod read;
 #[cfg(feature = "server")]
 pub mod redis;
+mod renewal;
 pub(crate) mod replace;
 mod retry;
 #[cfg(feature = "server")]
@@ -38,6 +39,7 @@ pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
 pub(crate) use read::{Consistency, check_no_object, explain};
 pub use read::{Lookup, Read};
+pub use renewal::{Renewal, RenewalError};
 pub(crate) use retry::{Retry, is_transient};
 pub use scan::{Page, Scan, ScanError};
 pub(crate) use swap::SWAP_ATTEMPTS;

@@ -3,8 +3,10 @@
 //! A merge patch of the whole document cannot address an array element: by RFC 7396 it would replace the array. So the element is
 //! read, merged here, and written back, which fails if the array has changed in between.
 
-use super::{Backend, Change, Consistency, Lookup, Part, Read, Scope, Verdict, Write, WriteOptions, unexpected_reply};
-use crate::message::{Condition, FailureKind, Found, KeyStep, Quorum, RequestError, TransactionRequest, Value};
+use super::{
+    Backend, Change, Consistency, Lookup, Part, Read, Renewal, RenewalError, Scope, Verdict, Write, WriteOptions, unexpected_reply,
+};
+use crate::message::{Condition, Expiry, FailureKind, Found, KeyStep, Quorum, RequestError, TransactionRequest, Value};
 use crate::vclock::{DocumentError, Path, array, leaves_from_json, strip_bom};
 use bytes::Bytes;
 
@@ -16,6 +18,8 @@ pub struct Patch {
     pub json: Bytes,
     /// The options of the write, whose guard applies to `path`.
     pub options: WriteOptions,
+    /// A new expiry for the whole key, which must then exist. The options' expiry, context and quorum are ignored.
+    pub key_expiry: Option<Expiry>,
 }
 
 /// Why a patch failed. Nothing was written, unless the [`RequestError`] leaves the outcome unknown.
@@ -29,6 +33,9 @@ pub enum PatchError {
     ArrayHasSiblings(Path),
     #[error("the value changed during the request; nothing was written")]
     Contended,
+    /// Only with a [`Patch::key_expiry`].
+    #[error(transparent)]
+    NotRenewed(RenewalError),
 }
 
 impl Patch {
@@ -38,18 +45,31 @@ impl Patch {
         let change = if self.path.is_root() {
             None
         } else if preconditions == 0 {
-            self.resolve_plain(backend).await?
+            match self.resolve_plain(backend).await? {
+                // A renewal is a transaction, which needs a condition in place of the context.
+                Some(_) if self.key_expiry.is_some() => self.resolve_conditional(backend).await?,
+                change => change,
+            }
         } else {
             self.resolve_conditional(backend).await?
         };
 
         self.options.guard.scope = Scope::Path(self.path.to_text());
-        let write = Write { key: self.key, change: change.unwrap_or(Change::Merge(whole)), options: self.options };
-        match write.send(backend).await?.into_verdict()? {
+        match self.write(change.unwrap_or(Change::Merge(whole)), backend).await? {
             // Conditions beyond the client's were added by `resolve_conditional`.
             Verdict::ConditionFailed { index, .. } if index >= preconditions => Err(PatchError::Contended),
             verdict => Ok(verdict),
         }
+    }
+
+    async fn write(self, change: Change, backend: &impl Backend) -> Result<Verdict, PatchError> {
+        let Patch { key, options, key_expiry, .. } = self;
+        let Some(expiry) = key_expiry else { return Ok(Write { key, change, options }.send(backend).await?.into_verdict()?) };
+
+        // An empty patch would replace any value but an object.
+        let change = if is_empty_patch(&change) { None } else { Some(change) };
+        let renewal = Renewal { key, expiry, change, guard: options.guard, deadline_ms: options.deadline_ms };
+        Box::pin(renewal.send(backend)).await.map_err(PatchError::NotRenewed)
     }
 
     /// The change for a target inside an array; `None` if a merge patch of the whole document will do. A change that depends on a
@@ -120,6 +140,11 @@ pub(crate) async fn document_context(backend: &impl Backend, read: Read) -> Resu
         (lookup, true) => Some(lookup.context().clone()),
         (_, false) => Some(Bytes::new()),
     })
+}
+
+fn is_empty_patch(change: &Change) -> bool {
+    let Change::Merge(json) = change else { return false };
+    matches!(strip_bom(json).trim_ascii(), [b'{', members @ .., b'}'] if members.iter().all(|byte| b" \t\r\n".contains(byte)))
 }
 
 /// True if a segment may be an array index. Only a current value tells whether it is.

@@ -155,7 +155,9 @@ fn a_patch_of_an_array_element_tells_its_own_condition_from_the_clients() {
         let read = outcome(vec![Some(found(r#"{"a":[{"x":1}]}"#, 0)), None], None);
         let backend = backend([], [read, outcome(vec![None], failed_condition)]);
         let options = WriteOptions { guard: Guard::of([Condition::Present]), ..WriteOptions::default() };
-        let result = run(Patch { key: KEY, path: Path::parse("a.0").unwrap(), json: r#"{"y":2}"#.into(), options }.send(&backend));
+        let result =
+            run(Patch { key: KEY, path: Path::parse("a.0").unwrap(), json: r#"{"y":2}"#.into(), options, key_expiry: None }
+                .send(&backend));
         let mutation = backend.transactions.take().remove(1).to_released().unwrap().operations.remove(0).mutation;
         assert_eq!(mutation, Some(Mutation::Set("a.0".into(), r#"{"x":1,"y":2}"#.into(), Expiry::Never)));
         result

@@ -71,6 +71,7 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Read, "POST /batch/get", "/batch/get", r#"{"keys":["both:k","a:k"]}"#),
     (Need::Write, "POST /batch/put", "/batch/put", r#"{"entries":[{"key":"both:k","text":"x"},{"key":"a:k","text":"x"}]}"#),
     (Need::Write, "PUT /kv/{key}", "/kv/a:k", "1"),
+    (Need::Write, "PATCH /kv/{key}", "/kv/a:k?expire=never", ""),
     (Need::Write, "DELETE /kv/{key}", "/kv/a:k", ""),
     (Need::Write, "PUT /doc/{key}", "/doc/a:d", "{}"),
     (Need::Write, "PATCH /doc/{key}", "/doc/a:d", r#"{"n":2}"#),

@@ -8,7 +8,7 @@ use super::meter::note_keys;
 use super::pool::NO_ROOM;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
-use super::read::json_response;
+use super::read::{json_response, ttl_seconds};
 use super::representation::{require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::AppState;
@@ -18,7 +18,6 @@ use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Found, Manifest, RequestError, Value};
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
-use crate::system::wall_ms;
 use crate::vclock::SignedContext;
 use axum::body::to_bytes;
 use axum::extract::{Extension, Request};
@@ -96,7 +95,7 @@ impl EntryResult {
             value: found.value.as_ref().map(ValueJson::new),
             conflicts: ConflictJson::all(&found.conflicts),
             conflict_kinds: found.conflicts.iter().map(|conflict| conflict.values.iter().map(kind_of).collect()).collect(),
-            ttl: found.expires_at().unix_ms().map(|at_ms| at_ms.saturating_sub(wall_ms()).div_ceil(1_000).max(1)),
+            ttl: ttl_seconds(found),
             hidden: lww.then_some(found.hidden),
             stood_in: Some(found.stood_in).filter(|count| *count > 0),
             context: Some(SignedContext::to_text(&found.context)),

@@ -45,18 +45,21 @@ pub(super) async fn patch(Extension(state): Extension<AppState>, request: Reques
     let target = parse_document_url(parts.uri.path())?;
     note_keys([&target.key[..]]);
     state.authorize(Action::Write(&target.key))?;
-    let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
+    let head = WriteRequest::for_patch(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
     require_plain_body(&parts.headers)?;
 
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let patch = Patch { key: target.key.clone(), path: target.path, json: buffered.bytes.clone(), options: head.options.clone() };
+    let json = buffered.bytes.clone();
+    let patch =
+        Patch { key: target.key.clone(), path: target.path, json, options: head.options.clone(), key_expiry: head.key_expiry };
     let verdict = patch.send(state.backend()).await.map_err(|error| match error {
         PatchError::Failed(failure) => head.problem(failure),
         PatchError::Invalid(_) => Problem::new(Kind::BadBody, error.to_string()),
         PatchError::ArrayHasSiblings(_) => Problem::new(Kind::TooManySiblings, error.to_string())
             .next("GET the array, and PUT it whole with the Henge-Context of that response"),
         PatchError::Contended => Problem::new(Kind::TooManySiblings, error.to_string()).next("send the request again"),
+        PatchError::NotRenewed(error) => head.renewal_problem(error),
     })?;
     head.respond(&state, &target.key, verdict, StatusCode::NO_CONTENT).await
 }

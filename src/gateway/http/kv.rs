@@ -1,7 +1,9 @@
 //! `/kv/KEY`: whole values, of bytes or JSON.
 
+use super::body::read_start;
 use super::key_path::{KeyPath, key_after_prefix};
 use super::meter::note_keys;
+use super::problem::{Kind, Problem};
 use super::read::{ReadTarget, read};
 use super::representation::require_plain_body;
 use super::routes::HandlerResult;
@@ -9,7 +11,7 @@ use super::state::AppState;
 use super::upload::store;
 use super::write::{WriteRequest, write};
 use crate::auth::Action;
-use crate::ops::Change;
+use crate::ops::{Change, Renewal, WriteOptions};
 use crate::vclock::Path;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
@@ -33,6 +35,29 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_plain_body(&parts.headers)?;
     store(&state, &KeyPath { key, path: Path::ROOT }, &head, &parts.headers, body).await
+}
+
+/// Changes only the key's expiry.
+pub(super) async fn patch(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    const USAGE: &str = "PATCH /kv/KEY?expire=SECONDS without a body, or PATCH /doc/KEY to change a document";
+
+    let (parts, mut body) = request.into_parts();
+    let key = key_after_prefix(PREFIX, parts.uri.path())?;
+    note_keys([&key[..]]);
+    state.authorize(Action::Write(&key))?;
+    let head = WriteRequest::for_renewal(parts.uri.query(), &parts.headers)?;
+    let expiry = head.key_expiry.ok_or_else(|| Problem::new(Kind::BadQuery, "the parameter expire is missing").next(USAGE))?;
+
+    match read_start(&state, &parts.headers, &mut body, 0).await? {
+        (start, _) if !start.bytes.is_empty() => return Err(Problem::new(Kind::BadBody, "the request has a body").next(USAGE)),
+        (_, Some(limit)) => return Err(limit),
+        (_, None) => {}
+    }
+
+    let WriteOptions { guard, deadline_ms, .. } = head.options.clone();
+    let renewal = Renewal { key: key.clone(), expiry, change: None, guard, deadline_ms };
+    let verdict = renewal.send(state.backend()).await.map_err(|error| head.renewal_problem(error))?;
+    head.respond(&state, &key, verdict, StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {

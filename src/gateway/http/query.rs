@@ -102,6 +102,20 @@ impl Query {
         Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After(seconds * 1_000)))
     }
 
+    /// The `expire` parameter, if present: a number of seconds, or `never`.
+    pub(super) fn key_expiry(&self) -> Result<Option<Expiry>, Problem> {
+        let Some(text) = self.text("expire") else { return Ok(None) };
+        if self.find("ttl").is_some() {
+            return Err(bad_query("expire and ttl exclude each other").next("omit ttl: the patched values expire with the key"));
+        }
+        if text == "never" {
+            return Ok(Some(Expiry::Never));
+        }
+
+        let seconds = self.number("expire", 1, LONG_TTL_MS_MAX / 1_000, "never, or a number of seconds")?;
+        Ok(seconds.map(|seconds| Expiry::After(seconds * 1_000)))
+    }
+
     /// The request timeout in milliseconds; 0 for the default.
     pub(super) fn deadline_ms(&self) -> Result<u32, Problem> {
         Ok(self.number("deadline", 1, REQUEST_DEADLINE_MS_MAX, "a number of milliseconds")?.unwrap_or(0) as u32)

@@ -17,6 +17,7 @@ use super::transaction;
 use crate::gateway::json::{ConflictJson, ValueJson};
 use crate::message::{Conflict, ETag, Found, Manifest, Quorum, Value};
 use crate::ops::{Consistency, Lookup, Part, Read};
+use crate::system::wall_ms;
 use axum::body::Body;
 use axum::http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName,
@@ -31,6 +32,8 @@ use std::ops::Range;
 const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
 /// Number of fallback nodes among the responders. If present, newer versions may exist.
 const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-stood-in");
+/// Seconds until the first part of the value expires.
+const TTL: HeaderName = HeaderName::from_static("henge-ttl");
 
 /// The target of a read.
 pub(super) struct ReadTarget {
@@ -108,6 +111,7 @@ impl ReadRequest<'_> {
 
     async fn found_response(&mut self, found: Found) -> HandlerResult {
         let etag = ETag::of(&found.dots, self.read.last_writer_wins);
+        let ttl = ttl_seconds(&found);
         let selected = self.object.as_deref().map(|id| select_object(&found, id)).transpose()?;
         let mut response = match (selected, found.value, found.conflicts.as_slice()) {
             (Some(value), ..) | (None, Some(value), []) => self.value_response(value, etag).await?,
@@ -120,6 +124,9 @@ impl ReadRequest<'_> {
         out.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         if self.read.last_writer_wins {
             out.insert(HIDDEN, found.hidden.into());
+        }
+        if let Some(seconds) = ttl {
+            out.insert(TTL, seconds.into());
         }
         if found.stood_in > 0 {
             out.insert(FALLBACK_COUNT, u16::from(found.stood_in).into());
@@ -175,6 +182,11 @@ impl ReadRequest<'_> {
         }
         Ok(response)
     }
+}
+
+/// The seconds until the first part of a value expires, rounded up; `None` if no part does.
+pub(super) fn ttl_seconds(found: &Found) -> Option<u64> {
+    found.expires_at().unix_ms().map(|at_ms| at_ms.saturating_sub(wall_ms()).div_ceil(1_000).max(1))
 }
 
 fn not_a_document(value: &Value) -> Problem {

@@ -43,7 +43,7 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn new(authenticator: Authenticator, allowed_hosts: Vec<AllowedHost>) -> App {
-        let kv = || get(kv::get).put(kv::put).delete(kv::delete);
+        let kv = || get(kv::get).put(kv::put).patch(kv::patch).delete(kv::delete);
         let doc: fn() -> MethodRouter = || get(doc::get).put(doc::put).patch(doc::patch).delete(doc::delete);
         let router = Router::new()
             .route("/kv/", kv())

@@ -5,7 +5,7 @@ use crate::message::{FailureKind, Quorum, RequestError};
 
 /// Rejects options that a transaction cannot honour. `parameter` is the quorum's name in the query string.
 pub(super) fn check_options(parameter: &str, quorum: Quorum, context: &[u8]) -> Result<(), Problem> {
-    const SUBJECT: &str = "conditional writes and linearizable reads";
+    const SUBJECT: &str = "conditional writes, changes of expiry and linearizable reads";
     if !matches!(quorum, Quorum::Default | Quorum::Exactly(1)) {
         let detail = format!("{SUBJECT} always use a majority of the owners");
         return Err(Problem::new(Kind::BadQuery, detail).next(format!("omit {parameter}")));

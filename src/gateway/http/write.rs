@@ -4,33 +4,49 @@ use super::conditional::{etag_header, precondition_failed, write_conditions};
 use super::context::{request_context, set_context_header};
 use super::diagnostics::fetch_ring;
 use super::key_path::KeyPath;
-use super::problem::Problem;
+use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
-use crate::message::RequestError;
-use crate::ops::{Change, Guard, Scope, Verdict, Write, WriteOptions, Written};
+use crate::message::{Expiry, FailureKind, RequestError};
+use crate::ops::{Change, Guard, RenewalError, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
-use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::IntoResponse;
 
 /// A number that increases with each conditional write to a key.
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("henge-fencing-token");
+/// Advice for people about a request that has succeeded.
+const NOTE: HeaderName = HeaderName::from_static("henge-note");
+const UNUSED_TTL: &str =
+    "ttl applies only to the values that a patch writes, and this one wrote none; expire=SECONDS sets the expiry of the whole key";
 
 /// The query string and headers of a write.
 pub(super) struct WriteRequest {
     pub(super) options: WriteOptions,
+    /// The new expiry of the whole key.
+    pub(super) key_expiry: Option<Expiry>,
     /// True if the response should contain the write receipt.
     wants_receipt: bool,
 }
 
 impl WriteRequest {
-    /// Parses the options of a put or patch, which may have a TTL.
+    /// Parses the options of a put, which may have a TTL.
     pub(super) fn for_write(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
         WriteRequest::parse(Query::parse(query, &["w", "ttl", "strict", "receipt", "deadline"])?, headers)
+    }
+
+    /// Parses the options of a patch, which may have a TTL or a new expiry for its key.
+    pub(super) fn for_patch(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
+        WriteRequest::parse(Query::parse(query, &["w", "ttl", "expire", "strict", "receipt", "deadline"])?, headers)
+    }
+
+    /// Parses the options of a request that only changes the expiry of its key.
+    pub(super) fn for_renewal(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
+        WriteRequest::parse(Query::parse(query, &["w", "expire", "strict", "receipt", "deadline"])?, headers)
     }
 
     /// Parses the options of a delete.
@@ -48,9 +64,9 @@ impl WriteRequest {
             deadline_ms: query.deadline_ms()?,
             wants_context: true,
         };
-        let request = WriteRequest { options, wants_receipt: query.flag("receipt")? };
+        let request = WriteRequest { options, key_expiry: query.key_expiry()?, wants_receipt: query.flag("receipt")? };
 
-        if request.is_conditional() {
+        if request.is_conditional() || request.key_expiry.is_some() {
             transaction::check_options("w", request.options.w, &request.options.context)?;
         }
         Ok(request)
@@ -62,6 +78,18 @@ impl WriteRequest {
 
     pub(super) fn problem(&self, failure: RequestError) -> Problem {
         if self.is_conditional() { transaction::problem(failure) } else { failure.into() }
+    }
+
+    pub(super) fn renewal_problem(&self, error: RenewalError) -> Problem {
+        match error {
+            RenewalError::Failed(failure) if failure.kind == FailureKind::Unavailable => transaction::problem(failure),
+            RenewalError::Failed(failure) => self.problem(failure),
+            RenewalError::Missing => {
+                Problem::new(Kind::NotFound, error.to_string()).next("expire never creates a key: PUT the whole value, with ttl")
+            }
+            RenewalError::NotAnObject => Problem::new(Kind::NotADocument, error.to_string())
+                .next("to change only the expiry, PATCH /kv/KEY?expire=SECONDS without a body"),
+        }
     }
 
     /// Responds with `status` and, if requested, the receipt. A false condition is a 412.
@@ -85,6 +113,9 @@ impl WriteRequest {
 
         if let Some(receipt) = receipt {
             set_context_header(response.headers_mut(), &receipt.context);
+            if matches!(self.options.expiry, Expiry::After(_)) && receipt.dots.is_empty() {
+                response.headers_mut().insert(NOTE, HeaderValue::from_static(UNUSED_TTL));
+            }
         }
         if let Some(etag) = etag {
             response.headers_mut().insert(ETAG, etag_header(etag));

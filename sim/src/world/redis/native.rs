@@ -51,8 +51,8 @@ pub(super) async fn patch_element(frontend: &Frontend, key: &str, number: usize,
         return Outcome::Refused;
     }
     let (path, json) = (Path::parse("list.0").expect("a path"), format!(r#"{{"{number}":"{number}"}}"#).into());
-    match (Patch { key: bytes(key), path, json, options: when(is_conditional.then_some(Condition::Present)) }).send(frontend).await
-    {
+    let options = when(is_conditional.then_some(Condition::Present));
+    match (Patch { key: bytes(key), path, json, options, key_expiry: None }).send(frontend).await {
         Ok(verdict) => outcome(Ok(verdict)),
         Err(PatchError::Failed(failure)) => outcome(Err(failure)),
         Err(PatchError::ArrayHasSiblings(_) | PatchError::Contended) => Outcome::Refused,
