@@ -1,7 +1,10 @@
 //! Values that one frontend writes and another changes.
 
+mod changes;
+mod cross;
 mod increments;
 mod sessions;
+mod sources;
 
 use crate::harness::http::Endpoint;
 use crate::harness::process::CommandOutput;
