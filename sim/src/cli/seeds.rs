@@ -153,6 +153,9 @@ struct ForcedFeatures {
     /// Adds the geo commands and MSETEX to every race of Redis commands.
     #[arg(long)]
     geo: bool,
+    /// Adds increments of plain integers and renewals of sessions to every seed with Redis clients.
+    #[arg(long)]
+    values: bool,
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
@@ -184,6 +187,7 @@ impl ForcedFeatures {
             (self.tracking, Feature::Tracking),
             (self.field_ttls, Feature::FieldTtls),
             (self.geo, Feature::Geo),
+            (self.values, Feature::Values),
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),

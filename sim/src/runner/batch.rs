@@ -256,6 +256,7 @@ impl Summary {
         );
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
+        row("native values", format!("{} increments of integers, {} renewals", stats.integer_increments, stats.renewals));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
@@ -315,6 +316,8 @@ impl Stats {
         self.appends_after_lost_disks += other.appends_after_lost_disks;
         self.unsettled_in_blackouts += other.unsettled_in_blackouts;
         self.swaps_and_patches += other.swaps_and_patches;
+        self.integer_increments += other.integer_increments;
+        self.renewals += other.renewals;
         self.scans += other.scans;
         self.uploads += other.uploads;
         self.s3_writes += other.s3_writes;

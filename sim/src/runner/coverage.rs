@@ -66,6 +66,8 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("tentative reply after the loss of a disk", stats.appends_after_lost_disks),
         ("unsettled register of a journal in a blackout", stats.unsettled_in_blackouts),
         ("swap or patch", stats.swaps_and_patches),
+        ("increment of a plain integer", stats.integer_increments),
+        ("renewal of a session", stats.renewals),
         ("scan", stats.scans),
         ("write with a TTL", stats.expiring),
         ("purged value", stats.dropped),

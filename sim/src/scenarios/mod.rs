@@ -42,6 +42,7 @@ mod sites;
 mod tracking;
 mod transactions;
 mod upgrades;
+mod values;
 
 pub use channels::channels_under_faults;
 pub use clocks::everyday_idioms;

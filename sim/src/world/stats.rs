@@ -104,6 +104,10 @@ pub struct Stats {
     pub s3_expiries: u64,
     /// Acknowledged compare-and-swaps and patches of array elements.
     pub swaps_and_patches: u64,
+    /// Acknowledged increments of integers that a put has written.
+    pub integer_increments: u64,
+    /// Acknowledged renewals of the expiry of a whole key.
+    pub renewals: u64,
     /// Scans that the Redis oracle checked.
     pub scans: u64,
     /// Commands with R = W = 1 that had to be answered within their site.

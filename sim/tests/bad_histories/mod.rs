@@ -13,6 +13,7 @@ mod lost;
 mod phantoms;
 mod quorum_reads;
 mod redis;
+mod renewals;
 mod resurrection;
 mod serial;
 mod session;

@@ -3,6 +3,7 @@
 pub mod additions;
 pub mod atomic;
 pub mod expiry;
+pub mod sessions;
 mod spec;
 #[cfg(test)]
 mod tests;

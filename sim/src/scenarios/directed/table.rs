@@ -10,7 +10,7 @@ use crate::scenarios::{
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, tracking};
+use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, tracking, values};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -762,6 +762,22 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ReclaimIgnoresSkew],
     },
     Directed { name: "a stale owner increments", run: lifetimes::stale_owner_increments, detects: &[Rule::StaleIncrementUnread] },
+    Directed { name: "a stale owner meets an integer", run: values::stale_owner_meets_an_integer, detects: &[Rule::TypeUnchecked] },
+    Directed {
+        name: "a stale owner has a deleted string",
+        run: values::stale_owner_has_a_deleted_string,
+        detects: &[Rule::StaleTypeRefuses],
+    },
+    Directed {
+        name: "a sum meets a hidden counter",
+        run: values::sum_meets_a_hidden_counter,
+        detects: &[Rule::SumReplacesCounter],
+    },
+    Directed {
+        name: "a session is renewed and ends",
+        run: values::session_is_renewed_and_ends,
+        detects: &[Rule::RenewalCreatesKey, Rule::RenewalSkipsOldFields, Rule::RenewedPatchIsPermanent],
+    },
     Directed {
         name: "a block races with a fold",
         run: lifetimes::block_races_with_a_fold,

@@ -1,5 +1,5 @@
 //! The Redis workload, which runs the real commands of `henge`'s operations layer as tasks in the simulated peers.
-//! Some of its clients also use the layer's compare-and-swap, patches and scans.
+//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments and renewals.
 
 mod additions;
 mod atomic;
@@ -10,8 +10,10 @@ mod disturbances;
 mod expiry;
 mod idioms;
 mod inquiries;
-mod native;
+pub(crate) mod native;
+mod numbers;
 mod races;
+mod sessions;
 mod timeouts;
 
 pub(crate) use backend::{Frontend, Listener};
@@ -30,8 +32,11 @@ use additions::SharedKey;
 use atomic::Groups;
 use channels::Channels;
 use disturbances::Disturbances;
+use henge::message::Reply;
 use henge::unstable::redis::Response;
+use numbers::Number;
 use races::Races;
+use sessions::SessionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use timeouts::Timeouts;
@@ -67,6 +72,8 @@ pub(super) struct Redis {
     timeouts: Timeouts,
     ledger: Ledger,
     shared_keys: Vec<Rc<SharedKey>>,
+    numbers: Vec<Rc<Number>>,
+    sessions: Vec<Rc<SessionKey>>,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
     current_models: BTreeMap<usize, usize>,
@@ -82,6 +89,8 @@ enum Role {
     PlainRacing,
     Idioms,
     Channels,
+    Incrementing,
+    Renewing,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -105,11 +114,12 @@ impl World {
             (Role::Adding, plan.adding_clients),
             (Role::Expiry, plan.expiry_clients),
             (Role::Racing, plan.racing_clients),
-            // Their guarantees need a cluster of protocol 6, and clocks within the tolerated minute.
-            (Role::Idioms, if self.plan.is_upgraded && !plan.has_clock_faults { 2 * plan.adding_clients } else { 0 }),
+            (Role::Idioms, if self.has_lasting_ttls() { 2 * plan.adding_clients } else { 0 }),
             (Role::Channels, if self.plan.has_web_clients && plan.racing_clients > 0 { 2 } else { 0 }),
             // Under faults the other racing clients prefer linearizable keys. Plain replies can be checked only with exact clocks.
             (Role::PlainRacing, if !plan.is_healthy && plan.adding_clients > 0 && self.plan.has_exact_clocks() { 3 } else { 0 }),
+            (Role::Incrementing, if self.plan.has_native_values && plan.adding_clients > 0 { 3 } else { 0 }),
+            (Role::Renewing, if self.plan.has_native_values && self.has_lasting_ttls() { plan.adding_clients } else { 0 }),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -121,12 +131,19 @@ impl World {
         self.start_impatient_clients();
     }
 
+    /// True if the guarantees of expiry hold. They need a cluster of protocol 6, and clocks within the tolerated minute.
+    fn has_lasting_ttls(&self) -> bool {
+        self.plan.is_upgraded && self.plan.redis.is_some_and(|redis| !redis.has_clock_faults)
+    }
+
     fn schedule_redis_client(&mut self, client: usize) {
         let Some(plan) = self.plan.redis else { return };
         let (role, rng) = &mut self.redis.clients[client];
         let pause = match role {
             _ if self.time < self.idle_until => IDLE_PAUSE.min(self.idle_until - self.time + PAUSE_MIN),
-            Role::Atomic | Role::Adding | Role::Idioms => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
+            Role::Atomic | Role::Adding | Role::Idioms | Role::Incrementing | Role::Renewing => {
+                plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX)
+            }
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
             Role::Channels => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Racing => {
@@ -160,6 +177,8 @@ impl World {
             Role::PlainRacing => self.start_plain_turn(node, rng, on_end),
             Role::Channels => self.start_channel_turn(node, rng, on_end),
             Role::Idioms => self.start_ledger_request(node, rng, on_end),
+            Role::Incrementing => self.start_increment(node, rng, on_end),
+            Role::Renewing => self.start_renewal(node, rng, on_end),
         }
     }
 
@@ -177,6 +196,8 @@ impl World {
         self.audit_expiring_keys();
         self.audit_races();
         self.audit_ledger();
+        self.audit_numbers();
+        self.audit_sessions();
         self.audit_abandoned_writes();
     }
 
@@ -191,6 +212,15 @@ impl World {
     /// Reads a whole key with a plain command.
     pub(super) fn read_converged(&mut self, key: &str, key_type: KeyType) -> Option<Response> {
         self.query_converged(Step::ReadMembers.command(key, key_type)?)
+    }
+
+    /// Reads a path of a converged key as a native client does. `None` only after a violation.
+    pub(crate) fn read_siblings(&mut self, key: &str, path: &'static str) -> Option<Reply> {
+        self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
+            let key = key.to_string();
+            let reply = world.run_task(node, async move |task| native::read_siblings(&Frontend::new(task), &key, path).await)?;
+            (!matches!(reply, Reply::Failed(_))).then_some(reply)
+        })
     }
 
     fn query_converged(&mut self, command: String) -> Option<Response> {

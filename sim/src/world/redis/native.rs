@@ -2,11 +2,12 @@
 
 use super::Frontend;
 use crate::oracle::redis::Outcome;
+use crate::oracle::redis::sessions::Ending;
 use bytes::Bytes;
 use henge::message::{Body, Condition, Expiry, FailureKind, Found, Get, Quorum, Reply, Request, Value};
 use henge::unstable::redis::Response;
 use henge::unstable::{
-    Change, Guard, Lookup, Patch, PatchError, Read, RequestError, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
+    Change, Guard, Lookup, Patch, PatchError, Read, RenewalError, RequestError, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
 };
 use henge::vclock::Path;
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use std::future::ready;
 
 /// The document whose element is patched.
 const DOCUMENT: &str = r#"{"list":[{}]}"#;
+/// A TTL that outlasts every run.
+pub(super) const LONG_TTL_MS: u64 = 90_000_000;
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -88,6 +91,37 @@ pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> R
     Ok(keys)
 }
 
+/// Replaces the value of a key with a plain write.
+pub(super) async fn put(frontend: &Frontend, key: &str, value: Body, expiry: Expiry) -> Result<(), RequestError> {
+    let options = WriteOptions { expiry, ..WriteOptions::default() };
+    Write { key: bytes(key), change: Change::Put(value), options }.send(frontend).await.map(drop)
+}
+
+/// Increments a counter or a plain integer.
+pub(crate) async fn increment(frontend: &Frontend, key: &str, path: &str, amount: i64, expiry: Expiry) -> Outcome {
+    let change = Change::Increment { path: path.to_string(), amount };
+    match (Write { key: bytes(key), change, options: WriteOptions { expiry, ..WriteOptions::default() } }).send(frontend).await {
+        Ok(_) => Outcome::Replied(Response::Integer(1)),
+        Err(failure) => outcome(Err(failure)),
+    }
+}
+
+/// Patches a document and sets the expiry of its key. The error describes a reply that nothing explains.
+pub(crate) async fn renew(frontend: &Frontend, key: &str, patch: String, expiry: Expiry) -> Result<Ending, String> {
+    let options = WriteOptions::default();
+    match (Patch { key: bytes(key), path: Path::ROOT, json: patch.into(), options, key_expiry: Some(expiry) }).send(frontend).await
+    {
+        Ok(Verdict::Applied { .. }) => Ok(Ending::Applied),
+        Err(PatchError::NotRenewed(RenewalError::Missing)) => Ok(Ending::Missing),
+        Err(PatchError::NotRenewed(RenewalError::Failed(failure))) => match outcome(Err(failure)) {
+            Outcome::Refused => Ok(Ending::Refused),
+            Outcome::Unknown => Ok(Ending::Unknown),
+            Outcome::Replied(response) => Err(format!("a renewal got {response:?}")),
+        },
+        other => Err(format!("a renewal got {other:?}")),
+    }
+}
+
 /// Applies a plain write with an absolute expiry.
 pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), RequestError> {
     let options = WriteOptions { expiry: Expiry::At(expiry_ms), ..WriteOptions::default() };
@@ -104,6 +138,20 @@ pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
         last_writer_wins: true,
         deadline_ms: 0,
         wants_context: false,
+    };
+    frontend.request(Request::Get(get)).await
+}
+
+/// Reads a path with all its siblings, and with a context.
+pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) -> Reply {
+    let get = Get {
+        key: bytes(key),
+        path: path.to_string(),
+        r: Quorum::Default,
+        session: Bytes::new(),
+        last_writer_wins: false,
+        deadline_ms: 0,
+        wants_context: true,
     };
     frontend.request(Request::Get(get)).await
 }
