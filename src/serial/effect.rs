@@ -162,10 +162,10 @@ impl Effect {
         matches!(self, Effect::Key(_, KeyChange::Insert { .. } | KeyChange::Stream(StreamChange::Add(..))))
     }
 
-    /// True if it takes an element from a collection, as a worker does.
+    /// True if it takes an element from a list, from a stream or from an end of a sorted set, or holds one, as a worker does.
     pub fn consumes(&self) -> bool {
-        use KeyChange::{Pop, Remove, RemoveMembers, Stream};
-        matches!(self, Effect::Key(_, Pop { .. } | Remove { .. } | RemoveMembers(_) | Stream(StreamChange::SetPending { .. })))
+        use KeyChange::{Pop, Remove, Stream};
+        matches!(self, Effect::Hold(..) | Effect::Key(_, Pop { .. } | Remove { .. } | Stream(StreamChange::SetPending { .. })))
     }
 }
 

@@ -42,6 +42,9 @@ pub(super) enum Purpose {
     TakesJob,
     /// The write may be a worker's, since it closely follows a pop. That is a guess, so it gets only half of their margin.
     FollowsJob,
+    /// The write removes named members, as a scheduler does that moves a job, or trims the key that it adds to. Most such writes
+    /// are no worker's, so they get a quarter of the margin, and any number of them leaves the rest.
+    ReplacesMembers,
     /// Like [`Purpose::FollowsJob`], but held jobs count too, or they could pile up: the write is a push, or its client has yet to
     /// receive any pop.
     BesideHeldJobs,
@@ -72,16 +75,41 @@ impl Purpose {
             matches!(effect, Effect::Key(_, KeyChange::SetFields(_) | KeyChange::SetScores(_) | KeyChange::AddMembers(_)))
         };
 
-        if effects.iter().any(Effect::consumes) {
+        let removes = |effect: &Effect| effect.consumes() || matches!(effect, Effect::Key(_, KeyChange::RemoveMembers(_)));
+        let enqueues = effects.iter().any(Effect::enqueues);
+
+        if takes_job(effects) {
             Purpose::TakesJob
-        } else if effects.iter().any(Effect::enqueues) {
-            if follows_own_pop { Purpose::BesideHeldJobs } else { Purpose::AddsJob }
-        } else if follows_own_pop || (may_record_job && effects.iter().any(adds_member)) {
+        } else if follows_own_pop {
+            if enqueues { Purpose::BesideHeldJobs } else { Purpose::FollowsJob }
+        } else if may_record_job && !enqueues && effects.iter().any(adds_member) {
             Purpose::FollowsJob
+        } else if effects.iter().any(removes) {
+            Purpose::ReplacesMembers
+        } else if enqueues {
+            Purpose::AddsJob
         } else {
             Purpose::StoresData
         }
     }
+}
+
+/// True if an effect consumes an element, and neither of its neighbours adds one to the same key. That would be the trim of a
+/// capped list, or of a rate limiter's window.
+fn takes_job(effects: &[Effect]) -> bool {
+    let mut changes = effects.iter().filter(|effect| !matches!(effect, Effect::Notify { .. })).peekable();
+    let mut previous = None;
+    while let Some(effect) = changes.next() {
+        let refills = |neighbour: Option<&Effect>| match (effect, neighbour) {
+            (Effect::Key(key, _), Some(Effect::Key(other, KeyChange::Insert { .. } | KeyChange::SetScores(_)))) => key == other,
+            _ => false,
+        };
+        if effect.consumes() && !refills(previous) && !refills(changes.peek().copied()) {
+            return true;
+        }
+        previous = Some(effect);
+    }
+    false
 }
 
 impl Room {
@@ -107,6 +135,7 @@ impl Room {
         let total_max = match purpose {
             Purpose::AddsJob => bytes / 10 * 9,
             Purpose::StoresData => bytes,
+            Purpose::ReplacesMembers => overdraft_base.saturating_add(overdraft / 4),
             Purpose::FollowsJob | Purpose::BesideHeldJobs => overdraft_base.saturating_add(overdraft / 2),
             Purpose::TakesJob => overdraft_base.saturating_add(overdraft),
         };
@@ -116,7 +145,7 @@ impl Room {
         let held = match purpose {
             Purpose::AddsJob | Purpose::StoresData => self.held,
             Purpose::BesideHeldJobs => self.held.saturating_sub(growth),
-            Purpose::FollowsJob | Purpose::TakesJob => 0,
+            Purpose::ReplacesMembers | Purpose::FollowsJob | Purpose::TakesJob => 0,
         };
 
         if self.elsewhere + held + after.memory_bytes <= total_max {
