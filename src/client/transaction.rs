@@ -6,6 +6,7 @@ use super::request::{failure, resolve_timeout};
 use super::routing::{Destination, Routed, Target};
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::TRANSACTION_BYTES_MAX;
+use crate::message::journal_key::JournalKey;
 use crate::message::{
     Failure, FailureKind, PROTOCOL_ATTRIBUTES, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction,
     TransactionOutcome, TransactionReply,
@@ -24,6 +25,12 @@ impl Client {
 
         let timeout = resolve_timeout(&mut transaction.deadline_ms, self.options().deadline);
         self.route(&mut transaction, timeout).await
+    }
+}
+
+impl Transaction {
+    fn is_on_journal(&self) -> bool {
+        self.key().is_some_and(|key| JournalKey::database(key).is_some())
     }
 }
 
@@ -67,6 +74,11 @@ impl Routed for Transaction {
 
         let reason = match result {
             Ok(Ok(outcome)) if !outcome.answers(self.operations.len()) => format!("{address} sent an invalid response"),
+            // Only a peer with the serial port can check an append, and any member may be the one that has it.
+            Ok(Err(refusal)) if refusal.kind == FailureKind::Unavailable && is_write && self.is_on_journal() => {
+                endpoint.on_failure(&refusal);
+                return AttemptResult::FailOver(refusal.message);
+            }
             Ok(reply) => return AttemptResult::Response(reply),
             Err(error @ (CallError::Lost | CallError::TimedOut)) => describe_call_error(address, &error),
             Err(unsent) => return AttemptResult::FailOver(describe_call_error(address, &unsent)),

@@ -20,7 +20,7 @@ use crate::message::browse::BrowseRequest;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::released::PROTOCOL_DISMISSAL;
 use crate::message::{FailureKind, PlainRequest, Quorum, Reply, RequestError, TransactionRequest};
-use crate::ops::redis::{Import, ImportedEntry};
+use crate::ops::redis::{Append, Import};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
 use crate::wire::extension::browse::{decode_browse_request, encode_browse_reply};
@@ -184,15 +184,20 @@ async fn serve_requests(
                 }
                 driver.end_request(client.id, |_| Ok(()));
             }
-            NextAction::CheckImport(id, call, entry) => {
+            NextAction::CheckImport { id, frame_bytes, append } => {
                 let peer = driver.borrow().frontends.client(NATIVE);
+                let others = driver.borrow().linked_serial_members().map(|member| member.address.clone()).collect();
                 driver.borrow_mut().begin_request(client.id);
-                let checked = Box::pin(check_import(&peer, &mut import, entry)).await;
+                let checked = Box::pin(check_import(&peer, others, &mut import, &append)).await;
 
                 let mut driver = driver.borrow_mut();
                 match checked {
-                    Ok(()) => driver.on_client_call(client.id, client.watch, id, *call),
-                    Err(failure) => driver.answer(client.id, id, call.fail(failure)),
+                    Ok(admitted) => {
+                        let call = Call::Transaction(append.into_transaction(admitted));
+                        driver.count_call(client.id, &call, frame_bytes);
+                        driver.on_client_call(client.id, client.watch, id, call);
+                    }
+                    Err(failure) => driver.answer(client.id, id, Response::Transaction(Err(failure))),
                 }
                 driver.end_request(client.id, |_| Ok(()));
             }
@@ -220,8 +225,8 @@ enum NextAction {
     Browse(u64, Box<BrowseRequest>),
     /// Submit the request with this ID, an older backup's first read, once the journals have been read with this quorum.
     CheckBackup(u64, Box<PlainRequest>, Quorum),
-    /// Submit the call with this ID, which appends this entry to a journal, once that is known to fit the memory.
-    CheckImport(u64, Box<Call>, ImportedEntry),
+    /// Submit the append with this ID once it is known to fit the memory.
+    CheckImport { id: u64, frame_bytes: usize, append: Box<Append> },
     /// Close the connection after a framing error.
     Close(WireError),
 }
@@ -270,18 +275,15 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     };
 
     if ExtensionKind::Transaction.matches(frame, protocol) {
-        match decode_transaction(frame).map(TransactionRequest::from) {
-            Ok(transaction) if let Some(entry) = ImportedEntry::of(&transaction) => {
-                match principal.authorize_transaction(&transaction) {
-                    Ok(()) => {
-                        let call = Box::new(Call::Transaction(transaction));
-                        driver.count_call(client, &call, frame.bytes().len());
-                        return Some(NextAction::CheckImport(frame.id(), call, entry));
-                    }
-                    Err(denied) => driver.answer(client, frame.id(), Response::Transaction(Err(denied))),
+        match decode_transaction(frame).map(TransactionRequest::from).map(Append::of) {
+            Ok(Ok(append)) => match principal.authorize_transaction(append.transaction()) {
+                Ok(()) => {
+                    let frame_bytes = frame.bytes().len();
+                    return Some(NextAction::CheckImport { id: frame.id(), frame_bytes, append: Box::new(append) });
                 }
-            }
-            Ok(transaction) => submit(driver, Call::Transaction(transaction)),
+                Err(denied) => driver.answer(client, frame.id(), Response::Transaction(Err(denied))),
+            },
+            Ok(Err(transaction)) => submit(driver, Call::Transaction(transaction)),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {

@@ -3,19 +3,39 @@
 use super::LocalClient;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::{FailureKind, RequestError};
-use crate::ops::redis::{Import, ImportedEntry};
+use crate::ops::redis::{Admitted, Append, Import, Pushed};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-/// Fails unless the entry may be proposed. A peer without the serial port has no copies, and so no limit to apply.
-pub(super) async fn check_import(peer: &LocalClient, import: &mut Import, entry: ImportedEntry) -> Result<(), RequestError> {
-    let Some(databases) = peer.serial_databases() else { return Ok(()) };
+/// Fails unless the entry may be proposed. `others` are the addresses of the other live members that have the serial port.
+pub(super) async fn check_import(
+    peer: &LocalClient,
+    others: Vec<String>,
+    import: &mut Import,
+    append: &Append,
+) -> Result<Admitted, RequestError> {
+    let Some(databases) = peer.serial_databases() else {
+        return if others.is_empty() { Ok(Admitted::without_copies()) } else { Err(lacks_copies(&others)) };
+    };
 
-    let pushed = timeout(Duration::from_millis(REQUEST_DEADLINE_MS), import.push(databases, peer, entry)).await;
+    let pushed = timeout(Duration::from_millis(REQUEST_DEADLINE_MS), import.push(databases, peer, append)).await;
     let busy = |_| RequestError::new(FailureKind::Unavailable, "the serial databases are loading or busy; nothing was written");
-    let Some(record) = pushed.map_err(busy)?? else { return Ok(()) };
+    let record = match pushed.map_err(busy)?? {
+        Pushed::Unfinished(admitted) => return Ok(admitted),
+        Pushed::Whole(record) => record,
+    };
 
     // A large record would stall the peer's own thread.
     spawn_blocking(|| record.check()).await.map_err(|_| RequestError::stopping())?
+}
+
+/// The client then tries the other members. A released one tries only one more.
+fn lacks_copies(others: &[String]) -> RequestError {
+    let message = format!(
+        "this peer has no serial port, so it cannot tell whether the keys fit; nothing was written. \
+         Use the `henge` command of this release, which sends them to {}",
+        others.join(" or ")
+    );
+    RequestError::new(FailureKind::Unavailable, message)
 }

@@ -2,7 +2,7 @@
 
 use super::serial::fill;
 use super::{assert_replies, info_number, last_reply};
-use crate::harness::{Cluster, Frontend, assert_contains, henge};
+use crate::harness::{Cluster, Frontend, Peer, assert_contains, henge};
 use crate::resp_client::Redis;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -178,6 +178,72 @@ async fn the_refusal_of_other_data_repeats_no_job() {
         let write = write.replace("JOB", job).replace("VALUE", &value.repeat(2));
         assert_contains(&last_reply(&mut other, &write).await, &["-OOM"]);
         assert_eq!(other.call("LLEN jobs").await, ":0");
+    }
+}
+
+#[tokio::test]
+async fn blocks_that_remove_a_member_and_store_data_leave_the_workers_their_memory() {
+    for (index, removal) in [
+        "SADD set a; SREM set a",
+        "HSET hash a 1; HDEL hash a",
+        "LPUSH feed a b; LTRIM feed 0 0",
+        "ZREMRANGEBYSCORE window 0 1; ZADD window 1 a",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let cluster = start(&format!("full-blocks-{index}"), &["--serial-memory", "1MiB"]).await;
+        let mut worker = connect(&cluster).await;
+        let mut other = connect(&cluster).await;
+        assert_eq!(last_reply(&mut worker, "RPUSH jobs a b; ZADD window 1 a").await, ":1");
+
+        let mut blocks = 0;
+        while !last_reply(&mut other, &format!("MULTI; {removal}; SETRANGE {blocks} 20000 x; EXEC")).await.starts_with("-OOM") {
+            blocks += 1;
+            assert!(blocks < 100, "{removal}: the memory has no limit");
+        }
+
+        let take = "MULTI; LMOVE jobs active LEFT LEFT; SETRANGE receipt 100000 x; EXEC";
+        assert_eq!(last_reply(&mut worker, take).await, "[a :100001]", "{removal}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_is_checked_although_only_one_peer_has_the_serial_port() {
+    let source = start("full-one-port-source", &[]).await;
+    let mut redis = connect(&source).await;
+    let backup = async |name: &str| {
+        let file = source.folder.path().join(name).display().to_string();
+        assert_eq!(henge(&["--peer", &source.peers[0].address, "backup", &file]).await.code, Some(0));
+        file
+    };
+    assert_eq!(redis.call("SETRANGE first 1499999 x").await, ":1500000");
+    let fitting = backup("fitting").await;
+    assert_eq!(redis.call("RENAME first second").await, "+OK");
+    let excess = backup("excess").await;
+
+    // The client goes to the journal's owners in their order, whichever peer it is given. Each peer takes a turn with the port.
+    let mut target = Cluster::new("full-one-port", 3).form_with(&["--partitions", "16"]).await;
+    for index in 0..3 {
+        let mut with_port = Peer::new(target.folder.path(), &target.peers[index].name);
+        with_port.address = target.peers[index].address.clone();
+        with_port.serve(&[Frontend::Serial]);
+        with_port.add_flags(&["--serial-memory", "2MiB"]);
+        assert!(target.peers[index].stop().await.success());
+        let without_port = std::mem::replace(&mut target.peers[index], with_port);
+        target.peers[index].start().await;
+        target.linked().await;
+
+        for (file, code) in [(&fitting, 0), (&excess, 4)] {
+            let output = henge(&["--peer", &target.peers[(index + 1) % 3].address, "restore", "--overwrite", file]).await;
+            assert_eq!(output.code, Some(code), "{output:?}");
+        }
+        let mut redis = Redis::connect(target.peers[index].address_of(Frontend::Serial)).await;
+        assert_replies(&mut redis, &[("KEYS *", "[first]"), ("FLUSHDB", "+OK")]).await;
+
+        assert!(target.peers[index].stop().await.success());
+        target.peers[index] = without_port;
+        target.peers[index].start().await;
     }
 }
 

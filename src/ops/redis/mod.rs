@@ -57,7 +57,7 @@ pub use session::queue::{KeyAccess, Queue};
 pub use session::script;
 pub(crate) use session::serial::browse::{DatabaseView, ValueReader};
 pub(crate) use session::serial::{
-    ALARM_PERCENT, DatabaseUsage, Import, ImportedEntry, PROTOCOL_SHARED_MEMORY, SerialUsage, bytes_to_reserve,
+    ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, PROTOCOL_SHARED_MEMORY, Pushed, SerialUsage, bytes_to_reserve,
 };
 pub use session::serial::{
     ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel,

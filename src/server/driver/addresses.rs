@@ -2,7 +2,7 @@
 
 use super::Driver;
 use crate::link::SendQueues;
-use crate::ring::MemberId;
+use crate::ring::{MemberId, MemberInfo};
 use crate::server::address::check_http_address;
 use crate::server::port::RedisPort;
 use crate::server::succession::PROTOCOL_RANKS;
@@ -103,6 +103,12 @@ impl Driver {
     pub(in crate::server) fn redis_addresses(&self, port: RedisPort) -> BTreeMap<MemberId, String> {
         let address_of = |member: MemberId| Some((member, self.redis.others.get(&(member, port))?.clone()));
         self.peer.members().iter().filter_map(|info| address_of(info.member)).collect()
+    }
+
+    /// The linked members that have the serial port.
+    pub(in crate::server) fn linked_serial_members(&self) -> impl Iterator<Item = &MemberInfo> {
+        let has_port = |member: MemberId| self.has_link(member) && self.redis.others.contains_key(&(member, RedisPort::Serial));
+        self.peer.members().iter().filter(move |info| has_port(info.member))
     }
 
     /// See `LocalClient::report_referral`.

@@ -5,7 +5,7 @@
 
 use super::SerialDatabases;
 use super::client::SerialClient;
-use super::room::{Purpose, Room, Shortage};
+use super::room::{Admitted, Purpose, Room, Shortage};
 use crate::message::journal_key::JournalKey;
 use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
@@ -18,8 +18,14 @@ use std::sync::Arc;
 /// The effects that create a value, each of which repeats its key, may take this many times its memory.
 const ENCODED_SIZE_FACTOR: usize = 2;
 
+/// A client's transaction that appends to a journal. It can be submitted only once it has been admitted.
+pub(crate) struct Append {
+    transaction: TransactionRequest,
+    entry: ImportedEntry,
+}
+
 /// An entry that a transaction appends to a journal.
-pub(crate) struct ImportedEntry {
+struct ImportedEntry {
     database: DatabaseId,
     position: u64,
     fragment: Bytes,
@@ -43,9 +49,35 @@ pub(crate) struct ImportedRecord {
     latest_position: u64,
 }
 
+/// The result of adding an entry to its record.
+pub(crate) enum Pushed {
+    /// The record goes on, and fits so far.
+    Unfinished(Admitted),
+    /// The record must now pass [`ImportedRecord::check`].
+    Whole(Box<ImportedRecord>),
+}
+
+impl Append {
+    /// Gives back a transaction that appends no entry.
+    pub fn of(transaction: TransactionRequest) -> Result<Append, TransactionRequest> {
+        match ImportedEntry::of(&transaction) {
+            Some(entry) => Ok(Append { transaction, entry }),
+            None => Err(transaction),
+        }
+    }
+
+    pub fn transaction(&self) -> &TransactionRequest {
+        &self.transaction
+    }
+
+    pub fn into_transaction(self, _: Admitted) -> TransactionRequest {
+        self.transaction
+    }
+}
+
 impl ImportedEntry {
     /// `None` unless the transaction moves the head of a journal, and writes the entry there.
-    pub fn of(transaction: &TransactionRequest) -> Option<ImportedEntry> {
+    fn of(transaction: &TransactionRequest) -> Option<ImportedEntry> {
         let database = transaction.keys().find_map(|key| JournalKey::database(key))?;
         let written = |key: JournalKey| {
             let key = key.of(database);
@@ -59,13 +91,13 @@ impl ImportedEntry {
 }
 
 impl Import {
-    /// Adds an entry to its record. Returns the record if that is now whole; it must then pass [`ImportedRecord::check`].
+    /// Adds an entry to its record.
     pub async fn push(
         &mut self,
         databases: &Arc<SerialDatabases>,
         backend: &impl RedisBackend,
-        entry: ImportedEntry,
-    ) -> Result<Option<ImportedRecord>, RequestError> {
+        Append { entry, .. }: &Append,
+    ) -> Result<Pushed, RequestError> {
         let mut record = match self.unfinished.take() {
             // The other writers may be waiting for this one, so the clone is kept even if the record begins again.
             Some(record) if self.database == Some(entry.database) => record,
@@ -73,12 +105,12 @@ impl Import {
             _ => return Err(lacks_start()),
         };
 
-        record.extend(&entry)?;
+        let admitted = record.extend(entry)?;
         if serial::ends_record(&entry.fragment) {
-            return Ok(Some(record));
+            return Ok(Pushed::Whole(Box::new(record)));
         }
         self.unfinished = Some(record);
-        Ok(None)
+        Ok(Pushed::Unfinished(admitted))
     }
 
     async fn begin(
@@ -101,7 +133,7 @@ impl Import {
 
 impl ImportedRecord {
     /// Fails unless the database has room for the record. This takes as long as applying the record does.
-    pub fn check(mut self) -> Result<(), RequestError> {
+    pub fn check(mut self) -> Result<Admitted, RequestError> {
         let before = self.dataset.size();
         let invalid = |error| RequestError::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
         let outdated = |_| RequestError::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
@@ -110,10 +142,10 @@ impl ImportedRecord {
             self.dataset.apply_decoded(&effect.map_err(invalid)?).map_err(outdated)?;
             check_size(self.room, before, self.dataset.size())?;
         }
-        Ok(())
+        check_size(self.room, before, self.dataset.size())
     }
 
-    fn extend(&mut self, entry: &ImportedEntry) -> Result<(), RequestError> {
+    fn extend(&mut self, entry: &ImportedEntry) -> Result<Admitted, RequestError> {
         if serial::begins_record(&entry.fragment) {
             self.pieces.clear();
         } else if entry.position == self.latest_position {
@@ -124,16 +156,16 @@ impl ImportedRecord {
 
         // Every peer keeps the entries of an unfinished record in memory. At best, the record replaces the whole database.
         let bytes = self.pieces.iter().map(Bytes::len).sum::<usize>() / ENCODED_SIZE_FACTOR;
-        check_size(self.room, self.dataset.size(), Size { memory_bytes: bytes, data_bytes: bytes })?;
+        let admitted = check_size(self.room, self.dataset.size(), Size { memory_bytes: bytes, data_bytes: bytes })?;
         self.latest_position = entry.position;
         self.pieces.push(Bytes::copy_from_slice(entry.fragment.get(1..).unwrap_or_default()));
-        Ok(())
+        Ok(admitted)
     }
 }
 
-fn check_size(room: Room, before: Size, after: Size) -> Result<(), RequestError> {
-    if room.check(Purpose::StoresData, before, after).is_ok() {
-        return Ok(());
+fn check_size(room: Room, before: Size, after: Size) -> Result<Admitted, RequestError> {
+    if let Ok(admitted) = room.check(Purpose::StoresData, before, after) {
+        return Ok(admitted);
     }
 
     let mebibytes = room.limit.bytes >> 20;

@@ -43,8 +43,9 @@ pub(super) mod watches;
 pub(crate) use budget::bytes_to_reserve;
 pub use client::ClientHandle;
 pub use eviction::{MaxmemoryPolicy, SerialEviction};
-pub(crate) use import::{Import, ImportedEntry};
+pub(crate) use import::{Append, Import, Pushed};
 pub use notice::notice_channel;
+pub(crate) use room::Admitted;
 pub use tracking::{Invalidation, Invalidations};
 pub(crate) use usage::{ALARM_PERCENT, DatabaseUsage, SerialUsage};
 

@@ -15,6 +15,9 @@ pub(super) struct Limit {
     pub shortage: Shortage,
 }
 
+/// The proof that a write fits the memory of the serial databases.
+pub(crate) struct Admitted(());
+
 /// A write that does not fit.
 #[derive(Clone, Copy)]
 pub(super) struct Excess {
@@ -58,6 +61,13 @@ pub(super) enum Shortage {
     /// The databases have a quarter of the peer's memory until all peers report their limits.
     OlderProtocol,
     OtherPeer,
+}
+
+impl Admitted {
+    /// While no live peer has the serial port, no copy takes memory.
+    pub fn without_copies() -> Admitted {
+        Admitted(())
+    }
 }
 
 impl Limit {
@@ -114,11 +124,11 @@ fn takes_job(effects: &[Effect]) -> bool {
 
 impl Room {
     /// Checks a write that changes the size of the database from `before` to `after`. A write that adds nothing always passes.
-    pub fn check(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
-        if after.data_bytes <= before.data_bytes {
-            return Ok(());
+    pub fn check(self, purpose: Purpose, before: Size, after: Size) -> Result<Admitted, Excess> {
+        if after.data_bytes > before.data_bytes {
+            self.check_total(purpose, before, after)?;
         }
-        self.check_total(purpose, before, after)
+        Ok(Admitted(()))
     }
 
     /// The further check of a write that sets TTLs of fields. They add no data, and let a full database shrink later. But they can
