@@ -5,7 +5,9 @@ use super::client_info::ClientInfo;
 use super::frontend::Shared;
 use crate::auth::Action;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
-use crate::ops::redis::{Answer, ClientHandle, Clients, KeyAccess, Question, Response, Step, parse_integer, syntax_error};
+use crate::ops::redis::{
+    Answer, ClientHandle, Clients, KeyAccess, Question, Response, Step, UNRESERVED_BYTES_MAX, cover, parse_integer, syntax_error,
+};
 use crate::server::LocalClient;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -14,6 +16,8 @@ use std::sync::Arc;
 
 /// Bounds the question to the other peers, in bytes.
 const FILTER_BYTES_MAX: usize = 64 << 10;
+/// A usual line of CLIENT LIST is shorter.
+const LINE_BYTES: usize = 512;
 
 /// A condition on connections.
 enum Filter<'a> {
@@ -85,7 +89,8 @@ pub(super) fn list(shared: &Arc<Shared>, client: &LocalClient, args: &[Bytes]) -
     // Other applications' addresses and client names are for admins only.
     let principal = client.principal();
     let user = if principal.may(Action::Supervise) { None } else { Some(principal.name().to_string()) };
-    if shared.serial.is_none() {
+    let own_bytes = shared.clients().len() * LINE_BYTES;
+    if shared.serial.is_none() && own_bytes <= UNRESERVED_BYTES_MAX {
         return Ok(Step::Response(Response::Text(shared.list(user.as_deref(), args))));
     }
 
@@ -93,22 +98,40 @@ pub(super) fn list(shared: &Arc<Shared>, client: &LocalClient, args: &[Bytes]) -
     let shared = shared.clone();
     let client = client.clone();
     let gather = async move {
-        let mut lines = shared.list(user.as_deref(), &args);
+        // The length is known only at the end, and a connection must not wait for memory while it holds some.
+        let mut bytes_max = own_bytes.max(UNRESERVED_BYTES_MAX);
+        loop {
+            cover(&client, bytes_max).await;
+            match gather_list(&shared, &client, user.clone(), args.clone(), bytes_max).await {
+                Some(lines) => return Ok(Response::Text(lines)),
+                None if bytes_max < RESP_RESPONSE_BYTES_MAX => bytes_max = RESP_RESPONSE_BYTES_MAX.min(4 * bytes_max),
+                None => return Err(Response::error("the cluster has too many clients to list; select some with TYPE or ID")),
+            }
+        }
+    };
+    // As a barrier, a connection gathers one list at a time.
+    Ok(Step::Async(Box::pin(gather), KeyAccess::All { writes: false }))
+}
+
+/// `None` if the list would be longer than `bytes_max`.
+async fn gather_list(
+    shared: &Shared,
+    client: &LocalClient,
+    user: Option<String>,
+    args: Vec<Bytes>,
+    bytes_max: usize,
+) -> Option<String> {
+    let mut lines = shared.list(user.as_deref(), &args);
+    if shared.serial.is_some() && lines.len() <= bytes_max {
         let visit = |answer: Answer| {
             if let Answer::Clients(more) = answer {
                 lines.push_str(&more);
             }
-            if lines.len() > RESP_RESPONSE_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if lines.len() > bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        shared.commands.inquiries.ask(&client, Question::ListClients { user, args }, visit).await;
-
-        if lines.len() > RESP_RESPONSE_BYTES_MAX {
-            return Err(Response::error("the cluster has too many clients to list; select some with TYPE or ID"));
-        }
-        Ok(Response::Text(lines))
-    };
-    // As a barrier, a connection gathers one list at a time.
-    Ok(Step::Async(Box::pin(gather), KeyAccess::All { writes: false }))
+        shared.commands.inquiries.ask(client, Question::ListClients { user, args }, visit).await;
+    }
+    (lines.len() <= bytes_max).then_some(lines)
 }
 
 /// `CLIENT KILL address`, and `CLIENT KILL filter value [filter value …]`. Sets `is_leaving` if the caller is among the victims.

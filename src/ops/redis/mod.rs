@@ -44,7 +44,7 @@ pub(crate) use inquiry::PROTOCOL_INQUIRIES;
 pub use inquiry::message::reencode_inquiry;
 pub(crate) use inquiry::message::{Answer, Question};
 pub use receipt::Receipt;
-pub(crate) use reply_budget::{ReplyBudget, ReplyCharge};
+pub(crate) use reply_budget::{ReplyBudget, ReplyCharge, UNRESERVED_BYTES_MAX, cover};
 pub(crate) use response::syntax_error;
 pub use response::{CommandFuture, CommandResult, Response};
 pub use session::answers::Clients;

@@ -29,7 +29,7 @@ pub trait ReplyBudget: Send + Sync {
 }
 
 /// Waits until the running command has reserved this many bytes in all. The caller must hold no lock.
-pub(super) async fn cover(backend: &impl RedisBackend, bytes: usize) {
+pub(crate) async fn cover(backend: &impl RedisBackend, bytes: usize) {
     if bytes > UNRESERVED_BYTES_MAX
         && let Some(budget) = backend.reply_budget()
     {
