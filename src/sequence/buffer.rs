@@ -19,6 +19,13 @@ pub(super) fn concat(parts: &[&[u8]]) -> Bytes {
     bytes.into()
 }
 
+/// Takes the items of a vector into a new allocation.
+pub(super) fn moved<T>(items: &mut Vec<T>) -> Vec<T> {
+    let mut moved = Vec::with_capacity(items.len());
+    moved.append(items);
+    moved
+}
+
 /// Replaces a range of the first `len` bytes. The buffer is copied if it is shared, or if its size class changes.
 pub(super) fn splice(buffer: &mut Bytes, len: usize, range: Range<usize>, new: &[u8]) {
     if allocation_bytes(len - range.len() + new.len()) != buffer.len() || !buffer.is_unique() {

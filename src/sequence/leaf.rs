@@ -200,6 +200,13 @@ impl Leaf {
         upper
     }
 
+    /// The same leaf in new allocations. Its externals stay where they are, and so does a buffer that is shared.
+    pub fn into_moved(self) -> Leaf {
+        let buffer = if self.buffer.is_unique() { buffer::concat(&[self.bytes()]) } else { self.buffer };
+        let externals = buffer::moved(&mut self.externals.into_vec()).into();
+        Leaf { buffer, externals, totals: self.totals }
+    }
+
     fn replace(&mut self, Range { start, end }: Range<Boundary>, new: &mut Writer) {
         let removed = Totals::of(Records { bytes: &self.buffer[start.bytes..end.bytes], ..self.records_from(start) });
         let added = Totals::of(Records { bytes: &new.bytes, externals: &new.externals, ..self.records() });

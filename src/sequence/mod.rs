@@ -6,6 +6,7 @@
 //! the item, whose short strings are then slices of that buffer. The `tree` knows no item types, and so is compiled only once.
 
 mod buffer;
+mod defragment;
 mod iter;
 mod leaf;
 mod memory;
@@ -15,6 +16,7 @@ mod record;
 mod tests;
 mod tree;
 
+pub(crate) use defragment::Pass;
 pub(crate) use iter::Iter;
 pub(crate) use memory::Size;
 pub(crate) use record::{INLINE_NAME_BYTES_MAX, Packed, Reader, Writer, detached, detached_from_leaf};
@@ -119,6 +121,13 @@ impl<T> Sequence<T> {
         let (leaf_start, leaf) = self.tree.search(prefix, is_at_or_before);
         let (boundary, record) = leaf.find(is_wanted)?;
         Some((Place { leaf_start, boundary }, record))
+    }
+
+    /// Moves about `bytes_max` of this sequence and of those inside it to new allocations. Returns true once the pass has ended.
+    ///
+    /// `prefix_of_name` gives the sort prefix under which an index has the alias of a name.
+    pub fn defragment(&mut self, pass: &mut Pass, bytes_max: usize, prefix_of_name: fn(&[u8]) -> u64) -> bool {
+        pass.advance(&mut self.tree, bytes_max, prefix_of_name)
     }
 
     /// The place of an index, which may be the length.

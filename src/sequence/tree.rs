@@ -82,6 +82,25 @@ impl Tree {
         self.0.clone()
     }
 
+    /// Requires: the caller changes no item.
+    pub fn root_mut(&mut self) -> &mut Subtree {
+        &mut self.0
+    }
+
+    /// The last leaf that begins at or before a sort prefix, unless a clone shares it. Requires: the caller changes no item.
+    pub fn unshared_leaf(&mut self, prefix: u64) -> Option<&mut Leaf> {
+        let mut subtree = &mut self.0;
+        loop {
+            match Arc::get_mut(&mut subtree.node)? {
+                Node::Leaf(leaf) => return Some(leaf),
+                Node::Branch(children) => {
+                    let (child, _) = choose_child(children, Some(prefix), &|_| true);
+                    subtree = &mut children[child];
+                }
+            }
+        }
+    }
+
     /// The leaf that has an index, and the index within it.
     pub fn leaf_at(&self, index: usize) -> (&Leaf, usize) {
         self.0.leaf_at(index)

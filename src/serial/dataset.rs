@@ -8,8 +8,8 @@ use super::members::{Member, Members};
 use super::notifications::Notifications;
 use super::value::Value;
 use crate::broken::mutant;
-use crate::sequence::{Iter, Reader, Size, detached, detached_from_leaf};
-use crate::vclock::PageRequest;
+use crate::sequence::{Iter, Pass, Reader, Size, detached, detached_from_leaf};
+use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 use std::iter::Peekable;
 use std::ops::Range;
@@ -97,6 +97,11 @@ impl Dataset {
     /// The memory of the holds. [`Dataset::memory_bytes`] omits it, so that a full database can be drained.
     pub(crate) fn held_bytes(&self) -> usize {
         self.holds.size().memory_bytes
+    }
+
+    /// Moves about `bytes_max` of the keys to new allocations, unless a clone shares them. Returns true once the pass has ended.
+    pub(crate) fn defragment(&mut self, pass: &mut Pass, bytes_max: usize) -> bool {
+        self.keys.0.defragment(pass, bytes_max, member_position)
     }
 
     /// After an error, the dataset must be discarded.

@@ -1,3 +1,4 @@
+mod defragment;
 mod memory;
 mod model;
 
