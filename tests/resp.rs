@@ -49,12 +49,16 @@ mod objects;
 mod operator_clock;
 mod ordering;
 mod other_frontends;
+#[cfg(all(target_os = "linux", henge_broken))]
+mod over_budget;
 mod payloads;
 mod queues;
 mod quorums;
 mod races;
 mod random;
 mod readiness;
+#[cfg(target_os = "linux")]
+mod resident_size;
 mod restarts;
 mod samples;
 mod scores;

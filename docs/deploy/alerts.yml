@@ -216,6 +216,15 @@ groups:
           description: >-
             At about 80% it refuses new keys. Restart it with a larger --memory, delete keys, or add peers.
 
+      - alert: HengeResidentMemoryHigh
+        expr: henge_memory_measured_bytes / henge_memory_max_bytes > 0.875
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot free {{ $value | humanizePercentage }} of its memory budget"
+          description: >-
+            At 94% it refuses new data at all ports. Restart it with a larger --memory, or delete keys.
+
       - alert: HengeCertificateExpiring
         expr: henge_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

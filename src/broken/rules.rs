@@ -839,6 +839,10 @@ rules! {
     WaitingHoldTimesOut("waiting_hold_times_out", "ops", Gate),
     /// A writer fills the serial databases beyond the limit of a smaller peer.
     SmallerPeerIgnored("smaller_peer_ignored", "ops", Gate),
+    /// A writer fills the serial databases before a smaller peer has first reported its limit.
+    FirstReportNotAwaited("first_report_not_awaited", "ops", Gate),
+    /// A peer whose resident size is over its budget lets the serial databases grow.
+    MeasuredSizeIgnored("measured_size_ignored", "ops", Gate),
     /// Writers go on replacing the values of a snapshot that has used up the spare memory.
     SnapshotUnthrottled("snapshot_unthrottled", "ops", Gate),
     /// A serial key is evicted for what it was before its batch, although that has removed its TTL.

@@ -10,11 +10,11 @@ use std::env;
 const SMALL_MEMORY_BYTES: u64 = 512 << 20;
 /// How long mimalloc keeps freed pages, in milliseconds. It reads this variable only when the process starts.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
-/// With the default of a second, a burst of large values leaves 30 MiB or more resident beside the buffers in use. Even 10 ms
-/// leave that much after a replay, since an idle process returns nothing. The price of no delay is more page faults.
-const SMALL_PURGE_DELAY_MS: &str = "0";
+/// With the default of a second, a burst of large values leaves 30 MiB or more resident beside the buffers in use. With none, a
+/// download takes new pages for each of its chunks.
+const SMALL_PURGE_DELAY_MS: &str = "10";
 
-/// Starts the process of `henge serve` over without a purge delay, if its `--memory` is small. Call this before anything else.
+/// Starts the process of `henge serve` over with a short purge delay, if its `--memory` is small. Call this before anything else.
 pub fn shorten_purge_delay() {
     if env::var_os(PURGE_DELAY).is_none() && memory_of_peer().is_some_and(|bytes| bytes < SMALL_MEMORY_BYTES) {
         Reexec::prepare().exec_with(PURGE_DELAY, SMALL_PURGE_DELAY_MS);

@@ -196,6 +196,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
         zone_delay: options.zone_delay.filter(|ms| *ms > 0).map(Duration::from_millis),
+        owns_process: true,
         ..ServeOptions::default()
     };
     Ok((config, serve_options, gateways(options, client_token)?))
@@ -361,6 +362,7 @@ fn allowance(options: &PeerOptions) -> Result<resp::Allowance, Exit> {
     Ok(resp::Allowance {
         time: Duration::from_millis(options.script_time.unwrap_or(limits::RESP_SCRIPT_RUN_MS_DEFAULT)),
         memory_bytes: usize::try_from(options.script_memory.unwrap_or(least)).unwrap_or(usize::MAX),
+        ..resp::Allowance::default()
     })
 }
 

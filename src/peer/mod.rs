@@ -424,6 +424,11 @@ impl Peer {
         self.replica.store_mut().fit_cache(resident);
     }
 
+    /// Reports the resident size without cached records and bursts (bytes). New keys are refused while it is near the limit.
+    pub(crate) fn set_measured_memory(&mut self, bytes: usize) {
+        self.replica.store_mut().set_measured_memory(bytes);
+    }
+
     /// Begins a clean shutdown, which ends the WAL with a marker for this generation. Only disk completions are handled from now
     /// on.
     pub fn stop(&mut self) {

@@ -123,7 +123,11 @@ impl Peer {
     fn shortages(&self) -> impl Iterator<Item = String> {
         let store = self.replica.store();
         let disk = store.is_full().then_some("its disk is full: writes are rejected. Free disk space, or remove keys");
-        let memory = "it has no memory left for new keys. Start it with a larger --memory, or remove keys";
+        let memory = if store.is_short_only_by_measure() {
+            "its resident size is near --memory, so it refuses new data. Start it with a larger --memory, or remove keys"
+        } else {
+            "it has no memory left for new keys. Start it with a larger --memory, or remove keys"
+        };
         let behind = "it has missed writes, and takes no others while it lacks the memory to catch up. If another peer fails now, \
                       writes will fail";
         let streams = "it refuses some uploads or downloads. Start it with a larger --memory, or spread them over more peers";

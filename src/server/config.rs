@@ -98,6 +98,8 @@ pub struct ServeOptions {
     pub(crate) eviction: EvictionPolicy,
     /// For experiments: how long the frames on links from other zones are held back.
     pub(crate) zone_delay: Option<Duration>,
+    /// True if the process runs nothing but this peer. Only then is its resident size a reason to refuse writes.
+    pub(crate) owns_process: bool,
     pub(crate) replace_in: Option<Snapshot>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
     pub(crate) advertised: Arc<OnceLock<String>>,

@@ -32,6 +32,7 @@ mod links;
 mod listener;
 mod local_client;
 mod mailboxes;
+mod memory_guard;
 mod metrics;
 mod monitor;
 pub(crate) mod names;

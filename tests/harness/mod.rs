@@ -6,6 +6,8 @@
 
 #[cfg(target_os = "linux")]
 pub mod budget;
+#[cfg(target_os = "linux")]
+pub mod cgroup;
 pub mod cluster;
 pub mod console;
 pub mod fixture;

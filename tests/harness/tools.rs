@@ -27,6 +27,12 @@ pub fn skip_as_too_slow(reason: &str) {
     report_skip(&format!("the machine is too slow: {reason}"));
 }
 
+/// Reports that a part of the test needs a right that this process lacks. CI allows this, since its runners differ in their rights.
+#[allow(dead_code, reason = "the simulator's tests include this file too")]
+pub fn skip_as_forbidden(part: &str) {
+    report_skip(&format!("for lack of rights, {part}"));
+}
+
 fn report_skip(reason: &str) {
     // The test runner would capture `eprintln!`.
     let _ = writeln!(std::io::stderr(), "SKIPPED {}: {reason}", std::thread::current().name().unwrap_or("a test"));

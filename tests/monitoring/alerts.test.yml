@@ -248,6 +248,19 @@ tests:
     promql_expr_test:
       - { expr: *HengeMemoryHigh, eval_time: 40m, exp_samples: [{ labels: '{job="henge", instance="a"}', value: 1 }] }
 
+  # The accounts are far from full.
+  - interval: 1m
+    input_series:
+      - { series: 'henge_memory_max_bytes{job="henge", instance="a"}', values: 100x30 }
+      - { series: 'henge_memory_committed_bytes{job="henge", instance="a"}', values: 50x30 }
+      - { series: 'henge_memory_measured_bytes{job="henge", instance="a"}', values: 85x9 90x20 }
+    promql_expr_test:
+      - expr: &HengeResidentMemoryHigh >-
+          sum without (alertname, alertstate, severity) (ALERTS{alertname="HengeResidentMemoryHigh", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - { expr: *HengeResidentMemoryHigh, eval_time: 20m, exp_samples: [{ labels: '{job="henge", instance="a"}', value: 1 }] }
+
   - interval: 1m
     input_series:
       - { series: 'henge_tls_certificate_expiry_timestamp_seconds{job="henge", instance="a", certificate="peer"}', values: 1213200x140 }

@@ -80,7 +80,11 @@ async fn writers_obey_the_limit_of_a_smaller_peer() {
     let cluster = cluster.form_with(&["--replicas", "2", "--partitions", "16"]).await;
 
     let mut large = connect(&cluster, 0).await;
-    until("the limit is reported", async || (info_number(&mut large, "maxmemory").await < MEMORY_BYTES_MIN).then_some(())).await;
+    // These arrive before the first report of the smaller peer.
+    let replies = large.pipeline(&Vec::from_iter((0..20).map(|number| format!("SETBIT early-{number} 80000000 1")))).await;
+    assert_contains(&replies[19], &["-OOM"]);
+    assert_eq!(large.call("FLUSHDB").await, "+OK");
+
     fill(&mut large, set_large).await;
     assert_contains(&large.call("SETRANGE more 8000000 x").await, &["-OOM", "the peer that has the least"]);
 

@@ -13,6 +13,7 @@ use crate::plan::serial::CacheScope;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::serial::cache::pad;
+use henge::unstable::redis::MeasuredMemory;
 use henge::unstable::redis::Response::{self, Integer};
 
 const LIMIT_BYTES: usize = 32 << 10;
@@ -62,6 +63,47 @@ pub(super) fn one_peer_is_smaller(seed: u64, print_trace: bool) -> Vec<Violation
     world.go_down_for(c, Down::Kill, 20 * SECOND);
     wait(&mut world, 15 * SECOND);
     add_string(&mut world, b, "large", LIMIT_BYTES);
+    finish(world)
+}
+
+/// Like [`one_peer_is_smaller`], but b writes before c has first reported its limit.
+pub(super) fn smaller_peer_has_yet_to_report(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    for (node, bytes) in [(b, 4 * LIMIT_BYTES), (c, LIMIT_BYTES)] {
+        world.plan.serial.memory_bytes_max = Some(bytes);
+        check(&mut world, node, "DBSIZE", Integer(0));
+    }
+    world.enable_notices();
+    world.serial_port_of(b).expect_reports(1);
+
+    add_string(&mut world, b, "small", LIMIT_BYTES / 2);
+    check_fails(&mut world, b, &pad("large", LIMIT_BYTES), "the peer that has the least");
+    finish(world)
+}
+
+/// The resident size of c is over its budget, although its keys are far below its limit.
+pub(super) fn one_peer_is_over_its_budget(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace);
+    world.plan.serial.memory_bytes_max = Some(LIMIT_BYTES);
+    check(&mut world, b, "RPUSH jobs first second", Integer(2));
+    add_string(&mut world, c, "old", LIMIT_BYTES / 2);
+    world.enable_notices();
+
+    // A simulated port has no driver that moves the workers' margin up to its keys, so the limit falls only a little below them.
+    world.serial_port_of(c).on_measurement(MeasuredMemory { waste: LIMIT_BYTES, key_bytes_max: Some(LIMIT_BYTES / 32 * 15) });
+    wait(&mut world, 3 * SECOND);
+    check_fails(&mut world, c, "SET new 1", "raise --memory");
+    check_fails(&mut world, b, "SET new 1", "the peer that has the least");
+
+    // A worker still has its margin, and the copy that c has defragmented is unchanged.
+    let take = vec!["LMOVE jobs active LEFT LEFT".into(), pad("receipt", LIMIT_BYTES / 8)];
+    check_block(&mut world, b, take, vec![bulk("first"), Integer(LIMIT_BYTES as i64 / 8)]);
+    check(&mut world, c, "LINDEX jobs 0", bulk("second"));
+    check(&mut world, b, "DEL old", Integer(1));
+
+    world.serial_port_of(c).on_measurement(MeasuredMemory::default());
+    wait(&mut world, 3 * SECOND);
+    add_string(&mut world, b, "new", LIMIT_BYTES / 2);
     finish(world)
 }
 

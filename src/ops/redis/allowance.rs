@@ -19,31 +19,37 @@ pub struct Allowance {
     pub time: Duration,
     /// On the serial port, a script or block may take the peer's free memory instead, if that is more.
     pub memory_bytes: usize,
+    /// The peer's free memory, which bounds the shares of `memory_bytes`.
+    pub(crate) free_bytes: usize,
 }
 
 impl Default for Allowance {
     fn default() -> Allowance {
-        Allowance { time: Duration::from_millis(RESP_SCRIPT_RUN_MS_DEFAULT), memory_bytes: RESP_SCRIPT_MEMORY_DEFAULT }
+        Allowance {
+            time: Duration::from_millis(RESP_SCRIPT_RUN_MS_DEFAULT),
+            memory_bytes: RESP_SCRIPT_MEMORY_DEFAULT,
+            free_bytes: usize::MAX,
+        }
     }
 }
 
 impl Allowance {
     /// The share of the interpreter. The other half is for the result and the changes.
     pub(crate) fn interpreter_bytes(self) -> usize {
-        self.memory_bytes / 2
+        (self.memory_bytes / 2).min(self.free_bytes / 8 * 7)
     }
 
     /// The share of one value outside the interpreter, such as the result.
     pub(crate) fn value_bytes(self) -> usize {
-        self.memory_bytes / 4
+        self.memory_bytes.min(self.free_bytes) / 4
     }
 }
 
 /// The state that a peer shares with the scripts and blocks of both ports.
 #[derive(Default, Debug)]
 pub(crate) struct ScriptUsage {
-    /// The memory that the peer's keys leave free.
-    free_bytes: AtomicUsize,
+    /// The memory that one command or script may use, or zero before the peer has said.
+    working_bytes: AtomicUsize,
     /// The part of it that the running script of the serial port has taken.
     taken_bytes: AtomicUsize,
     aborts: Mutex<Aborts>,
@@ -61,12 +67,13 @@ struct Aborts {
 }
 
 impl ScriptUsage {
-    pub fn free_bytes(&self) -> usize {
-        self.free_bytes.load(Relaxed)
+    /// `None` if the peer's memory has no limit.
+    pub fn working_bytes(&self) -> Option<usize> {
+        Some(self.working_bytes.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    pub fn set_free_bytes(&self, bytes: usize) {
-        self.free_bytes.store(bytes, Relaxed);
+    pub fn set_working_bytes(&self, bytes: usize) {
+        self.working_bytes.store(bytes, Relaxed);
     }
 
     pub fn taken_bytes(&self) -> usize {

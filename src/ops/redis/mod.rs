@@ -60,7 +60,8 @@ pub(crate) use session::serial::{
     ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, PROTOCOL_SHARED_MEMORY, Pushed, SerialUsage, bytes_to_reserve,
 };
 pub use session::serial::{
-    ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, SerialDatabases, SerialEviction, SerialSettings, notice_channel,
+    ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, MeasuredMemory, SerialDatabases, SerialEviction, SerialSettings,
+    notice_channel,
 };
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;

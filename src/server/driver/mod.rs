@@ -6,6 +6,7 @@ mod batch;
 mod calls;
 mod effects;
 mod forwarded_reads;
+mod memory;
 mod monitoring;
 mod objects;
 mod ranks;
@@ -26,6 +27,7 @@ use super::frontends::Frontends;
 use super::last_backup::LastBackup;
 use super::link_input::LinkInput;
 use super::local_client::Usage;
+use super::memory_guard::MemoryGuard;
 use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
 use super::survey::SurveyRequests;
 use crate::limits;
@@ -102,10 +104,15 @@ pub(super) struct Driver {
     logged_refusals: BTreeSet<u64>,
     /// A link with more unsent bytes is closed, unless its frames are very large.
     link_queue_bytes_max: usize,
-    /// When resident memory was last measured, in monotonic milliseconds.
-    measured_ms: u64,
-    /// When the headroom of a serial cache was last considered (monotonic milliseconds).
-    headroom_checked_ms: u64,
+    /// False if the resident size includes an application, in which case the guard gets no samples.
+    pub(super) owns_process: bool,
+    memory_guard: MemoryGuard,
+    /// When the resident size was last measured, in monotonic milliseconds.
+    sampled_ms: u64,
+    /// When the record cache was last fitted to the resident size, in monotonic milliseconds.
+    cache_fitted_ms: u64,
+    /// When the frontends' alarms and windows were last brought up to date, in monotonic milliseconds.
+    reviewed_ms: u64,
     /// When the calls that have partly ended were last reported, in monotonic milliseconds.
     reported_ms: u64,
     /// Bytes of unsent responses and of partially received frames, across all clients.
@@ -174,7 +181,8 @@ impl Driver {
             access.dismiss_guests();
         }
 
-        let limit = buffer_limit(peer.store().memory().bytes_max);
+        let memory_bytes = peer.store().memory().bytes_max;
+        let limit = buffer_limit(memory_bytes);
         Driver {
             me: peer.identity().member,
             peer,
@@ -211,8 +219,11 @@ impl Driver {
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
-            measured_ms: 0,
-            headroom_checked_ms: 0,
+            owns_process: false,
+            memory_guard: MemoryGuard::new(memory_bytes),
+            sampled_ms: 0,
+            cache_fitted_ms: 0,
+            reviewed_ms: 0,
             reported_ms: 0,
             unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
             partial_frames: BufferBudget::with_limit(limits::PARTIAL_FRAMES_BYTES_MAX.min(limit)),
@@ -246,28 +257,10 @@ impl Driver {
         }
         self.frontends.completions.flush();
 
-        let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
-        let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
-        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
-        let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
-        let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
-        let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections;
-        let room = self.peer.memory_overhead_max().saturating_sub(overhead);
-        let serial = self
-            .frontends
-            .serial_usage()
-            .map(|usage| usage.reserve(self.peer.cluster_protocol(), room, buffers))
-            .unwrap_or_default();
-        self.peer.set_memory_overhead_with_buffers(overhead + serial.lasting, buffers + serial.overflow, eviction + serial.unused);
-        self.frontends.monitor().scripts.set_free_bytes(self.peer.store().memory_for_new_keys() + serial.unused);
+        self.review_memory(now_ms);
 
-        if now_ms >= self.headroom_checked_ms + HEADROOM_SAMPLE_INTERVAL_MS {
-            self.headroom_checked_ms = now_ms;
-            self.report_used_headroom();
-        }
-
-        if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
-            self.measured_ms = now_ms;
+        if now_ms >= self.reviewed_ms + REVIEW_INTERVAL_MS {
+            self.reviewed_ms = now_ms;
             self.frontends.monitor().scripts.review(now_ms);
             let window_factor = self.peer.window_factor();
             for port in self.frontends.completions.ports() {
@@ -276,22 +269,9 @@ impl Driver {
             self.peer.set_frontend_alarm(self.frontends.serial_usage().and_then(|usage| usage.condition.alarm().or(usage.alarm())));
             self.report_serial_losses();
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
-            if let Some(resident) = metrics::resident_bytes() {
-                let burst = burst_margin(self.peer.store().memory().bytes_max).saturating_sub(buffers);
-                self.peer.set_resident_memory(resident as usize + burst);
-            }
         }
 
         self.peer.next_wake()
-    }
-
-    fn report_used_headroom(&self) {
-        if let Some(usage) = self.frontends.serial_usage()
-            && usage.has_cache
-            && let Some(resident) = metrics::resident_bytes()
-        {
-            usage.set_used_headroom(self.peer.store().memory().used_headroom_percent(resident as usize));
-        }
     }
 
     /// Submits the next WAL write, and writes to the sockets that have queued frames.
@@ -361,6 +341,7 @@ impl Driver {
             held_replies: self.held_replies.len(),
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
+            measured_memory_bytes: self.memory_guard.measured_bytes(),
             steps: &self.step_metrics,
             // The store measures it only as it writes, and so would miss the files of other programs.
             disk_free_bytes: free_bytes(&self.data_dir),
@@ -384,7 +365,7 @@ impl Driver {
     pub(super) fn usage(&self) -> Usage {
         let store = self.peer.store();
         let accounted_bytes = self.peer.held_memory_in_use() + store.memory().cached;
-        let resident_bytes = metrics::resident_bytes().map_or(accounted_bytes as u64, |bytes| bytes as u64);
+        let resident_bytes = metrics::resident_bytes().unwrap_or(accounted_bytes) as u64;
         Usage {
             resident_bytes,
             keys: store.keys(),
@@ -551,24 +532,11 @@ pub(super) fn buffer_limit(memory_bytes: usize) -> usize {
     memory_bytes / 8
 }
 
-/// The memory that the record cache leaves to a burst of buffers, beyond its usual sixteenth of `--memory` (bytes). The cache shrinks
-/// as buffers grow, but the allocator returns that memory only after a burst has filled a small budget.
-fn burst_margin(memory_bytes: usize) -> usize {
-    const BURST_BYTES: usize = 48 << 20;
-    BURST_BYTES.saturating_sub(memory_bytes / 16)
-}
-
-/// Interval between measurements of resident memory. The allocator takes about this long to return freed memory.
-const MEMORY_SAMPLE_INTERVAL_MS: u64 = 1_000;
-
-/// The same for a peer with a serial cache, whose contents can change completely within a second.
-const HEADROOM_SAMPLE_INTERVAL_MS: u64 = 20;
+/// Interval at which the frontends' alarms and windows are brought up to date.
+const REVIEW_INTERVAL_MS: u64 = 1_000;
 
 /// Interval between reports of calls that have partly ended. Heartbeats cause a flush at least this often.
 const PARTIAL_REPORT_INTERVAL_MS: u64 = 100;
-
-/// Approximate upper bound on the memory of an idle client connection.
-const CONNECTION_BYTES: usize = 24 << 10;
 
 /// Metrics label of the native protocol frontend.
 pub(super) const NATIVE: &str = "native";

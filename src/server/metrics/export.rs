@@ -48,6 +48,8 @@ pub(in crate::server) struct Queues<'a> {
     pub steps: &'a StepMetrics,
     /// `None` without a serial port.
     pub serial: Option<&'a SerialUsage>,
+    /// The figure of the memory guard.
+    pub measured_memory_bytes: usize,
     /// True if the serial databases have no fixed part of the memory.
     pub is_serial_memory_shared: bool,
 }
@@ -147,6 +149,7 @@ pub(in crate::server) fn render(
 
     serial(&mut scrape, queues.serial);
     committed_memory(&mut scrape, peer, queues);
+    scrape.bytes("memory_measured", "Resident memory without the record cache and bursts", queues.measured_memory_bytes);
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status, peer.store().collections_near_limit());
     on_disk(&mut scrape, peer.store());
@@ -502,7 +505,7 @@ fn process() -> String {
     };
 
     if let Some(resident) = resident_bytes() {
-        append("process_resident_memory_bytes", "gauge", "Resident memory", "", resident);
+        append("process_resident_memory_bytes", "gauge", "Resident memory", "", resident as f64);
     }
     if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
         append("process_open_fds", "gauge", "Open file handles", "", descriptors.count() as f64);
@@ -514,9 +517,9 @@ fn process() -> String {
     text
 }
 
-/// Resident set size; `None` on systems without `/proc`.
-pub(in crate::server) fn resident_bytes() -> Option<f64> {
+/// Resident set size in bytes; `None` on systems without `/proc`.
+pub(in crate::server) fn resident_bytes() -> Option<usize> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0)
+    Some(line.split_whitespace().next()?.parse::<usize>().ok()? * 1024)
 }

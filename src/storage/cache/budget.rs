@@ -4,7 +4,7 @@
 //! the disk or a socket. A share of the budget is reserved for untracked memory: checkpoint files and responses under construction,
 //! and allocator fragmentation. The cache gets the rest, and shrinks as keys are added or when resident memory exceeds the
 //! estimate. When almost nothing is left for it, client writes that would permanently add memory are rejected; repair has some
-//! further headroom.
+//! further headroom. Those writes are also rejected while the measured size of the process is near the budget, whatever its cause.
 
 use crate::limits::{LOG_PENDING_BYTES_MAX, PARTITION_BYTES_MAX};
 
@@ -18,6 +18,8 @@ pub(in crate::storage) struct Budget {
     usage: Usage,
     /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
+    /// The resident size without cached records and bursts, or zero if nobody measures it.
+    measured: usize,
     /// The value of `Log::appended_bytes` at which the next accounting pass is due.
     accounting_at: u64,
 }
@@ -56,17 +58,22 @@ impl Memory {
         held.saturating_mul(whole as u64).div_ceil(pinned as u64)
     }
 
-    /// How much of the memory above `Budget::pinned_max` a process of this resident size takes, not counting cached records.
-    pub(crate) fn used_headroom_percent(&self, resident: usize) -> usize {
-        let headroom = self.bytes_max / UNTRACKED_SHARE + self.bytes_max / REPAIR_SHARE;
-        let used = resident.saturating_sub(self.cached).saturating_sub(self.bytes_max - headroom);
-        used / (headroom / 100).max(1)
+    /// The resident size, without cached records, above which a process with this limit rejects new data.
+    pub(crate) fn measured_max(bytes_max: usize) -> usize {
+        bytes_max - bytes_max / FREE_SHARE
     }
 }
 
 impl Budget {
     pub fn unbounded(cache_bytes_max: usize) -> Budget {
-        Budget { bytes_max: usize::MAX, cache_bytes_max, usage: Usage::default(), cache_bytes_fit: usize::MAX, accounting_at: 0 }
+        Budget {
+            bytes_max: usize::MAX,
+            cache_bytes_max,
+            usage: Usage::default(),
+            cache_bytes_fit: usize::MAX,
+            measured: 0,
+            accounting_at: 0,
+        }
     }
 
     /// Limit for non-evictable and cached memory combined.
@@ -100,7 +107,21 @@ impl Budget {
 
     /// The part of the free memory that buffers do not take.
     pub fn spare_bytes(&self) -> usize {
-        self.pinned_max().saturating_sub(self.pinned())
+        self.pinned_max().saturating_sub(self.pinned()).min(self.measured_max().saturating_sub(self.measured))
+    }
+
+    fn measured_max(&self) -> usize {
+        Memory::measured_max(self.bytes_max)
+    }
+
+    /// How far the measured size is above the level from which the store frees what it can.
+    fn measured_excess(&self) -> usize {
+        self.measured.saturating_sub(self.usable_bytes())
+    }
+
+    /// True if the measured size is a reason to refuse new keys.
+    pub fn is_over_measure(&self) -> bool {
+        self.measured > self.measured_max()
     }
 
     /// The memory that hints may take, given that they now take `held`. They stop well before clients' new keys are rejected.
@@ -111,8 +132,9 @@ impl Budget {
 
     /// The memory that eviction should free. Gaps and contexts are what deletes leave behind for a while, so they do not count.
     pub fn excess_bytes(&self) -> usize {
-        (self.usage.lasting - self.usage.contexts - self.usage.gaps)
-            .saturating_sub(self.pinned_max() - self.bytes_max / EVICTION_SHARE)
+        let keys = self.usage.lasting - self.usage.contexts - self.usage.gaps;
+        let excess = keys.saturating_sub(self.pinned_max() - self.bytes_max / EVICTION_SHARE);
+        excess.max(self.measured_excess().saturating_sub(self.usage.contexts + self.usage.gaps))
     }
 
     /// True if keys take a third of the headroom that eviction keeps.
@@ -122,7 +144,9 @@ impl Budget {
 
     /// True if half of the headroom that eviction keeps is in use.
     pub fn is_nearly_short(&self) -> bool {
-        self.is_short() || self.usage.lasting > self.pinned_max() - self.bytes_max / EVICTION_SHARE / 2
+        self.is_short()
+            || self.measured_excess() > 0
+            || self.usage.lasting > self.pinned_max() - self.bytes_max / EVICTION_SHARE / 2
     }
 
     pub fn is_half_full(&self) -> bool {
@@ -130,7 +154,7 @@ impl Budget {
     }
 
     pub fn is_short(&self) -> bool {
-        self.usage.lasting > self.pinned_max() || self.usage.largest_partition > PARTITION_BYTES_MAX
+        self.usage.lasting > self.pinned_max() || self.is_over_measure() || self.usage.largest_partition > PARTITION_BYTES_MAX
     }
 
     /// True if memory is scarce, and contexts take more than their share of it.
@@ -164,6 +188,10 @@ impl Budget {
         self.invalidate();
     }
 
+    pub fn set_measured(&mut self, bytes: usize) {
+        self.measured = bytes;
+    }
+
     pub fn invalidate(&mut self) {
         self.accounting_at = 0;
     }
@@ -187,8 +215,8 @@ impl Budget {
 
     /// Limits the caches so that the process's resident size stays within the budget.
     pub fn fit_cache(&mut self, cached: usize, resident: usize) {
-        let max = self.bytes_max - self.bytes_max / FREE_SHARE;
-        self.cache_bytes_fit = cached.saturating_add(max).saturating_sub(resident).max(self.bytes_max / CACHE_FLOOR_SHARE);
+        let fitting = cached.saturating_add(self.measured_max()).saturating_sub(resident);
+        self.cache_bytes_fit = fitting.max(self.bytes_max / CACHE_FLOOR_SHARE);
     }
 
     pub fn memory(&self, cached: usize) -> Memory {
@@ -208,7 +236,7 @@ impl Budget {
 
 /// 1/n of the budget is reserved for untracked memory.
 const UNTRACKED_SHARE: usize = 8;
-/// Resident size is kept 1/n below the budget, because it is sampled only once a second.
+/// Resident size is kept 1/n below the budget, because the peer takes up to a second to react to it.
 const FREE_SHARE: usize = 16;
 /// The resident size leaves the caches at least 1/n of the budget. In an empty one, each insert would sweep the whole table.
 const CACHE_FLOOR_SHARE: usize = 256;
@@ -262,6 +290,15 @@ mod tests {
         assert_eq!((budget.cache_bytes(), budget.excess_bytes()), (0, 0));
         assert!(!budget.is_short() && !budget.is_exhausted());
         assert_eq!(using(1_150, 0).excess_bytes(), 50);
+    }
+
+    #[test]
+    fn the_measured_size_evicts_and_then_refuses_new_keys_but_no_repair() {
+        let measuring = |measured| Budget { measured, ..using(100, 0) };
+        assert_eq!([1_400, 1_450].map(|bytes| measuring(bytes).excess_bytes()), [0, 50]);
+        assert_eq!([1_500, 1_501].map(|bytes| measuring(bytes).is_short()), [false, true]);
+        assert_eq!([1_000, 1_501].map(|bytes| measuring(bytes).spare_bytes()), [500, 0]);
+        assert!(!measuring(2_000).is_exhausted() && measuring(2_000).has_room_for_repair(100));
     }
 
     fn using(lasting: usize, buffers: usize) -> Budget {

@@ -84,11 +84,24 @@ impl Store {
     }
 
     /// Resizes the cache given the process's resident size in bytes. Any excess over tracked usage is allocator fragmentation,
-    /// which can reach a quarter of the cache after value sizes change. The cache shrinks to compensate. New keys are not rejected
-    /// because of it, since they fill the holes.
+    /// which can reach a quarter of the cache after value sizes change. The cache shrinks to compensate.
     pub fn fit_cache(&mut self, resident: usize) {
         self.budget.fit_cache(self.cached_bytes(), resident);
         self.resize_caches();
+    }
+
+    /// Sets the resident size without cached records and bursts, in bytes. New keys are refused while it is near the limit.
+    pub(crate) fn set_measured_memory(&mut self, bytes: usize) {
+        let was_nearly_short = self.budget.is_nearly_short();
+        self.budget.set_measured(bytes);
+        if self.budget.is_nearly_short() != was_nearly_short {
+            self.budget.invalidate();
+        }
+    }
+
+    /// True if new keys are refused for the measured size, although the accounts have room for them.
+    pub(crate) fn is_short_only_by_measure(&self) -> bool {
+        self.budget.is_over_measure() && self.budget.free_bytes() > 0
     }
 
     /// The memory that neither keys nor buffers take, in bytes.

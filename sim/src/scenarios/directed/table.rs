@@ -1130,6 +1130,16 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::SerialReadsUnannounced, Rule::EvictionIgnoresUse],
     },
     Directed {
+        name: "a smaller peer has yet to report its limit",
+        run: serial_memory::smaller_peer_has_yet_to_report,
+        detects: &[Rule::FirstReportNotAwaited],
+    },
+    Directed {
+        name: "a peer is over its memory budget",
+        run: serial_memory::one_peer_is_over_its_budget,
+        detects: &[Rule::MeasuredSizeIgnored],
+    },
+    Directed {
         name: "a snapshot is short of memory",
         run: serial_memory::snapshot_is_short_of_memory,
         detects: &[Rule::SnapshotUnthrottled],

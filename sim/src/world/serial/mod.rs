@@ -149,6 +149,11 @@ impl World {
         }
     }
 
+    /// The databases of a peer, for the input that a driver would give them. Requires: its port is open.
+    pub(crate) fn serial_port_of(&self, node: usize) -> &SerialDatabases {
+        &self.serial.ports.iter().rfind(|port| port.node == node).expect("the port is open").databases
+    }
+
     /// The number of times that a port has truncated the journal, since the last call.
     pub(crate) fn take_truncations(&mut self) -> usize {
         self.serial.ports.iter().map(|port| port.databases.take_losses().len()).sum()

@@ -61,8 +61,11 @@ impl Shared {
     /// memory.
     pub(super) fn allowance(&self) -> Allowance {
         let mut allowance = self.listener.policy.allowance;
+        let Some(free_bytes) = self.usage().working_bytes() else { return allowance };
+
+        allowance.free_bytes = free_bytes;
         if self.listener.policy.is_serial {
-            allowance.memory_bytes = allowance.memory_bytes.max(self.usage().free_bytes());
+            allowance.memory_bytes = allowance.memory_bytes.max(free_bytes);
         }
         allowance
     }

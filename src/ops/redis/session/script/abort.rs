@@ -19,9 +19,13 @@ pub(in crate::ops::redis::session) enum Abort {
     Stuck,
     #[error("too many long scripts are running at this peer")]
     Busy,
-    #[error("the script needs too many bytes of memory for its values and stack: raise --script-memory")]
+    #[error(
+        "the script needs too many bytes of memory for its values and stack: raise --script-memory, or --memory if the peer is full"
+    )]
     OutOfMemory,
-    #[error("a result, command or reply of the script needs too many bytes of memory: raise --script-memory")]
+    #[error(
+        "a result, command or reply of the script needs too many bytes of memory: raise --script-memory, or --memory if the peer is full"
+    )]
     LargeValue,
     #[error("the script recursed too deeply or passed too many arguments (stack overflow)")]
     StackOverflow,
@@ -33,7 +37,7 @@ pub(in crate::ops::redis::session) enum Abort {
     LargeResults(usize),
     #[error("the response exceeds {0} bytes: send smaller blocks")]
     LargeReplies(usize),
-    #[error("one command, block or script can change at most {0} bytes: raise --script-memory")]
+    #[error("one command, block or script can change at most {0} bytes: raise --script-memory, or --memory if the peer is full")]
     LargeChange(usize),
     #[error("the script accessed the undeclared key '{0}': pass every key in KEYS, or use the serial port (--resp-serial)")]
     UndeclaredKey(String),

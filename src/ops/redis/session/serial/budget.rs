@@ -14,6 +14,11 @@ const TRANSIT_BYTES_MAX: usize = 40 << 20;
 const FLOOR_SHARE: usize = 16;
 /// A peer's limit is forgotten once it has missed this many reports.
 const MISSED_REPORTS_MAX: u32 = 10;
+/// A peer that has just linked has this many intervals for its first report. It may be frozen, and send none.
+const FIRST_REPORT_INTERVALS: u32 = 3;
+/// Until then, a writer adds at most 1/n of its own limit, and no more than the smallest peer can spare.
+const UNCHECKED_SHARE: usize = 16;
+const UNCHECKED_BYTES_MAX: usize = 16 << 20;
 
 /// All sizes are in bytes.
 #[derive(Debug)]
@@ -30,10 +35,18 @@ pub(super) struct Budget {
     /// The size from which the overdraft of workers counts. It follows a falling limit only as the keys shrink, so that the workers
     /// can drain a queue that has been admitted under a higher one.
     overdraft_base: usize,
+    /// See [`MeasuredMemory::key_bytes_max`].
+    measured_limit: Option<usize>,
     /// A peer also receives its own reports.
     own_id: Option<u64>,
     /// By the random id of the sender's process.
     reports: BTreeMap<u64, ReportedLimit>,
+    /// The number of linked peers that have the serial port.
+    expected_reports: usize,
+    /// The intervals that the newest of those has left for its first report.
+    remaining_intervals: u32,
+    /// The memory that this peer's writes have added while such a report was missing.
+    unchecked_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -65,6 +78,15 @@ pub(crate) struct Reservation {
     pub overflow: usize,
 }
 
+/// The consequences of a peer's resident size for its serial databases, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct MeasuredMemory {
+    /// The resident memory that no account explains, or zero while that is tolerable.
+    pub waste: usize,
+    /// Set while the peer is over its budget: the size of the keys at which it would not be.
+    pub key_bytes_max: Option<usize>,
+}
+
 /// The part of `--memory` that keys of this size need. A quarter more is for snapshots, and for the overdraft of workers.
 pub(crate) fn bytes_to_reserve(key_bytes: usize) -> usize {
     key_bytes.saturating_add(key_bytes / 4 + transit_bytes(key_bytes))
@@ -88,8 +110,12 @@ impl Budget {
             room: bytes_to_reserve(settings.memory_bytes_max),
             is_floor_set_aside: false,
             overdraft_base: 0,
+            measured_limit: None,
             own_id: None,
             reports: BTreeMap::new(),
+            expected_reports: 0,
+            remaining_intervals: 0,
+            unchecked_bytes: 0,
         }
     }
 
@@ -134,7 +160,21 @@ impl Budget {
         used + transit_bytes(used) + demand.buffers > self.room && demand.temporary > demand.keys / 16
     }
 
+    pub fn set_measured_limit(&mut self, bytes: Option<usize>) {
+        self.measured_limit = bytes;
+    }
+
     fn own_limit(&self) -> Limit {
+        let limit = self.accounted_limit();
+        mutant!(MeasuredSizeIgnored, return limit);
+        match self.measured_limit {
+            // The overdraft stays, so that the workers can drain their queues.
+            Some(bytes) if bytes < limit.bytes => Limit::new(bytes, limit.overdraft, Shortage::PeerMemory),
+            _ => limit,
+        }
+    }
+
+    fn accounted_limit(&self) -> Limit {
         if self.is_shared() {
             let bytes = key_bytes_within(self.room).max(self.set_aside() / 5 * 4);
             return Limit::new(bytes, bytes.max(self.floor()) / 4, Shortage::PeerMemory);
@@ -178,8 +218,31 @@ impl Budget {
         }
     }
 
+    pub fn expect_reports(&mut self, count: usize) {
+        if count > self.expected_reports {
+            self.remaining_intervals = FIRST_REPORT_INTERVALS;
+        }
+        self.expected_reports = count;
+    }
+
+    fn lacks_report(&self) -> bool {
+        self.remaining_intervals > 0 && self.reports.len() < self.expected_reports
+    }
+
+    /// Notes the memory that a record of this peer has added.
+    pub fn on_growth(&mut self, bytes: usize) {
+        self.unchecked_bytes = if self.lacks_report() { self.unchecked_bytes + bytes } else { 0 };
+    }
+
+    /// True if writes must wait for a peer's first report, since they may already have filled that peer.
+    pub fn awaits_report(&self) -> bool {
+        mutant!(FirstReportNotAwaited, return false);
+        self.lacks_report() && self.unchecked_bytes > UNCHECKED_BYTES_MAX.min(self.own_limit().bytes / UNCHECKED_SHARE)
+    }
+
     /// Notes that the interval between two reports has passed.
     pub fn age_reports(&mut self) {
+        self.remaining_intervals = self.remaining_intervals.saturating_sub(1);
         self.reports.retain(|_, report| {
             report.missed_reports += 1;
             report.missed_reports <= MISSED_REPORTS_MAX
@@ -314,6 +377,25 @@ mod tests {
         for (mib, shortage) in [(59, Shortage::OtherPeer), (60, Shortage::SerialMemory), (100, Shortage::SerialMemory)] {
             budget.on_report(report_of(1, mib));
             assert_eq!(limit_of(&budget), (mib.min(64) * MIB, shortage));
+        }
+    }
+
+    #[test]
+    fn much_growth_waits_for_the_first_report_of_a_new_peer_but_not_forever() {
+        for has_reported in [true, false] {
+            let mut budget = explicit_budget();
+            budget.expect_reports(1);
+            budget.on_growth(4 * MIB);
+            assert!(!budget.awaits_report());
+            budget.on_growth(1);
+            assert!(budget.awaits_report());
+
+            if has_reported {
+                budget.on_report(report_of(1, 20));
+            } else {
+                (0..FIRST_REPORT_INTERVALS).for_each(|_| budget.age_reports());
+            }
+            assert!(!budget.awaits_report());
         }
     }
 

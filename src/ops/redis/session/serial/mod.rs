@@ -7,6 +7,7 @@
 //! `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
 //! `reads` are answered beside those rounds, once one of the `peeks` shows that the copy is current.
 //! The `budget` sets the memory limit, `room` applies it to each write, and `eviction` keeps caches below it.
+//! The `defragmenter` returns the pages that a copy wastes.
 
 mod batch;
 pub(crate) mod browse;
@@ -15,6 +16,7 @@ pub(super) mod client;
 mod compaction;
 mod condition;
 mod confirmations;
+mod defragmenter;
 mod eviction;
 mod holds;
 mod import;
@@ -40,6 +42,7 @@ mod usage;
 mod waiters;
 pub(super) mod watches;
 
+pub use budget::MeasuredMemory;
 pub(crate) use budget::bytes_to_reserve;
 pub use client::ClientHandle;
 pub use eviction::{MaxmemoryPolicy, SerialEviction};
@@ -159,6 +162,16 @@ impl SerialDatabases {
         } else if let Some(inbox) = self.inboxes.get(notice.database) {
             inbox.push_notice(notice);
         }
+    }
+
+    /// Takes the latest measurement of the peer's resident size.
+    pub fn on_measurement(&self, measured: MeasuredMemory) {
+        self.usage.set_measured(measured);
+    }
+
+    /// Takes the number of linked peers that have the serial port, each of which will report its limit.
+    pub fn expect_reports(&self, count: usize) {
+        self.usage.expect_reports(count);
     }
 
     /// Makes every database read its journal. One that has never been written does not by itself.

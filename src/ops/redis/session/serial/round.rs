@@ -47,6 +47,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     pub(super) async fn run_round(&mut self) -> Result<(), RequestError> {
         self.await_checked_time().await;
         self.await_eviction().await;
+        self.await_first_reports().await;
 
         // A long load must not keep the other peers from writing.
         let mut is_current = false;
@@ -313,6 +314,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     fn adopt(&mut self, head: Head, batch: &Batch) {
+        self.databases.usage.on_growth(batch.dataset.memory_bytes().saturating_sub(self.copy.dataset.memory_bytes()));
         self.copy = Replay::at(head, batch.dataset.clone());
         self.own_position = head.position;
         self.peeks.on_advance(head);

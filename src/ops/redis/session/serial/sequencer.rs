@@ -1,6 +1,7 @@
 //! The task that serves one database at one peer. It keeps its copy up to date, and runs a `round` whenever there is work.
 
 use super::compaction::{Offers, compact};
+use super::defragmenter::Defragmenter;
 use super::eviction::Evictor;
 use super::holds::{Fate, Holds};
 use super::inbox::{Inbox, Mail};
@@ -70,6 +71,7 @@ pub(super) struct Sequencer<'a, B> {
     pub tracked: Rc<RefCell<TrackedKeys>>,
     pub holds: Holds,
     pub evictor: Evictor,
+    defragmenter: Defragmenter,
     pub notifier: Notifier,
     pub outbox: Outbox<'a>,
     /// The callers that wait for the copy to catch up.
@@ -122,6 +124,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             tracked: Rc::new(RefCell::new(TrackedKeys::new(database, databases.trackers.clone()))),
             holds: Holds::default(),
             evictor: Evictor::new(&databases.settings, database, backend.runtime().monotonic()),
+            defragmenter: Defragmenter::default(),
             notifier: Notifier::new(backend.runtime().wall_ms()),
             outbox: Outbox::default(),
             refreshes: Vec::new(),
@@ -166,6 +169,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.read_mail();
             let now = self.runtime().monotonic();
             self.waiters.time_out(now);
+            // Before the tick, whose offer to the compactor shares the whole copy.
+            self.defragmenter.advance(&mut self.copy.dataset, self.databases.usage.waste(), now);
             if now >= next_tick {
                 next_tick = now + TICK;
                 self.tick(now, compactor);
@@ -214,8 +219,12 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     async fn sleep(&mut self, next_tick: Duration) {
         let has_observers = self.waiters.len() > 0 || !self.watches.is_empty() || self.tracked.borrow().is_in_use();
         let needs_ticks = self.copy.position() > 0 || has_observers || self.is_behind;
-        let deadlines =
-            [needs_ticks.then_some(next_tick), self.evictor.next_announcement(), self.peeks.catch_up_at(self.copy.position())];
+        let deadlines = [
+            needs_ticks.then_some(next_tick),
+            self.evictor.next_announcement(),
+            self.defragmenter.next_step_at(),
+            self.peeks.catch_up_at(self.copy.position()),
+        ];
         self.await_event(self.inbox().wait(), deadlines.into_iter().flatten().min()).await;
     }
 

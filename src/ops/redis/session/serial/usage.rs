@@ -1,7 +1,7 @@
 //! The size and the activity of a peer's copies, for the memory limit, INFO and metrics.
 
 use super::SerialSettings;
-use super::budget::{Budget, Demand, Reservation};
+use super::budget::{Budget, Demand, MeasuredMemory, Reservation};
 use super::condition::Condition;
 use super::notice::LimitReport;
 use super::room::Room;
@@ -15,8 +15,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 pub(crate) const ALARM_PERCENT: u64 = 80;
 /// The share of the limit that eviction keeps to. New jobs are refused only above it.
 const EVICTION_PERCENT: usize = 85;
-/// The share that eviction keeps to once the process has used up all of its headroom.
-const EVICTION_PERCENT_MIN: usize = 20;
 
 /// One database, as of its sequencer's last step.
 #[derive(Clone, Copy, Default, Debug)]
@@ -49,8 +47,8 @@ pub(crate) struct SerialUsage {
     /// Where the databases put their copies, while somebody waits for them.
     wanted_copies: Mutex<Vec<Weak<Copies>>>,
     pub condition: Condition,
-    /// True if any database may evict.
-    pub has_cache: bool,
+    /// See [`MeasuredMemory::waste`]. Each sequencer reads it in every step.
+    waste: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -61,7 +59,6 @@ struct State {
     /// The sums over the databases, which the core's thread reads in every step.
     demand: Demand,
     budget: Budget,
-    eviction_percent: usize,
 }
 
 /// Copies of the databases. They share their memory with the originals, until those change.
@@ -109,14 +106,13 @@ impl SerialUsage {
             pinned_bytes: Default::default(),
             demand: Demand::default(),
             budget: Budget::new(settings),
-            eviction_percent: EVICTION_PERCENT,
         };
         SerialUsage {
             state: Mutex::new(state),
             loaded_bytes: Default::default(),
             wanted_copies: Mutex::default(),
             condition: Condition::default(),
-            has_cache: !settings.eviction.scopes.is_empty(),
+            waste: AtomicUsize::new(0),
         }
     }
 
@@ -139,11 +135,20 @@ impl SerialUsage {
 
     /// See [`Budget::reserve`]. `buffers` is the memory of the peer's connections, in bytes.
     pub fn reserve(&self, protocol: Option<u16>, room: usize, buffers: usize) -> Reservation {
-        let State { budget, demand, databases, .. } = &mut *self.state();
-        demand.buffers = buffers;
-        let copies = self.loaded_bytes.iter().zip(databases);
-        let keys = copies.map(|(loaded, reported)| loaded.load(Ordering::Relaxed).max(reported.memory_bytes)).sum();
-        budget.reserve(Demand { keys, ..*demand }, protocol, room)
+        let mut state = self.state();
+        state.demand.buffers = buffers;
+        let demand = Demand { keys: self.key_bytes_in(&state), ..state.demand };
+        state.budget.reserve(demand, protocol, room)
+    }
+
+    /// Like [`SerialUsage::memory_bytes`], with the copies that are being loaded.
+    pub fn key_bytes(&self) -> usize {
+        self.key_bytes_in(&self.state())
+    }
+
+    fn key_bytes_in(&self, state: &State) -> usize {
+        let copies = self.loaded_bytes.iter().zip(&state.databases);
+        copies.map(|(loaded, reported)| loaded.load(Ordering::Relaxed).max(reported.memory_bytes)).sum()
     }
 
     /// The limits of one database, given the latest reports of the others.
@@ -158,10 +163,13 @@ impl SerialUsage {
         state.budget.is_overdrawn(state.demand)
     }
 
-    /// Shrinks the caches while the process uses its headroom. When the sizes of values change, the last old ones keep most of the
-    /// allocator's pages for their size resident. No account shows that, and evicting them frees those pages.
-    pub fn set_used_headroom(&self, percent: usize) {
-        self.state().eviction_percent = EVICTION_PERCENT - (EVICTION_PERCENT - EVICTION_PERCENT_MIN) * percent.min(100) / 100;
+    pub fn set_measured(&self, measured: MeasuredMemory) {
+        self.waste.store(measured.waste, Ordering::Relaxed);
+        self.state().budget.set_measured_limit(measured.key_bytes_max);
+    }
+
+    pub(super) fn waste(&self) -> usize {
+        self.waste.load(Ordering::Relaxed)
     }
 
     pub(super) fn can_evict(&self) -> bool {
@@ -171,7 +179,7 @@ impl SerialUsage {
     /// The size of all databases above which `evictor` deletes keys, unless a request of its own needs more room.
     pub(super) fn eviction_target(&self, evictor: DatabaseId) -> usize {
         let state = self.state();
-        let usual = state.budget.limit().bytes / 100 * state.eviction_percent;
+        let usual = state.budget.limit().bytes / 100 * EVICTION_PERCENT;
         let others = DatabaseId::all().filter(|database| *database != evictor);
         others.filter_map(|database| state.databases[database.index()].awaited_total).fold(usual, usize::min)
     }
@@ -190,6 +198,19 @@ impl SerialUsage {
         let budget = &mut self.state().budget;
         budget.age_reports();
         budget.report(id)
+    }
+
+    /// `count` is the number of linked peers that have the serial port.
+    pub fn expect_reports(&self, count: usize) {
+        self.state().budget.expect_reports(count);
+    }
+
+    pub(super) fn on_growth(&self, bytes: usize) {
+        self.state().budget.on_growth(bytes);
+    }
+
+    pub(super) fn awaits_report(&self) -> bool {
+        self.state().budget.awaits_report()
     }
 
     pub(super) fn on_limit_report(&self, report: LimitReport) {

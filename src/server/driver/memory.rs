@@ -1,0 +1,82 @@
+//! Keeps the peer's accounts of its memory current, and applies the verdict of its guard.
+
+use super::Driver;
+use crate::limits;
+use crate::server::memory_guard::{Sample, release_free_pages};
+use crate::server::metrics;
+
+/// Serial values can change completely within a second, so the guard needs many samples in that time.
+const SAMPLE_INTERVAL_MS: u64 = 20;
+/// The allocator takes about this long to return freed memory. A record cache that was fitted more often would shrink to nothing.
+const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
+/// Approximate upper bound on the memory of an idle client connection.
+const CONNECTION_BYTES: usize = 24 << 10;
+
+impl Driver {
+    pub(super) fn review_memory(&mut self, now_ms: u64) {
+        let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
+        let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
+        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
+        let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
+        let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
+        let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections;
+
+        let room = self.peer.memory_overhead_max().saturating_sub(overhead);
+        let serial = self
+            .frontends
+            .serial_usage()
+            .map(|usage| usage.reserve(self.peer.cluster_protocol(), room, buffers))
+            .unwrap_or_default();
+        self.peer.set_memory_overhead_with_buffers(overhead + serial.lasting, buffers + serial.overflow, eviction + serial.unused);
+
+        if now_ms >= self.sampled_ms + SAMPLE_INTERVAL_MS {
+            self.sampled_ms = now_ms;
+            if let Some(usage) = self.frontends.serial_usage() {
+                usage.expect_reports(self.linked_serial_members().count());
+            }
+            if self.owns_process {
+                self.sample_memory(now_ms, buffers);
+            }
+        }
+        if now_ms >= self.cache_fitted_ms + CACHE_FIT_INTERVAL_MS {
+            self.cache_fitted_ms = now_ms;
+            self.fit_cache(buffers);
+        }
+
+        let free_bytes = self.peer.store().memory_for_new_keys() + serial.unused;
+        self.frontends.monitor().scripts.set_working_bytes(self.memory_guard.working_bytes(free_bytes));
+    }
+
+    fn sample_memory(&mut self, now_ms: u64, buffers: usize) {
+        release_free_pages();
+        let Some(resident) = metrics::resident_bytes() else { return };
+        let serial = self.frontends.serial_usage();
+        let sample = Sample {
+            pinned: resident.saturating_sub(self.peer.store().memory().cached),
+            accounted: self.peer.held_memory_in_use(),
+            index: self.peer.store().trie_bytes(),
+            serial_keys: serial.map_or(0, |usage| usage.key_bytes()),
+            buffers,
+        };
+
+        self.memory_guard.observe(sample, now_ms);
+        if let Some(usage) = serial {
+            usage.set_measured(self.memory_guard.for_serial_databases());
+        }
+        self.peer.set_measured_memory(self.memory_guard.measured_bytes());
+    }
+
+    fn fit_cache(&mut self, buffers: usize) {
+        if let Some(resident) = metrics::resident_bytes() {
+            let burst = burst_margin(self.peer.store().memory().bytes_max).saturating_sub(buffers);
+            self.peer.set_resident_memory(resident + burst);
+        }
+    }
+}
+
+/// The memory that the record cache leaves to a burst of buffers, beyond its usual sixteenth of `--memory` (bytes). The cache shrinks
+/// as buffers grow, but the allocator returns that memory only after a burst has filled a small budget.
+fn burst_margin(memory_bytes: usize) -> usize {
+    const BURST_BYTES: usize = 48 << 20;
+    BURST_BYTES.saturating_sub(memory_bytes / 16)
+}
