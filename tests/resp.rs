@@ -80,6 +80,8 @@ mod sorted_sets;
 mod sorting;
 mod spread;
 mod threads;
+#[cfg(target_os = "linux")]
+mod tiny_elements;
 mod tracking;
 mod transfers;
 mod valkey;

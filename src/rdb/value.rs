@@ -6,6 +6,7 @@ use super::packed::Packing::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::{Dialect, Error, stream};
 use crate::serial::stream::StreamChange;
 use crate::serial::{Item, KeyChange};
+use crate::vclock::member_position;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
 
@@ -38,6 +39,9 @@ pub(super) mod code {
     pub const STREAM_5: u8 = 27;
     pub const KEYDB_CRON_JOB: u8 = 64;
 }
+
+/// Every peer decodes and applies one change at a time, which takes some 200 bytes for each of its elements.
+const CHANGE_ELEMENTS_MAX: usize = 4_096;
 
 /// The expiry of a field that has none.
 pub(super) const VALKEY_NO_EXPIRY: i64 = -1;
@@ -105,10 +109,17 @@ impl Contents {
         Ok(match self {
             _ if self.is_empty_collection() => Vec::new(),
             Contents::String(bytes) => vec![KeyChange::Put(bytes)],
-            Contents::List(elements) => vec![KeyChange::Insert { index: 0, elements }],
-            Contents::Set(members) => vec![KeyChange::AddMembers(members)],
-            Contents::Hash(fields) => vec![KeyChange::SetFields(fields)],
-            Contents::SortedSet(members) => vec![KeyChange::SetScores(members)],
+            Contents::List(elements) => in_parts(elements, |index, elements| KeyChange::Insert { index, elements }),
+            Contents::Set(mut members) => {
+                // In the order of a snapshot, each part follows the one before, and fills whole leaves.
+                members.sort_by_cached_key(|name| member_position(name));
+                in_parts(members, |_, members| KeyChange::AddMembers(members))
+            }
+            Contents::Hash(mut fields) => {
+                fields.sort_by_cached_key(|(name, _)| member_position(name));
+                in_parts(fields, |_, fields| KeyChange::SetFields(fields))
+            }
+            Contents::SortedSet(members) => in_parts(members, |_, members| KeyChange::SetScores(members)),
             Contents::Stream(changes) => changes.into_iter().map(KeyChange::Stream).collect(),
             Contents::Document(_) => return Err(Unsupported::Document),
         })
@@ -119,6 +130,13 @@ impl Contents {
         let changes = self.into_changes()?.into_iter().chain(field_expiries.into_change());
         Ok(Item::build(changes, expiry_ms).expect("each change refers only to what an earlier one has created"))
     }
+}
+
+/// Makes a change of each part of the elements, from the index of its first.
+fn in_parts<T>(elements: Vec<T>, change_of: fn(usize, Vec<T>) -> KeyChange) -> Vec<KeyChange> {
+    let starts = (0..elements.len()).step_by(CHANGE_ELEMENTS_MAX);
+    let mut rest = elements.into_iter();
+    starts.map(|start| change_of(start, rest.by_ref().take(CHANGE_ELEMENTS_MAX).collect())).collect()
 }
 
 /// `None` if the type is unknown. The expiries of a hash's fields go to `expiries`.

@@ -201,11 +201,9 @@ impl Dataset {
     ) -> Result<(), Mismatch> {
         let apply = |item: &mut Item| {
             for change in std::iter::once(first).chain(std::iter::from_fn(next)) {
-                if let KeyChange::Pop { end, count, hold } = *change {
+                if let KeyChange::Pop { end, count, hold: Some(id) } = *change {
                     let popped = item.value.pop(end, count).ok_or(Mismatch)?;
-                    if let Some(id) = hold {
-                        self.holds.insert(id, Hold { key: detached(key), expiry_ms: item.expiry_ms, popped });
-                    }
+                    self.holds.insert(id, Hold { key: detached(key), expiry_ms: item.expiry_ms, popped });
                 } else {
                     item.value.apply(change, stored)?;
                 }

@@ -176,7 +176,23 @@ impl KeyChange {
         matches!(self, Put(_) | Patch { .. } | SetFields(_) | AddMembers(_) | SetScores(_) | Insert { .. } | Stream(_))
     }
 
-    fn bytes(&self) -> usize {
+    /// The approximate memory of the change in a record, if it shares its strings with a dataset.
+    pub fn shared_memory_bytes(&self) -> usize {
+        size_of::<Effect>()
+            + match self {
+                KeyChange::SetFields(fields) => size_of_val(&fields[..]),
+                KeyChange::ExpireFields(fields) => size_of_val(&fields[..]),
+                KeyChange::SetScores(members) => size_of_val(&members[..]),
+                KeyChange::AddMembers(all)
+                | KeyChange::RemoveMembers(all)
+                | KeyChange::Insert { elements: all, .. }
+                | KeyChange::Stream(StreamChange::Add(_, all)) => size_of_val(&all[..]),
+                _ => 0,
+            }
+    }
+
+    /// The change's approximate encoded size, in bytes.
+    pub fn bytes(&self) -> usize {
         match self {
             KeyChange::Delete | KeyChange::Expire(_) | KeyChange::Remove { .. } => 0,
             KeyChange::Pop { .. } | KeyChange::RemoveExpiredFields { .. } => 2 * OVERHEAD_BYTES,

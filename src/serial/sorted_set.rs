@@ -7,6 +7,9 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+/// The members of a range that are decoded at once, in order to remove them from the index.
+const DISCARDED_PER_STEP: usize = 4_096;
+
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SortedSet {
     pub ranking: Ranking,
@@ -64,6 +67,25 @@ impl SortedSet {
         }
         self.refresh_index(had_index);
         members
+    }
+
+    /// Like [`SortedSet::remove_ranks`], and takes no memory for the members.
+    pub(super) fn discard_ranks(&mut self, mut ranks: Range<usize>) {
+        // If most members go, indexing the others is quicker. It also copies fewer of the leaves that a clone shares.
+        if ranks.len() > DISCARDED_PER_STEP && ranks.len() > self.ranking.len() / 2 {
+            self.ranking.remove_ranks(ranks);
+            self.scores = Members::default();
+            for member in self.ranking.iter() {
+                self.scores.insert(member.name, member.score);
+            }
+            return self.refresh_index(true);
+        }
+
+        while !ranks.is_empty() {
+            let count = ranks.len().min(DISCARDED_PER_STEP);
+            self.remove_ranks(ranks.start..ranks.start + count);
+            ranks.end -= count;
+        }
     }
 
     fn has_index(&self) -> bool {

@@ -157,13 +157,21 @@ impl Value {
             (Value::List(list), KeyChange::Remove { index, count }) if index.saturating_add(*count) <= list.len() => {
                 list.remove(*index..index + count);
             }
+            (Value::List(list), &KeyChange::Pop { end, count, .. }) if count <= list.len() => {
+                let first = end.index(list.len() - count);
+                list.remove(first..first + count);
+            }
+            (Value::SortedSet(set), &KeyChange::Pop { end, count, .. }) if count <= set.ranking.len() => {
+                let first = end.index(set.ranking.len() - count);
+                set.discard_ranks(first..first + count);
+            }
             (Value::Stream(stream), KeyChange::Stream(change)) => stream.apply(change).ok_or(Mismatch)?,
             _ => return Err(Mismatch),
         }
         Ok(())
     }
 
-    /// `None` unless it is a list or sorted set with at least `count` elements.
+    /// Removes and returns the elements for a hold. `None` unless it is a list or sorted set with at least `count` elements.
     pub(super) fn pop(&mut self, end: End, count: usize) -> Option<Popped> {
         match self {
             Value::List(list) => {

@@ -159,7 +159,7 @@ async fn a_search_whose_details_would_exceed_the_memory_is_refused() {
 
     let search = "GEOSEARCH places FROMLONLAT 0 0 BYRADIUS 9000 km WITHCOORD WITHDIST WITHHASH";
     let reply = redis.call(search).await;
-    assert!(reply.starts_with("-ERR the response exceeds"), "{reply:.100}");
+    assert!(reply.starts_with("-OOM the request needs more"), "{reply:.100}");
     assert_contains(&redis.call(&format!("{search} COUNT 1")).await, &["[[0:"]);
     cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }

@@ -50,6 +50,15 @@ pub(crate) struct Ranked {
     pub members: Vec<Scored>,
 }
 
+/// The place of a query's members in a ranking.
+#[derive(Default)]
+pub(crate) struct SelectedRanks {
+    /// In the direction of the query.
+    span: Range<usize>,
+    /// The ascending ranks of the members that it returns.
+    pub returned: Range<usize>,
+}
+
 impl Span {
     pub const ALL: Span = Span::Ranks(0, -1);
 }
@@ -77,6 +86,11 @@ impl RankQuery {
 
     /// `score_of` looks up a member of the ranking by name.
     pub(crate) fn evaluate(&self, ranking: &Ranking, score_of: impl Fn(&Bytes) -> Option<Score>) -> Ranked {
+        self.read(ranking, self.select(ranking, score_of))
+    }
+
+    /// The first half of [`RankQuery::evaluate`], which copies no member.
+    pub(crate) fn select(&self, ranking: &Ranking, score_of: impl Fn(&Bytes) -> Option<Score>) -> SelectedRanks {
         let len = ranking.len();
         // Converts between ascending ranks and those of the query, either way.
         let directed = |ranks: Range<usize>| if self.is_reversed { len - ranks.end..len - ranks.start } else { ranks };
@@ -89,7 +103,7 @@ impl RankQuery {
             }
             Span::Between(lower, upper) => directed(lower.rank_in(ranking)..upper.rank_in(ranking)),
             Span::Member(name) => {
-                let Some(score) = score_of(name) else { return Ranked::default() };
+                let Some(score) = score_of(name) else { return SelectedRanks::default() };
                 let rank = ranking.rank_of(score, name);
                 directed(rank..rank + 1)
             }
@@ -98,7 +112,11 @@ impl RankQuery {
         let skipped = span.len().min(self.offset as usize);
         let count = (span.len() - skipped).min(self.limit as usize);
         let returned = directed(span.start + skipped..span.start + skipped + count);
+        SelectedRanks { span, returned }
+    }
 
+    /// The second half of [`RankQuery::evaluate`].
+    pub(crate) fn read(&self, ranking: &Ranking, SelectedRanks { span, returned }: SelectedRanks) -> Ranked {
         let mut members = Vec::from_iter(ranking.range(returned));
         if self.is_reversed {
             members.reverse();

@@ -9,10 +9,12 @@ use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::collection::Entries;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::operands::Operand;
+use crate::ops::redis::execution::scratch::copied_bytes;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
 use crate::rdb::Contents;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
+use std::collections::btree_map::Entry;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Operator {
@@ -117,29 +119,53 @@ impl<'a> Query<'a> {
     }
 
     async fn run(&self, db: &Database<impl RedisBackend>) -> Result<Entries<f64>, Response> {
-        Ok(self.combine_all(self.read_all(db).await?))
+        let inputs = self.read_all(db).await?;
+        if self.operator == Operator::Union { self.unite(db, &inputs) } else { self.filter(db, &inputs) }
     }
 
-    fn combine_all(&self, inputs: Vec<(Operand, f64)>) -> Entries<f64> {
+    fn unite(&self, db: &Database<impl RedisBackend>, inputs: &[(Operand, f64)]) -> Result<Entries<f64>, Response> {
+        let largest = inputs.iter().map(|(input, _)| input.len()).max().unwrap_or(0);
+        db.require_scratch(copied_bytes::<f64>(largest))?;
+
         let mut result = Entries::new();
-        for (index, (input, weight)) in inputs.into_iter().enumerate() {
-            let operator = if index == 0 { Operator::Union } else { self.operator };
-            self.combine(operator, &mut result, &input, weight);
-        }
-        result
-    }
-
-    fn combine(&self, operator: Operator, result: &mut Entries<f64>, input: &Operand, weight: f64) {
-        let add = |total: &mut f64, score: f64| *total = (self.aggregate)(*total, or_zero(weight * score));
-        match operator {
-            Operator::Union => {
-                for (name, score) in input.iter() {
-                    result.entry(name).and_modify(|total| add(total, score)).or_insert(or_zero(weight * score));
+        for (input, weight) in inputs {
+            for (name, score) in input.iter() {
+                match result.entry(name) {
+                    Entry::Occupied(mut total) => _ = total.insert((self.aggregate)(*total.get(), or_zero(weight * score))),
+                    Entry::Vacant(total) => {
+                        db.claim(copied_bytes::<f64>(1))?;
+                        total.insert(or_zero(weight * score));
+                    }
                 }
             }
-            Operator::Intersection => result.retain(|name, total| input.get(name).map(|score| add(total, score)).is_some()),
-            Operator::Difference => result.retain(|name, _| input.get(name).is_none()),
         }
+        Ok(result)
+    }
+
+    /// An intersection or a difference. It copies only the members of its result.
+    fn filter(&self, db: &Database<impl RedisBackend>, inputs: &[(Operand, f64)]) -> Result<Entries<f64>, Response> {
+        let Some(((first, first_weight), others)) = inputs.split_first() else { return Err(syntax_error()) };
+
+        let mut result = Entries::new();
+        for (name, score) in first.iter() {
+            if let Some(total) = self.total_in(others, &name, or_zero(first_weight * score)) {
+                db.claim(copied_bytes::<f64>(1))?;
+                result.insert(name, total);
+            }
+        }
+        Ok(result)
+    }
+
+    /// The score in the result of a member that has `total` in the first input. `None` if the other inputs exclude it.
+    fn total_in(&self, others: &[(Operand, f64)], name: &Bytes, mut total: f64) -> Option<f64> {
+        for (input, weight) in others {
+            match (self.operator, input.get(name)) {
+                (Operator::Difference, None) => {}
+                (Operator::Intersection, Some(score)) => total = (self.aggregate)(total, or_zero(weight * score)),
+                _ => return None,
+            }
+        }
+        Some(total)
     }
 
     /// Counts the intersection, and stops at the limit.
@@ -165,7 +191,7 @@ impl<'a> Query<'a> {
         let members = self.run(db).await?.into_iter();
         let mut ranking =
             Vec::from_iter(members.map(|(name, score)| Scored { score: Score::new(score).unwrap_or_default(), name }));
-        ranking.sort();
+        ranking.sort_unstable();
         Ok(ranking)
     }
 }

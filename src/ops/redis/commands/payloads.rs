@@ -58,14 +58,21 @@ async fn decode(db: &Database<impl RedisBackend>, encoded: &[u8]) -> Result<(Con
     if decoded == Err(Unsupported::TooLarge) {
         let bytes_max = db.value_bytes_max();
         db.reserve(bytes_max).await;
-        decoded = payload::decode(encoded, bytes_max as u64);
+        let available = db.available_scratch().min(bytes_max);
+        decoded = payload::decode(encoded, available as u64);
+        if decoded == Err(Unsupported::TooLarge) && available < bytes_max {
+            db.require_scratch(available + 1)?;
+        }
     }
 
     match decoded {
         Ok((Contents::String(bytes), _)) if bytes.len() > RESP_COMMAND_BYTES_MAX => {
             Err(Response::error(format!("string exceeds maximum allowed size ({RESP_COMMAND_BYTES_MAX} bytes)")))
         }
-        Ok(decoded) => Ok(decoded),
+        Ok((contents, field_expiries)) => {
+            db.claim(contents.bytes() + field_expiries.bytes())?;
+            Ok((contents, field_expiries))
+        }
         Err(Unsupported::Checksum) => Err(Response::invalid("DUMP payload version or checksum are wrong")),
         Err(Unsupported::Damaged) => Err(Response::invalid("Bad data format")),
         Err(unsupported) => Err(Response::error(format!("the value cannot be restored: {unsupported}"))),

@@ -5,9 +5,11 @@ use crate::limits::{RESP_RESPONSE_BYTES_MAX, SERIAL_SORT_KEYS_MAX, SERIAL_SORT_V
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::execution::events::Event;
 use crate::ops::redis::execution::formed_keys::FormedKeys;
+use crate::ops::redis::execution::scratch::copied_bytes;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_type};
-use crate::serial::{Class, KeyChange, Value};
+use crate::rdb::Contents;
+use crate::serial::{Class, Value};
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
 use std::ops::Range;
@@ -22,7 +24,7 @@ pub(crate) fn sort(workspace: &mut Workspace, keys: &FormedKeys, args: &[Bytes])
     let elements = Vec::from_iter(values.into_iter().map(Option::unwrap_or_default));
     let count = elements.len();
     workspace.begin_command(Event { class: Class::List, name: "sortstore" });
-    workspace.replace(&args[destination], (count > 0).then_some(KeyChange::Insert { index: 0, elements }));
+    workspace.replace(&args[destination], Contents::List(elements).into_changes().expect("a list has changes"))?;
     Ok(Response::count(count))
 }
 
@@ -166,6 +168,10 @@ impl Options<'_> {
         if weight_reads + value_reads > SERIAL_SORT_KEYS_MAX {
             return Err(too_large(SERIAL_SORT_KEYS_MAX, "other keys"));
         }
+
+        // A stable sort takes half as much again as its input.
+        let sorted_bytes = weights * size_of::<(Weight, Bytes)>() / 2 * 3;
+        reader.workspace.scratch.claim(sorted_bytes.max(copied_bytes::<()>(count * self.gets.len())))?;
 
         if is_ordered && self.is_descending {
             return Ok(elements(source, len - start - count..len - start).rev().collect());

@@ -1,6 +1,7 @@
 //! Reads the members of a hash, set or sorted set by name or by page, in either kind of database.
 
 use super::database::Database;
+use super::scratch::copied_bytes;
 use crate::message::Found;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -23,7 +24,9 @@ pub(crate) struct Collection<V: MemberValue> {
 impl<V: MemberValue> Collection<V> {
     pub(crate) async fn all(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Entries<V>, Response> {
         if let Some(mut workspace) = db.workspace() {
-            return Ok(collect(workspace.get(key, self.view)?.into_iter().flat_map(Members::iter)));
+            let Some(members) = workspace.get(key, self.view)?.cloned() else { return Ok(Entries::new()) };
+            workspace.scratch.claim(copied_bytes::<V>(members.len()))?;
+            return Ok(collect(members.iter()));
         }
         (self.parse)(db.get(key).await?)
     }
@@ -50,7 +53,9 @@ impl<V: MemberValue> Collection<V> {
         page: PageRequest,
     ) -> Result<(Entries<V>, Option<Cardinality>), Response> {
         if let Some(mut workspace) = db.workspace() {
-            let Some(members) = workspace.get(key, self.view)? else { return Ok((Entries::new(), None)) };
+            let Some(members) = workspace.get(key, self.view)?.cloned() else { return Ok((Entries::new(), None)) };
+            // A scan copies its page twice more, with the text of each value.
+            workspace.scratch.claim(copied_bytes::<Bytes>(members.len().min(page.members as usize)))?;
             let (entries, page_end) = members.page(page);
             let cardinality = Cardinality { members: members.len() as u32, has_only_strings: true, page_end };
             return Ok((Entries::from_iter(entries), Some(cardinality)));

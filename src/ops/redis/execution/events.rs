@@ -47,7 +47,7 @@ impl Event {
 
             (KeyChange::Pop { end: End::Left, .. }, Some(Value::List(_))) => "lpop",
             (KeyChange::Pop { end: End::Right, .. }, Some(Value::List(_))) => "rpop",
-            (KeyChange::Pop { .. }, _) if self.name == "zremrangebyrank" => self.name,
+            (KeyChange::Pop { .. }, _) if self.name.starts_with("zremrange") => self.name,
             (KeyChange::Pop { end: End::Left, .. }, _) => "zpopmin",
             (KeyChange::Pop { end: End::Right, .. }, _) => "zpopmax",
             (KeyChange::AddMembers(_), _) => "sadd",

@@ -37,6 +37,7 @@ mod rename;
 mod replace;
 mod restore_fields;
 pub(super) mod scan;
+pub(super) mod scratch;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
 pub(super) mod staging;

@@ -2,6 +2,7 @@
 
 use super::collection::{Collection, Entries};
 use super::database::Database;
+use super::scratch::copied_bytes;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Runtime};
@@ -61,7 +62,9 @@ impl<V: MemberValue> Collection<V> {
         draw: Draw,
     ) -> Result<Vec<(Bytes, V)>, Response> {
         if let Some(mut workspace) = db.workspace() {
-            let Some(members) = workspace.get(key, self.view)? else { return Ok(Vec::new()) };
+            let Some(members) = workspace.get(key, self.view)?.cloned() else { return Ok(Vec::new()) };
+            let count = if let Draw::Distinct(count) = draw { count.min(members.len()) } else { draw.count() };
+            workspace.scratch.claim(copied_bytes::<V>(count))?;
             let chosen = draw.indexes(members.len(), db.runtime()).into_iter().flat_map(|index| members.range(index..index + 1));
             return Ok(chosen.collect());
         }

@@ -16,7 +16,7 @@ impl<B: RedisBackend> Database<B> {
     /// Copies a key. Returns false if the source is missing, or the destination exists and may not be replaced.
     pub(crate) async fn copy_key(&self, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
         if let Some(mut workspace) = self.workspace() {
-            return Ok(workspace.copy_key(from, to, may_replace));
+            return workspace.copy_key(from, to, may_replace);
         }
 
         let Some((expiry, value)) = read_value(self, from).await? else { return Ok(false) };
@@ -47,13 +47,13 @@ impl<B: RedisBackend> Database<B> {
 }
 
 impl Workspace {
-    fn copy_key(&mut self, from: &Bytes, to: &Bytes, may_replace: bool) -> bool {
-        let Some(item) = self.item(from).cloned() else { return false };
+    fn copy_key(&mut self, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {
+        let Some(item) = self.item(from).cloned() else { return Ok(false) };
         if !may_replace && self.item(to).is_some() {
-            return false;
+            return Ok(false);
         }
-        self.replace_with_item(to, item);
-        true
+        self.replace_with_item(to, item)?;
+        Ok(true)
     }
 
     fn rename_key(&mut self, from: &Bytes, to: &Bytes, may_replace: bool) -> Result<bool, Response> {

@@ -66,7 +66,7 @@ impl<B: RedisBackend> Database<B> {
             } else if expires_at != ExpiresAt::NEVER {
                 changes.push(KeyChange::Expire(expires_at.unix_ms()));
             }
-            workspace.replace(key, changes);
+            workspace.replace(key, changes)?;
             return Ok(true);
         }
 

@@ -29,10 +29,10 @@ impl<B: RedisBackend> Database<B> {
         let expires_at = expiry.resolve(None, time_ms);
         field_expiries.remove_expired(&mut hash, time_ms);
         if expires_at.has_passed(time_ms) || hash.is_empty_collection() {
-            workspace.replace(key, []);
+            workspace.replace(key, Vec::new())?;
         } else {
             let item = hash.into_item(field_expiries, expires_at.unix_ms()).map_err(|error| Response::error(error.to_string()))?;
-            workspace.replace_with_item(key, item);
+            workspace.replace_with_item(key, item)?;
         }
         Ok(true)
     }

@@ -3,6 +3,7 @@
 use super::collection::{Collection, Entries};
 use super::database::Database;
 use super::members::Queried;
+use super::scratch::{Scratch, copied_bytes};
 use super::take::{self, Removal};
 use super::workspace::Workspace;
 use crate::evaluate::scores_in;
@@ -23,7 +24,7 @@ use std::ops::RangeInclusive;
 pub(crate) const SCORES: Collection<Score> = Collection { parse: scores_of, view: serial::Value::as_scores };
 
 /// Computes a result from the number of some members, and from as many of them as it needs.
-type Scan<'a, T> = &'a dyn Fn(usize, &mut dyn Iterator<Item = Scored>) -> Result<T, Response>;
+type Scan<'a, T> = &'a dyn Fn(usize, &mut dyn Iterator<Item = Scored>, &mut Scratch) -> Result<T, Response>;
 
 impl<B: RedisBackend> Database<B> {
     /// Runs a query of the order of a sorted set. A missing key is an empty set.
@@ -58,7 +59,7 @@ impl<B: RedisBackend> Database<B> {
 
         // A sharded set is no larger than a document, so the members can be read at once.
         let members = Box::pin(self.read_score_ranges(key, ranges)).await?;
-        scan(members.len(), &mut members.into_iter())
+        scan(members.len(), &mut members.into_iter(), &mut Scratch::unlimited())
     }
 
     async fn read_score_ranges(&self, key: &Bytes, ranges: &[RangeInclusive<Score>]) -> Result<Vec<Scored>, Response> {
@@ -106,15 +107,9 @@ impl<B: RedisBackend> Database<B> {
     /// Removes the members in a span, and returns their number.
     pub(crate) async fn remove_span(&self, key: &Bytes, span: Span) -> Result<usize, Response> {
         let query = RankQuery::of(span);
-
-        // A scheduler removes its due jobs by their ranks from 0. The journal then needs their number, and not a copy of each.
-        if matches!(query.span, Span::Ranks(0, _))
-            && let Some(mut workspace) = self.workspace()
+        if let Some(mut workspace) = self.workspace()
+            && let Some(count) = workspace.remove_outer_span(key, &query)?
         {
-            let count = workspace.read_ranks(key, &query)?.members.len();
-            if count > 0 {
-                workspace.change(key, KeyChange::Pop { end: End::Left, count, hold: None });
-            }
             return Ok(count);
         }
         take::remove_all(self, key, &query).await
@@ -130,19 +125,39 @@ impl Workspace {
     }
 
     fn scan_scores<T>(&mut self, key: &Bytes, ranges: &[RangeInclusive<Score>], scan: Scan<'_, T>) -> Result<T, Response> {
-        let Some(set) = self.get(key, serial::Value::as_sorted_set)? else { return scan(0, &mut std::iter::empty()) };
+        let set = self.get(key, serial::Value::as_sorted_set)?.cloned().unwrap_or_default();
         let ranks = Vec::from_iter(ranges.iter().map(|range| {
             let ranked = RankQuery { limit: 0, ..query_of(range) }.evaluate(&set.ranking, |_| None);
             ranked.rank as usize..(ranked.rank + ranked.count) as usize
         }));
 
         let total = ranks.iter().map(ExactSizeIterator::len).sum();
-        scan(total, &mut ranks.into_iter().filter(|ranks| !ranks.is_empty()).flat_map(|ranks| set.ranking.range(ranks)))
+        let mut members = ranks.into_iter().filter(|ranks| !ranks.is_empty()).flat_map(|ranks| set.ranking.range(ranks));
+        scan(total, &mut members, &mut self.scratch)
     }
 
     fn read_ranks(&mut self, key: &Bytes, query: &RankQuery) -> Result<Ranked, Response> {
-        let set = self.get(key, serial::Value::as_sorted_set)?;
-        Ok(set.map(|set| query.evaluate(&set.ranking, |name| set.scores.get(name))).unwrap_or_default())
+        let Some(set) = self.get(key, serial::Value::as_sorted_set)?.cloned() else { return Ok(Ranked::default()) };
+        let selected = query.select(&set.ranking, |name| set.scores.get(name));
+        self.scratch.claim(copied_bytes::<Score>(selected.returned.len()))?;
+        Ok(query.read(&set.ranking, selected))
+    }
+
+    /// Removes a span that lies at an end of its set, and returns its number of members. `None` for any other span.
+    ///
+    /// The journal then needs their number and not a copy of each, so the removal takes no memory, however long the span.
+    fn remove_outer_span(&mut self, key: &Bytes, query: &RankQuery) -> Result<Option<usize>, Response> {
+        let Some(set) = self.get(key, serial::Value::as_sorted_set)? else { return Ok(Some(0)) };
+        let ranks = query.select(&set.ranking, |name| set.scores.get(name)).returned;
+        let end = match ranks.start {
+            _ if ranks.is_empty() => return Ok(Some(0)),
+            0 => End::Left,
+            _ if ranks.end == set.ranking.len() => End::Right,
+            _ => return Ok(None),
+        };
+
+        self.change(key, KeyChange::Pop { end, count: ranks.len(), hold: None });
+        Ok(Some(ranks.len()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The copy of a serial database on which a batch of commands runs. It records their effects, which are committed afterwards.
 
 use super::events::Event;
+use super::scratch::Scratch;
 use super::tracked_reads::TrackedReads;
 use super::wait::Wait;
 use crate::broken::mutant;
@@ -47,6 +48,8 @@ pub(crate) struct Workspace {
     pub tracks_reads: bool,
     /// True if the running request notes the commands of its scripts, for MONITOR.
     pub is_monitored: bool,
+    /// The memory of the running request.
+    pub scratch: Scratch,
     outputs: Outputs,
     /// The usual event of the running command.
     event: Event,
@@ -110,6 +113,7 @@ impl Workspace {
             hits: None,
             tracks_reads: false,
             is_monitored: false,
+            scratch: Scratch::unlimited(),
             outputs: Outputs::default(),
             event: Event::DELETED,
             notified: None,
@@ -258,6 +262,7 @@ impl Workspace {
 
     /// Begins a command whose changes usually have this event.
     pub(crate) fn begin_command(&mut self, event: Event) {
+        self.scratch.begin_command();
         self.event = event;
         self.notified = None;
     }
@@ -309,25 +314,37 @@ impl Workspace {
     }
 
     /// Deletes a key, and creates it again with these changes if there are any. That is one event.
-    pub(crate) fn replace(&mut self, key: &Bytes, changes: impl IntoIterator<Item = KeyChange>) {
-        let mut changes = changes.into_iter().peekable();
-        if changes.peek().is_none() {
+    pub(crate) fn replace(&mut self, key: &Bytes, changes: Vec<KeyChange>) -> Result<(), Response> {
+        if changes.is_empty() {
             self.item(key);
-            return self.change(key, KeyChange::Delete);
+            self.change(key, KeyChange::Delete);
+            return Ok(());
         }
-        self.recreate(key, |workspace, name| changes.for_each(|change| workspace.apply(Effect::Key(name.clone(), change))));
+
+        self.scratch.claim(changes.iter().map(KeyChange::bytes).sum())?;
+        self.recreate(key, |workspace, name| {
+            for change in changes {
+                workspace.apply(Effect::Key(name.clone(), change));
+            }
+        });
+        Ok(())
     }
 
     /// Like [`Workspace::replace`]. A large item is shared, so that a copy for which there is no room is never built.
-    pub(crate) fn replace_with_item(&mut self, key: &Bytes, item: Item) {
+    pub(crate) fn replace_with_item(&mut self, key: &Bytes, item: Item) -> Result<(), Response> {
+        let changes = self.scratch.collect(item.changes(), KeyChange::shared_memory_bytes)?;
         if item.memory_bytes(key) < LARGE_ITEM_BYTES {
-            return self.replace(key, item.changes());
+            return self.replace(key, changes);
         }
+
         self.recreate(key, |workspace, name| {
-            item.changes().for_each(|change| workspace.record(Effect::Key(name.clone(), change)));
+            for change in changes {
+                workspace.record(Effect::Key(name.clone(), change));
+            }
             workspace.decoded = None;
             workspace.dataset.insert(name, item);
         });
+        Ok(())
     }
 
     fn recreate(&mut self, key: &Bytes, create: impl FnOnce(&mut Workspace, &Bytes)) {

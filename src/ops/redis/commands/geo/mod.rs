@@ -114,7 +114,8 @@ async fn run_search(db: &Database<impl RedisBackend>, args: &[Bytes], form: Form
     let mut matches = Vec::new();
     if let Some(center) = center {
         let area = Area { center, shape: &search.shape };
-        matches = db.scan_scores(key, &area.cover(), &|total, places| search.select(&area, total, places)).await?;
+        matches =
+            db.scan_scores(key, &area.cover(), &|total, places, scratch| search.select(&area, total, places, scratch)).await?;
     }
 
     let Some(destination) = &search.destination else { return Ok(search.details.reply(matches)) };

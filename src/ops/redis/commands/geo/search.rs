@@ -3,6 +3,7 @@
 use super::area::{Area, Shape};
 use super::point::Point;
 use crate::limits::RESP_RESPONSE_BYTES_MAX;
+use crate::ops::redis::execution::scratch::Scratch;
 use crate::ops::redis::response::{Response, response_too_large};
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
@@ -69,7 +70,13 @@ pub(super) struct Match {
 
 impl Search {
     /// The results in their order. `places` are those in the cover of the area, and `total` is their number.
-    pub fn select(&self, area: &Area, total: usize, places: &mut dyn Iterator<Item = Scored>) -> Result<Vec<Match>, Response> {
+    pub fn select(
+        &self,
+        area: &Area,
+        total: usize,
+        places: &mut dyn Iterator<Item = Scored>,
+        scratch: &mut Scratch,
+    ) -> Result<Vec<Match>, Response> {
         let edges = if let Shape::Polygon(vertices) = &self.shape { vertices.len() } else { 0 };
         let examined_max = EXAMINED_PLACES_MAX / (1 + edges / EDGES_PER_PLACE);
         let result_bytes = if self.details == Details::default() { RESULT_BYTES } else { DETAILED_RESULT_BYTES };
@@ -98,6 +105,8 @@ impl Search {
                     continue;
                 }
                 bytes -= matches.pop().map_or(0, |last| result_bytes + last.place.name.len());
+            } else {
+                scratch.claim(result_bytes)?;
             }
 
             bytes += result_bytes + place.name.len();

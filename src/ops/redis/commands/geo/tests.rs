@@ -2,6 +2,7 @@ use super::area::{Area, Shape, centroid};
 use super::arguments::Form;
 use super::point::{LATITUDE_MAX, LONGITUDE_MAX, Point};
 use super::search::Center;
+use crate::ops::redis::execution::scratch::Scratch;
 use crate::ops::redis::response::Response;
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
@@ -86,7 +87,9 @@ fn select(options: &str, name_bytes: usize, total: usize) -> (Result<usize, Resp
     let place = Scored { score: ORIGIN.score(), name: vec![0; name_bytes].into() };
     let mut read = 0;
     let mut places = iter::repeat_n(place, total).inspect(|_| read += 1);
-    let results = search.select(&Area { center, shape: &search.shape }, total, &mut places).map(|matches| matches.len());
+    let results = search
+        .select(&Area { center, shape: &search.shape }, total, &mut places, &mut Scratch::unlimited())
+        .map(|matches| matches.len());
     (results, read)
 }
 

@@ -4,8 +4,9 @@ use super::{checked_index, clamped_range, length, occurrences};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::serial::{End, KeyChange, Value};
+use crate::serial::{Effect, End, KeyChange, Value};
 use bytes::Bytes;
+use std::ops::Range;
 
 fn push(workspace: &mut Workspace, args: &[Bytes], end: End) -> CommandResult {
     let len = length(workspace, &args[1])?;
@@ -70,18 +71,37 @@ pub fn lset(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
 /// `LREM key count element`.
 pub fn lrem(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let count = parse_integer(&args[2])?;
-    let Some(list) = workspace.get(&args[1], Value::as_list)? else { return Ok(Response::Integer(0)) };
+    let Some(list) = workspace.get(&args[1], Value::as_list)?.cloned() else { return Ok(Response::Integer(0)) };
 
     let end = if count < 0 { End::Right } else { End::Left };
     let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-    let mut matches = Vec::from_iter(occurrences(list, &args[3], end, usize::MAX).take(limit));
+    let mut runs = workspace
+        .scratch
+        .collect(runs_of(occurrences(&list, &args[3], end, usize::MAX).take(limit)), |_| 2 * size_of::<Effect>())?;
+    // A list that is not shared is changed in place.
+    drop(list);
 
     // From the right, so that the other indexes stay valid.
-    matches.sort_unstable();
-    for run in matches.chunk_by(|index, next| index + 1 == *next).rev() {
-        workspace.change(&args[1], KeyChange::Remove { index: run[0], count: run.len() });
+    if end == End::Left {
+        runs.reverse();
     }
-    Ok(Response::count(matches.len()))
+    for run in &runs {
+        workspace.change(&args[1], KeyChange::Remove { index: run.start, count: run.len() });
+    }
+    Ok(Response::count(runs.iter().map(Range::len).sum()))
+}
+
+/// Joins neighbouring indexes, which either all rise or all fall.
+fn runs_of(indexes: impl Iterator<Item = usize>) -> impl Iterator<Item = Range<usize>> {
+    let mut indexes = indexes.peekable();
+    std::iter::from_fn(move || {
+        let first = indexes.next()?;
+        let mut last = first;
+        while let Some(next) = indexes.next_if(|next| next.abs_diff(last) == 1) {
+            last = next;
+        }
+        Some(first.min(last)..first.max(last) + 1)
+    })
 }
 
 /// `LTRIM key start stop`.

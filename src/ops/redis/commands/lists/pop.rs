@@ -2,6 +2,7 @@
 
 use super::length;
 use crate::ops::redis::commands::pop_arguments::{MultiPop, parse_pop_count, parse_wait};
+use crate::ops::redis::execution::scratch::copied_bytes;
 use crate::ops::redis::execution::wait::Awaited;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, name_reply, syntax_error, wrong_arity};
@@ -18,8 +19,10 @@ fn parse_end(arg: &[u8]) -> Result<End, Response> {
 
 /// Removes and returns elements, the outermost first. `None` if the key is missing.
 fn take(workspace: &mut Workspace, key: &Bytes, end: End, count: usize) -> Result<Option<Vec<Response>>, Response> {
+    let count = count.min(length(workspace, key)?);
+    workspace.scratch.claim(copied_bytes::<()>(count))?;
+
     let Some(list) = workspace.get(key, Value::as_list)? else { return Ok(None) };
-    let count = count.min(list.len());
     let index = end.index(list.len() - count);
 
     let mut replies = Vec::from_iter(list.range(index..index + count).map(Response::Bulk));

@@ -2,6 +2,7 @@
 
 use super::{checked_index, clamped_range, length, occurrences};
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
+use crate::ops::redis::execution::scratch::REPLY_ELEMENT_BYTES;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
 use crate::serial::{End, Value};
@@ -24,9 +25,10 @@ pub fn lrange(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let first = parse_integer(&args[2])?;
     let last = parse_integer(&args[3])?;
 
-    let list = workspace.get(&args[1], Value::as_list)?;
-    let elements = list.into_iter().flat_map(|list| list.range(clamped_range(first, last, list.len())));
-    Ok(Response::Array(elements.map(Response::Bulk).collect()))
+    let Some(list) = workspace.get(&args[1], Value::as_list)?.cloned() else { return Ok(Response::Array(Vec::new())) };
+    let indexes = clamped_range(first, last, list.len());
+    workspace.scratch.claim(indexes.len() * REPLY_ELEMENT_BYTES)?;
+    Ok(Response::Array(list.range(indexes).map(Response::Bulk).collect()))
 }
 
 /// The options of LPOS.
@@ -66,7 +68,7 @@ pub fn lpos(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let end = if rank < 0 { End::Right } else { End::Left };
     let mut matches = occurrences(&list, &args[2], end, compared_max).skip(rank.unsigned_abs() as usize - 1).map(Response::count);
     Ok(match count {
-        Some(count) => Response::Array(matches.take(count).collect()),
+        Some(count) => Response::Array(workspace.scratch.collect(matches.take(count), |_| REPLY_ELEMENT_BYTES)?),
         None => matches.next().unwrap_or(Response::Null),
     })
 }

@@ -1,7 +1,7 @@
 //! The commands with which a consumer takes over the pending entries of others.
 
 use super::ids::{parse_id, parse_start};
-use super::{GroupName, ReplyBudget, change, check_name, entry_reply, excerpt, id_reply};
+use super::{GroupName, ReplyBudget, change, change_entry, check_name, claim_reply, entry_reply, excerpt, id_reply};
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
@@ -53,8 +53,8 @@ impl<'a> Claim<'a> {
             (Some(earlier), Some(_)) if workspace.time_ms().saturating_sub(earlier.time_ms) >= self.idle_ms_min => earlier.count,
             (None, Some(_)) if self.is_forced => 1,
             (Some(_), None) => {
-                change(workspace, key, StreamChange::RemovePending { group: name.clone(), id });
-                self.deleted.push(id_reply(id));
+                change_entry(workspace, key, StreamChange::RemovePending { group: name.clone(), id })?;
+                self.deleted.push(claim_reply(&mut workspace.scratch, id_reply(id))?);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -65,9 +65,10 @@ impl<'a> Claim<'a> {
         }
         let count = self.delivery_count.unwrap_or(earlier_count.saturating_add(u64::from(!self.omits_fields)));
         let delivery = Delivery { consumer: self.consumer.clone(), time_ms: self.time_ms, count };
-        change(workspace, key, StreamChange::SetPending { group: name.clone(), id, delivery });
+        change_entry(workspace, key, StreamChange::SetPending { group: name.clone(), id, delivery })?;
 
-        self.claimed.push(if self.omits_fields { id_reply(id) } else { entry_reply(id, fields) });
+        let reply = if self.omits_fields { id_reply(id) } else { entry_reply(id, fields) };
+        self.claimed.push(claim_reply(&mut workspace.scratch, reply)?);
         Ok(())
     }
 }

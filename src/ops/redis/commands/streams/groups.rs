@@ -1,7 +1,7 @@
 //! The commands that manage groups, and list and acknowledge their pending entries.
 
 use super::ids::{parse_bound, parse_end, parse_id, parse_start};
-use super::{GroupName, change, id_reply, number_reply, unknown_subcommand};
+use super::{GroupName, change, claim_reply, id_reply, number_reply, unknown_subcommand};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::workspace::Workspace;
@@ -131,16 +131,20 @@ pub fn xpending(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
     let last = parse_end(end)?;
 
     let (_, group) = name.find(workspace)?;
-    let describe = |id: StreamId, delivery: &Delivery| {
-        let idle_ms = workspace.time_ms().saturating_sub(delivery.time_ms);
-        let consumer = Response::Bulk(delivery.consumer.clone());
-        (idle_ms >= idle_ms_min)
-            .then(|| Response::Array(vec![id_reply(id), consumer, number_reply(idle_ms), number_reply(delivery.count)]))
+    let time_ms = workspace.time_ms();
+    let mut describe = |(id, delivery): (StreamId, Delivery)| {
+        let idle_ms = time_ms.saturating_sub(delivery.time_ms);
+        if idle_ms < idle_ms_min {
+            return None;
+        }
+        let reply = vec![id_reply(id), Response::Bulk(delivery.consumer), number_reply(idle_ms), number_reply(delivery.count)];
+        Some(claim_reply(&mut workspace.scratch, Response::Array(reply)))
     };
-    Ok(Response::Array(match range.get(3) {
-        Some(consumer) => group.pending_of(consumer, first, last).filter_map(|(id, it)| describe(id, &it)).take(count).collect(),
-        None => group.pending.between(first, last).filter_map(|(id, it)| describe(id, &it)).take(count).collect(),
-    }))
+    let replies: Result<_, _> = match range.get(3) {
+        Some(consumer) => group.pending_of(consumer, first, last).filter_map(&mut describe).take(count).collect(),
+        None => group.pending.between(first, last).filter_map(&mut describe).take(count).collect(),
+    };
+    replies.map(Response::Array)
 }
 
 fn pending_summary(Group { pending, consumers, .. }: &Group) -> Response {

@@ -19,14 +19,17 @@ pub(crate) use write::{xadd, xdel, xsetid, xtrim};
 use crate::limits::{KEY_BYTES_MAX, RESP_RESPONSE_BYTES_MAX};
 use crate::message::key_name;
 use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::scratch::{REPLY_ELEMENT_BYTES, Scratch};
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::Response;
 use crate::serial::stream::{Fields, Group, Stream, StreamChange, StreamId};
-use crate::serial::{KeyChange, Value};
+use crate::serial::{Effect, KeyChange, Value};
 use bytes::Bytes;
 
 /// A consumer that finds nothing is marked as seen at most this often (milliseconds). Each mark is a write, which wakes the others.
 const SEEN_INTERVAL_MS: u64 = 1_000;
+/// The memory of an effect on one entry, in a vector that doubles.
+const ENTRY_CHANGE_BYTES: usize = 2 * size_of::<Effect>();
 
 /// The key of a stream, and the name of one of its groups.
 #[derive(Clone, Copy)]
@@ -85,8 +88,21 @@ fn entry_reply(id: StreamId, fields: Option<Fields>) -> Response {
     Response::Array(vec![id_reply(id), fields])
 }
 
-fn entry_replies(entries: impl Iterator<Item = (StreamId, Fields)>) -> Vec<Response> {
-    entries.map(|(id, fields)| entry_reply(id, Some(fields))).collect()
+fn entry_replies(scratch: &mut Scratch, entries: impl Iterator<Item = (StreamId, Fields)>) -> Result<Vec<Response>, Response> {
+    entries.map(|(id, fields)| claim_reply(scratch, entry_reply(id, Some(fields)))).collect()
+}
+
+/// Claims the memory of one among many replies, in a vector that doubles.
+fn claim_reply(scratch: &mut Scratch, reply: Response) -> Result<Response, Response> {
+    scratch.claim(2 * REPLY_ELEMENT_BYTES + reply.memory_bytes())?;
+    Ok(reply)
+}
+
+/// Records a change of one among many entries.
+fn change_entry(workspace: &mut Workspace, key: &Bytes, entry_change: StreamChange) -> Result<(), Response> {
+    workspace.scratch.claim(ENTRY_CHANGE_BYTES)?;
+    change(workspace, key, entry_change);
+    Ok(())
 }
 
 /// Limits the length of a name, since every pending entry copies its consumer's name, and every change its group's.

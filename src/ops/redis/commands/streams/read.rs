@@ -1,7 +1,7 @@
 //! The commands that read entries, alone or as a consumer of a group.
 
 use super::ids::{parse_end, parse_id, parse_start};
-use super::{GroupName, ReplyBudget, SEEN_INTERVAL_MS, change, check_name, entry_replies, entry_reply};
+use super::{GroupName, ReplyBudget, SEEN_INTERVAL_MS, change, change_entry, check_name, claim_reply, entry_replies, entry_reply};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::execution::wait::{Awaited, Wait};
 use crate::ops::redis::execution::workspace::Workspace;
@@ -36,12 +36,12 @@ fn range(workspace: &mut Workspace, args: &[Bytes], is_reversed: bool) -> Comman
         _ => return Err(syntax_error()),
     };
 
-    let Some(stream) = workspace.get(&args[1], Value::as_stream)? else { return Ok(Response::Array(Vec::new())) };
+    let Some(stream) = workspace.get(&args[1], Value::as_stream)?.cloned() else { return Ok(Response::Array(Vec::new())) };
     let entries = stream.entries.between(first, last);
     Ok(match count {
         0 => Response::NullArray,
-        _ if is_reversed => Response::Array(entry_replies(entries.rev().take(count))),
-        _ => Response::Array(entry_replies(entries.take(count))),
+        _ if is_reversed => Response::Array(entry_replies(&mut workspace.scratch, entries.rev().take(count))?),
+        _ => Response::Array(entry_replies(&mut workspace.scratch, entries.take(count))?),
     })
 }
 
@@ -132,7 +132,7 @@ pub fn xread(workspace: &mut Workspace, args: &[Bytes]) -> CommandResult {
             wait.resolved.push((id_index, after.to_string().into()));
         }
 
-        let entries = entry_replies(entries_after(&stream, after).take(options.count));
+        let entries = entry_replies(&mut workspace.scratch, entries_after(&stream, after).take(options.count))?;
         budget.add(&entries);
         if !entries.is_empty() {
             found.push((name_reply(key), Response::Array(entries)));
@@ -186,24 +186,25 @@ fn deliver_new(
 ) -> Result<Vec<Response>, Response> {
     let time_ms = workspace.time_ms();
     let (stream, group) = name.find(workspace)?;
-    let entries = Vec::from_iter(entries_after(&stream, group.cursor.last_id).take(options.count));
+    let replies = entry_replies(&mut workspace.scratch, entries_after(&stream, group.cursor.last_id).take(options.count))?;
 
     let is_recent = group.consumers.get(consumer).is_some_and(|known| time_ms.saturating_sub(known.seen_ms) < SEEN_INTERVAL_MS);
-    if entries.is_empty() && is_recent {
+    if replies.is_empty() && is_recent {
         return Ok(Vec::new());
     }
     name.see(workspace, consumer);
 
     let mut cursor = group.cursor;
-    for (id, _) in &entries {
-        cursor = stream.advance(cursor, *id);
+    let first = stream.entries.count_below(&cursor.last_id) + usize::from(stream.entries.contains(&cursor.last_id));
+    for id in stream.entries.range_as(first..first + replies.len()) {
+        cursor = stream.advance(cursor, id);
         if options.needs_ack {
             let delivery = Delivery { consumer: consumer.clone(), time_ms, count: 1 };
-            change(workspace, name.key, StreamChange::SetPending { group: name.name.clone(), id: *id, delivery });
+            change_entry(workspace, name.key, StreamChange::SetPending { group: name.name.clone(), id, delivery })?;
         }
     }
     change(workspace, name.key, StreamChange::SetGroup { group: name.name.clone(), cursor });
-    Ok(entry_replies(entries.into_iter()))
+    Ok(replies)
 }
 
 /// The consumer's pending entries after an id.
@@ -223,9 +224,9 @@ fn deliver_again(
         let fields = stream.entries.get(&id);
         if fields.is_some() {
             let delivery = Delivery { consumer: consumer.clone(), time_ms, count: earlier.count.saturating_add(1) };
-            change(workspace, name.key, StreamChange::SetPending { group: name.name.clone(), id, delivery });
+            change_entry(workspace, name.key, StreamChange::SetPending { group: name.name.clone(), id, delivery })?;
         }
-        replies.push(entry_reply(id, fields));
+        replies.push(claim_reply(&mut workspace.scratch, entry_reply(id, fields))?);
     }
     Ok(replies)
 }

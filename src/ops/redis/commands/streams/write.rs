@@ -2,7 +2,7 @@
 
 use super::ids::{NewId, parse_id};
 use super::references::{References, acknowledgements, is_pending, last_read_by_all};
-use super::{change, existing, id_reply};
+use super::{ENTRY_CHANGE_BYTES, change, change_entry, existing, id_reply};
 use crate::ops::redis::arguments::{parse_at_least, parse_integer};
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, syntax_error, wrong_arity};
@@ -79,13 +79,20 @@ impl Options {
 
     /// Returns the number of entries removed.
     fn trim(&self, workspace: &mut Workspace, key: &Bytes) -> Result<usize, Response> {
-        let Some(stream) = workspace.get(key, Value::as_stream)? else { return Ok(0) };
-        let mut count = self.excess(stream);
+        let mut count = workspace.get(key, Value::as_stream)?.map_or(0, |stream| self.excess(stream));
         if count == 0 {
             return Ok(0);
         }
 
-        let changes = match self.references.unwrap_or_default() {
+        let references = self.references.unwrap_or_default();
+        if references != References::Keep {
+            // Only the pending entries, and those between them, are changed one by one.
+            let pending: usize = existing(workspace, key)?.groups.iter().map(|(_, group)| group.pending.len().min(count)).sum();
+            workspace.scratch.claim(pending * ENTRY_CHANGE_BYTES)?;
+        }
+
+        let stream = existing(workspace, key)?;
+        let changes = match references {
             References::Keep => vec![StreamChange::Trim(count)],
             References::Delete => {
                 // The ids that an earlier deletion has left pending are not those of trimmed entries.
@@ -101,7 +108,7 @@ impl Options {
             }
         };
         for removal in changes {
-            change(workspace, key, removal);
+            change_entry(workspace, key, removal)?;
         }
         Ok(count)
     }

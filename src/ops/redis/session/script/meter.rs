@@ -4,6 +4,7 @@ use super::{Abort, Clock, Lane};
 use crate::limits;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::execution::workspace::Workspace;
+use crate::serial::Effect;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub(in crate::ops::redis::session) struct Meter {
 struct SerialStart {
     workspace: Rc<RefCell<Workspace>>,
     keys: usize,
+    key_bytes: usize,
     effects: usize,
     effect_bytes: usize,
 }
@@ -61,6 +63,7 @@ impl Meter {
         let start = SerialStart {
             workspace: workspace.clone(),
             keys: before.dataset().keys().len(),
+            key_bytes: before.dataset().memory_bytes(),
             effects: before.effects().len(),
             effect_bytes: before.effect_bytes(),
         };
@@ -93,10 +96,17 @@ impl Meter {
         Duration::from_micros(limits::RESP_SCRIPT_MICROS_PER_DELETE * deleted.min(effects) as u64)
     }
 
-    /// Fails once the request has changed too much of a serial database.
+    /// Fails once the request has changed too much of a serial database, or has lacked memory.
     pub fn check_effects(&self) -> Result<(), Abort> {
         let Some(start) = &self.serial else { return Ok(()) };
-        let bytes = start.workspace.borrow().effect_bytes() - start.effect_bytes;
+        let workspace = start.workspace.borrow();
+
+        // A request that adds no data may be the only way to free some.
+        let growth = workspace.dataset().memory_bytes().saturating_sub(start.key_bytes);
+        let effects = if growth > 0 { workspace.effects().len().saturating_sub(start.effects) } else { 0 };
+        workspace.scratch.check(growth + effects * size_of::<Effect>()).map_err(Abort::Failed)?;
+
+        let bytes = workspace.effect_bytes() - start.effect_bytes;
         let bytes_max = self.value_bytes_max.max(limits::SERIAL_EFFECT_BYTES_MAX);
         if bytes > bytes_max { Err(Abort::LargeChange(bytes_max)) } else { Ok(()) }
     }

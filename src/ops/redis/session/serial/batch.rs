@@ -21,6 +21,7 @@ use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::scratch::Scratch;
 use crate::ops::redis::execution::wait::Wait;
 use crate::ops::redis::execution::workspace::{Lookups, Outputs, Savepoint, Workspace};
 use crate::ops::redis::monitor::ScriptCalls;
@@ -387,6 +388,11 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let mut workspace = self.workspace.borrow_mut();
         let Outputs { messages, message_bytes, hold, wait, lookups, reads, has_expired_data, script_calls } =
             workspace.take_outputs();
+        if let Some(bytes) = workspace.scratch.wanted_reservation() {
+            workspace.roll_back(start);
+            return Err(NoRoom(bytes));
+        }
+
         let has_effects = workspace.effects().len() > start.effects;
         if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
             result = Err(refusal.clone().into());
@@ -504,6 +510,10 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let mut workspace = self.workspace.borrow_mut();
         workspace.next_hold = self.hold_for(request);
         workspace.tracks_reads = request.tracking.as_ref().is_some_and(Tracking::tracks_reads);
+        // A client that has left makes no reservation.
+        let reserved = if request.discards_reply() { None } else { request.reply_room.reserved_bytes() };
+        let free_bytes = self.sequencer.shared.usage().working_bytes().unwrap_or(usize::MAX);
+        workspace.scratch = Scratch::new(free_bytes, reserved);
         drop(workspace);
 
         let Sequencer { shared, clock, .. } = self.sequencer;

@@ -25,9 +25,13 @@ impl Runner<'_> {
     /// After an error the caller must undo the request. An error that Redis gives too is an ordinary reply.
     pub fn run(&self, program: &Program) -> CommandResult {
         let meter = Meter::start_serial(self.shared.allowance(), self.clock.clone(), self.workspace);
-        let report = |abort: Abort| self.shared.report_abort(abort);
+        let report = |abort: Abort| self.report(abort);
         let response = match program {
-            Program::Command(args) => bounded(self.run_command(&meter, args, None).and_then(Abort::screen)?)?,
+            Program::Command(args) => {
+                let reply = bounded(self.run_command(&meter, args, None).and_then(Abort::screen)?)?;
+                self.keep(&reply)?;
+                reply
+            }
             Program::Script(args, script) => self.run_command(&meter, args, Some(script.clone())).map_err(report)?,
             Program::Function(args) => self.run_command(&meter, args, None).map_err(report)?,
             Program::Block(commands, watches) => {
@@ -63,11 +67,23 @@ impl Runner<'_> {
         Ok(response)
     }
 
+    /// A request that will run again with a reservation has not failed.
+    fn report(&self, abort: Abort) -> Response {
+        if self.workspace.borrow().scratch.wanted_reservation().is_some() { abort.into() } else { self.shared.report_abort(abort) }
+    }
+
+    /// A reply shares its strings with the database, but its encoding does not.
+    fn keep(&self, reply: &Response) -> Result<(), Abort> {
+        self.workspace.borrow_mut().scratch.keep(reply.memory_bytes()).map_err(Abort::Failed)
+    }
+
     fn run_block(&self, meter: &Meter, commands: &[Args]) -> Result<Response, Abort> {
         let mut replies = Replies::new(true);
         for args in commands {
             meter.check()?;
-            replies.push(self.run_command(meter, args, None)?)?;
+            let reply = self.run_command(meter, args, None)?;
+            self.keep(&reply)?;
+            replies.push(reply)?;
         }
         Ok(replies.into_array())
     }

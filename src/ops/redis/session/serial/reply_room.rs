@@ -26,8 +26,8 @@ pub(super) struct ReplyRoom {
     connection: AtomicWaker,
 }
 
-/// A reply of this many bytes does not fit now.
-pub(super) struct NoRoom(usize);
+/// A reply, or the work for it, takes this many bytes and does not fit now.
+pub(super) struct NoRoom(pub usize);
 
 impl ReplyRoom {
     pub fn new(budget: Option<Arc<dyn ReplyBudget>>) -> ReplyRoom {
@@ -48,6 +48,11 @@ impl ReplyRoom {
             Some(budget) if missing > SMALL_REPLY_BYTES_MAX => budget.take(missing).map(Some).ok_or(NoRoom(bytes)),
             _ => Ok(None),
         }
+    }
+
+    /// The reservation that the connection has made, in bytes. `None` if it makes none.
+    pub fn reserved_bytes(&self) -> Option<usize> {
+        self.budget.as_ref().map(|_| self.reserved_bytes.load(SeqCst))
     }
 
     /// Asks the connection to reserve the memory that a reply has lacked.
