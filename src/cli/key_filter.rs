@@ -1,7 +1,7 @@
 //! The flags that limit a backup, a restore or an export to some keys.
 
 use super::{Exit, output};
-use crate::auth::{BUCKETS_ROOT, BucketKey, Role};
+use crate::auth::{BucketKey, Role};
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{DatabaseId, key_name, prefix_covers};
 use crate::ops::{Page, Scan};
@@ -82,24 +82,11 @@ impl KeyFilter {
         }
     }
 
-    /// True for the key of an S3 bucket that is not selected itself, but may have selected objects. S3 cannot read them without it.
+    /// True for the key of an S3 bucket that has all selected keys as its objects. S3 cannot read them without it.
     pub(super) fn needs_bucket(&self, key: &[u8]) -> bool {
         let KeyFilter::Prefix(prefix) = self else { return false };
         let Some(BucketKey { bucket, role: Role::Configuration }) = BucketKey::of(key) else { return false };
-
-        let root = format!("{bucket}/");
-        !self.contains(key) && (self.contains(root.as_bytes()) || prefix.starts_with(root.as_bytes()))
-    }
-
-    /// The start of the keys of all buckets that it needs. `None` if it can need none.
-    pub(super) fn buckets_prefix(&self) -> Option<Bytes> {
-        let prefix = self.prefix();
-        let name = prefix.split(|byte| *byte == b'/').next()?;
-        let key = [BUCKETS_ROOT.as_bytes(), name].concat();
-
-        // Any start of a valid name is valid itself, or becomes so with up to two more letters.
-        let can_need = ["", "a", "aa"].iter().any(|end| self.needs_bucket(&[&key, end.as_bytes()].concat()));
-        can_need.then(|| key.into())
+        prefix.starts_with(format!("{bucket}/").as_bytes())
     }
 
     /// True if a key's name has the prefix, but its database is not selected.
@@ -134,14 +121,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_needs_the_buckets_whose_objects_it_may_select() {
+    fn a_prefix_needs_the_bucket_that_it_names() {
         let keys = [".buckets/media", ".buckets/media-2", ".buckets/other", ".buckets/media/a", "media/a"];
         for (prefix, needed) in [
             ("media/", &keys[..1]),
             ("media/2024/", &keys[..1]),
-            ("media", &keys[..2]),
-            ("m", &keys[..2]),
-            ("media-", &keys[1..2]),
+            ("media-2/", &keys[1..2]),
+            ("media", &[]),
             ("med/", &[]),
             ("", &[]),
             (".", &[]),
@@ -149,18 +135,11 @@ mod tests {
         ] {
             let filter = KeyFilter::Prefix(prefix.into());
             assert_eq!(Vec::from_iter(keys.into_iter().filter(|key| filter.needs_bucket(key.as_bytes()))), needed, "{prefix}");
-            for key in needed {
-                assert!(key.as_bytes().starts_with(&filter.buckets_prefix().unwrap()), "{prefix}");
-            }
         }
     }
 
     #[test]
-    fn other_selections_list_no_buckets() {
-        let other_database = DatabaseId::new(1).unwrap().key(b"media/");
-        assert!(!KeyFilter::Prefix(other_database.clone()).needs_bucket(b".buckets/media"));
-        for prefix in [other_database, "".into(), "user:".into(), ".buckets/".into(), "a".repeat(KEY_BYTES_MAX).into()] {
-            assert_eq!(KeyFilter::Prefix(prefix).buckets_prefix(), None);
-        }
+    fn a_prefix_of_another_database_needs_no_bucket() {
+        assert!(!KeyFilter::Prefix(DatabaseId::new(1).unwrap().key(b"media/")).needs_bucket(b".buckets/media"));
     }
 }

@@ -1,4 +1,4 @@
-//! Backups and restores with `--prefix`, which bring along the bucket of the objects that they select.
+//! Restores with `--prefix`, which bring along the bucket of the objects that they select.
 
 use super::contents;
 use super::frontends::{BACKUP, run};
@@ -11,10 +11,6 @@ async fn start(name: &str) -> (Cluster, S3) {
     (cluster, s3)
 }
 
-fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.folder.path().join(name).display().to_string()
-}
-
 #[tokio::test]
 async fn a_restore_creates_a_missing_bucket_and_leaves_the_settings_of_an_existing_one() {
     let (cluster, s3) = start("s3-prefix-restore").await;
@@ -25,41 +21,22 @@ async fn a_restore_creates_a_missing_bucket_and_leaves_the_settings_of_an_existi
     contents::assert(&s3);
 
     s3.call("DELETE /kept?cors=").ok();
-    let output = henge(&["--peer", &cluster.peers[0].address, "restore", BACKUP, "--prefix", "kept", "--overwrite"]).await;
+    let output = henge(&["--peer", &cluster.peers[0].address, "restore", BACKUP, "--prefix", "kept/", "--overwrite"]).await;
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_contains(&output.stderr, &["the bucket \"kept\"", "keeps its settings"]);
     assert_eq!(s3.call("GET /kept?cors=").outcome(), "404 NoSuchCORSConfiguration");
 }
 
 #[tokio::test]
-async fn online_and_offline_backups_have_the_bucket_of_their_prefix() {
-    let (mut source, s3) = start("s3-prefix-source").await;
-    run(&source, &["restore", BACKUP]).await;
-    s3.call("PUT /kept-not").ok();
-
-    let [online, offline] = ["online", "offline"].map(|name| path(&source, name));
-    assert_contains(&run(&source, &["backup", &online, "--prefix", "kept/"]).await, &["5 keys with prefix \"kept/\""]);
-    source.peers[0].stop().await;
-    run(&source, &["backup", &offline, "--prefix", "kept/", "--from-dir", &source.peers[0].dir.display().to_string()]).await;
-
-    let (target, s3) = start("s3-prefix-target").await;
-    assert_contains(&run(&target, &["restore", &online]).await, &["5 keys: 5 created"]);
-    contents::assert(&s3);
-    assert_contains(&run(&target, &["restore", &offline]).await, &["5 keys: 5 already matching"]);
-}
-
-#[tokio::test]
-async fn a_token_for_the_objects_alone_moves_them_with_a_note() {
+async fn a_token_for_the_objects_alone_restores_them_with_a_note() {
     let (cluster, s3) = start("s3-prefix-token").await;
-    let [token, backup] = ["token", "backup"].map(|name| path(&cluster, name));
+    let token = cluster.folder.path().join("token").display().to_string();
     run(&cluster, &["token", "create", "objects", "--rights", "write", "--prefix", "kept/", "-o", &token]).await;
     s3.call("PUT /kept").ok();
 
-    for (command, file) in [("restore", BACKUP), ("backup", &backup)] {
-        let output =
-            henge(&["--peer", &cluster.peers[0].address, "--token-file", &token, command, file, "--prefix", "kept/"]).await;
-        assert_eq!(output.code, Some(0), "{output:?}");
-        assert_contains(&output.stdout, &["4 keys"]);
-        assert_contains(&output.stderr, &["left out, since the token may not", "\".buckets/kept\""]);
-    }
+    let output =
+        henge(&["--peer", &cluster.peers[0].address, "--token-file", &token, "restore", BACKUP, "--prefix", "kept/"]).await;
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_contains(&output.stdout, &["4 keys"]);
+    assert_contains(&output.stderr, &["left out, since the token may not", "\".buckets/kept\""]);
 }

@@ -54,14 +54,13 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
     let has_only_default = filter == KeyFilter::AllDatabases
         && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty());
     let filter = if has_only_default { KeyFilter::DEFAULT_DATABASE } else { filter };
+    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), serial_data, &progress)?;
 
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =
         copies.partitions().flat_map(|partition| copies.keys(partition, BUCKETS_ROOT.as_bytes())).collect();
-    let needed_buckets = Vec::from_iter(buckets.iter().filter(|key| filter.needs_bucket(key)).cloned());
-    buckets.retain(|key| is_bucket_key(key) && (filter.contains(key) || filter.needs_bucket(key)));
+    buckets.retain(|key| is_bucket_key(key) && filter.contains(key));
 
-    let mut sink = Sink::create(&args.dest, origin, &filter, &needed_buckets, copies.allows_attributes(), serial_data, &progress)?;
     for partition in copies.partitions() {
         let others = copies.keys(partition, &prefix).into_iter().filter(|key| !is_bucket_key(key) && filter.contains(key));
         for key in buckets.drain(..).chain(others) {

@@ -95,15 +95,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         serial_data.libraries = read.map_err(|failure| failed("read the function libraries", failure))?;
     }
 
-    let buckets = source.needed_buckets().await?;
-    let allows_attributes = compatibility.may_have_attributes();
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, &buckets, allows_attributes, serial_data, &progress)?;
-
-    let mut reads = JoinSet::new();
-    for bucket in buckets {
-        reads.spawn(source.clone().fetch(bucket));
-        source.write_next(&mut reads, &mut sink).await?;
-    }
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, compatibility.may_have_attributes(), serial_data, &progress)?;
 
     let list = |scan| {
         let source = source.clone();
@@ -111,6 +103,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     };
 
     let mut next_page = Some(list(Scan { r: args.r, ..Scan::of(prefix) }));
+    let mut reads = JoinSet::new();
     while let Some(page) = next_page {
         let Page { keys, next } = page.await.map_err(aborted)??;
         next_page = next.map(list);
@@ -156,32 +149,9 @@ impl Source {
         Ok(false)
     }
 
-    /// The keys of the S3 buckets that the selected keys need. Empty if the token may not list them.
-    async fn needed_buckets(&self) -> Result<Vec<Bytes>, Exit> {
-        let mut buckets = Vec::new();
-        let mut next = self.filter.buckets_prefix().map(|prefix| Scan { r: self.r, ..Scan::of(prefix) });
-        while let Some(scan) = next {
-            let page = match self.page(&scan).await {
-                Err(failure) if failure.is_permission_denied() => {
-                    let prefix = quoted(&scan.prefix);
-                    let note = format!("note: the settings of any S3 bucket are left out, since the token may not list {prefix}");
-                    output::eprint_line(note);
-                    break;
-                }
-                page => page.map_err(|failure| failed("list the buckets", failure))?,
-            };
-            buckets.extend(page.keys.into_iter().filter(|key| self.filter.needs_bucket(key)));
-            next = page.next;
-        }
-        Ok(buckets)
-    }
-
-    async fn page(&self, scan: &Scan) -> Result<Page, Failure> {
-        self.patience.retry(|| async { scan.page(&self.client).await.map_err(RequestError::from) }).await
-    }
-
     async fn list(&self, scan: Scan) -> Result<Page, Exit> {
-        let page = self.page(&scan).await.map_err(|failure| failed("list the keys", failure))?;
+        let page = self.patience.retry(|| async { scan.page(&self.client).await.map_err(RequestError::from) }).await;
+        let page = page.map_err(|failure| failed("list the keys", failure))?;
         Ok(self.filter.continue_scan(&scan, page))
     }
 

@@ -44,13 +44,10 @@ pub(super) struct Sink {
 
 impl Sink {
     /// Uses the oldest format that can hold the cluster's values, so that a backup can be restored after a rollback.
-    ///
-    /// `buckets` are the keys that will be added although they lack the origin's prefix.
     pub fn create(
         path: &Path,
         origin: Origin,
         filter: &KeyFilter,
-        buckets: &[Bytes],
         allows_attributes: bool,
         serial: SerialData,
         progress: &ProgressBar,
@@ -67,15 +64,21 @@ impl Sink {
             FORMAT
         };
 
-        // A reader takes a key without the recorded prefix for damage.
-        let prefix = if buckets.is_empty() { origin.prefix.clone() } else { Bytes::new() };
-        let encoder = Encoder::new(&Origin { prefix, ..origin.clone() });
-
         let output = OutputFile::create_private(path).map_err(|error| unwritable(path, &error))?;
         let (sender, receiver) = mpsc::channel(2);
         let thread = tokio::task::spawn_blocking(move || write_blocks(output, format, receiver));
 
-        Ok(Sink { path: path.into(), encoder, origin, format, serial, progress: progress.clone(), sent: 0, sender, thread })
+        Ok(Sink {
+            path: path.into(),
+            encoder: Encoder::new(&origin),
+            origin,
+            format,
+            serial,
+            progress: progress.clone(),
+            sent: 0,
+            sender,
+            thread,
+        })
     }
 
     /// See [`Encoder::key`].
