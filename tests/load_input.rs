@@ -301,6 +301,7 @@ fn an_escape_works_inside_and_outside_of_quotes() {
         assert!(outcome.records == [record.as_str()] && outcome.messages.is_empty() && outcome.notes.is_empty(), "{outcome:?}");
         assert_records(format!("a ,id\n{cell},1"), r"--key id --escape \", &[&record]);
     }
+    assert_records("id,a\r\n1,x^\r\ny\r\n", "--key id --escape ^", &[r#"1 {"id":"1","a":"x\r\ny"}"#]);
     assert_records("id,a\n1,x^,y\\", "--key id --escape ^", &[r#"1 {"id":"1","a":"x,y\\"}"#]);
     assert_message("id,a\n1,\"x\\\"\n", r"--key id --escape \", 0, &["stopped at line 2", "never closed"]);
     assert_message("id;a\n", "--key id --delimiter ; --escape ;", 0, &["--escape is also the delimiter"]);

@@ -48,6 +48,8 @@ struct Row {
     state: State,
     /// True if the latest byte was an escape, whose meaning depends on the next.
     follows_escape: bool,
+    /// True after an escaped CR. The escape also covers an LF that follows it.
+    follows_escaped_return: bool,
 }
 
 struct CellEnd {
@@ -70,8 +72,15 @@ enum State {
 
 impl<'a> Rows<'a> {
     pub(super) fn new(input: impl BufRead + 'a, dialect: Dialect) -> Rows<'a> {
-        let row =
-            Row { dialect, source: Vec::new(), text: Vec::new(), ends: Vec::new(), state: State::Start, follows_escape: false };
+        let row = Row {
+            dialect,
+            source: Vec::new(),
+            text: Vec::new(),
+            ends: Vec::new(),
+            state: State::Start,
+            follows_escape: false,
+            follows_escaped_return: false,
+        };
         Rows { input: Box::new(input), position: Position::line_start(1), line: 1, row }
     }
 
@@ -179,13 +188,16 @@ impl Row {
         let is_escape = escape == Some(byte);
         let is_special = byte == b'"' || byte == delimiter || is_line_break(byte) || is_escape;
         let is_escaped = std::mem::replace(&mut self.follows_escape, false) && is_special;
+        let follows_escaped_return = std::mem::replace(&mut self.follows_escaped_return, false);
 
         match self.state {
             // The byte takes the place of its escape.
             _ if is_escaped => {
                 self.text.pop();
                 self.text.push(byte);
+                self.follows_escaped_return = byte == b'\r';
             }
+            _ if follows_escaped_return && byte == b'\n' => self.text.push(byte),
             State::Start if is_quote => self.state = State::Quoted,
             State::Quoted if is_quote => self.state = State::Closed(self.text.len()),
             // Two quotes in a row stand for one.
