@@ -187,6 +187,7 @@ async fn blocks_that_remove_a_member_and_store_data_leave_the_workers_their_memo
         "SADD set a; SREM set a",
         "HSET hash a 1; HDEL hash a",
         "LPUSH feed a b; LTRIM feed 0 0",
+        "LPUSH feed a b; EXPIRE feed 1000; LTRIM feed 0 0",
         "ZREMRANGEBYSCORE window 0 1; ZADD window 1 a",
     ]
     .into_iter()
@@ -205,6 +206,11 @@ async fn blocks_that_remove_a_member_and_store_data_leave_the_workers_their_memo
 
         let take = "MULTI; LMOVE jobs active LEFT LEFT; SETRANGE receipt 100000 x; EXEC";
         assert_eq!(last_reply(&mut worker, take).await, "[a :100001]", "{removal}");
+
+        // RQ finishes a job in this way.
+        assert_eq!(last_reply(&mut worker, "MULTI; LREM active 1 a; ZADD started 1 a; EXEC").await, "[:1 :1]");
+        let finish = format!("MULTI; ZREM started a; XADD result 1-1 value {}; ZADD finished 1 a; EXEC", "x".repeat(10_000));
+        assert_eq!(last_reply(&mut worker, &finish).await, "[:1 1-1 :1]", "{removal}");
     }
 }
 

@@ -45,8 +45,8 @@ pub(super) enum Purpose {
     TakesJob,
     /// The write may be a worker's, since it closely follows a pop. That is a guess, so it gets only half of their margin.
     FollowsJob,
-    /// The write removes named members, as a scheduler does that moves a job, or trims the key that it adds to. Most such writes
-    /// are no worker's, so they get a quarter of the margin, and any number of them leaves the rest.
+    /// The write removes members or trims a key, but neither takes nor moves a job. It gets a quarter of the margin, so that any
+    /// number of such writes leaves the rest.
     ReplacesMembers,
     /// Like [`Purpose::FollowsJob`], but held jobs count too, or they could pile up: the write is a push, or its client has yet to
     /// receive any pop.
@@ -88,7 +88,7 @@ impl Purpose {
         let removes = |effect: &Effect| effect.consumes() || matches!(effect, Effect::Key(_, KeyChange::RemoveMembers(_)));
         let enqueues = effects.iter().any(Effect::enqueues);
 
-        if takes_job(effects) {
+        if takes_job(effects) || moves_job(effects) {
             Purpose::TakesJob
         } else if follows_own_pop {
             if enqueues { Purpose::BesideHeldJobs } else { Purpose::FollowsJob }
@@ -107,7 +107,8 @@ impl Purpose {
 /// True if an effect consumes an element, and neither of its neighbours adds one to the same key. That would be the trim of a
 /// capped list, or of a rate limiter's window.
 fn takes_job(effects: &[Effect]) -> bool {
-    let mut changes = effects.iter().filter(|effect| !matches!(effect, Effect::Notify { .. })).peekable();
+    let is_change = |effect: &&Effect| !matches!(effect, Effect::Notify { .. } | Effect::Key(_, KeyChange::Expire(_)));
+    let mut changes = effects.iter().filter(is_change).peekable();
     let mut previous = None;
     while let Some(effect) = changes.next() {
         let refills = |neighbour: Option<&Effect>| match (effect, neighbour) {
@@ -120,6 +121,21 @@ fn takes_job(effects: &[Effect]) -> bool {
         previous = Some(effect);
     }
     false
+}
+
+/// True if the effects remove members from one key, add to another collection, and store no string. A scheduler moves a due job in
+/// that way, and a worker a finished one. A job that could be taken but not finished would be stranded.
+fn moves_job(effects: &[Effect]) -> bool {
+    use KeyChange::{AddMembers, Patch, Put, RemoveMembers, SetFields, SetScores};
+    let Some(Effect::Key(source, _)) = effects.iter().find(|effect| matches!(effect, Effect::Key(_, RemoveMembers(_)))) else {
+        return false;
+    };
+
+    let adds_elsewhere = |effect: &Effect| {
+        let adds = effect.enqueues() || matches!(effect, Effect::Key(_, SetFields(_) | SetScores(_) | AddMembers(_)));
+        adds && effect.keys().any(|key| key != source)
+    };
+    effects.iter().any(adds_elsewhere) && !effects.iter().any(|effect| matches!(effect, Effect::Key(_, Put(_) | Patch { .. })))
 }
 
 impl Room {
