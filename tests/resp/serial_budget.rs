@@ -85,6 +85,11 @@ async fn writers_obey_the_limit_of_a_smaller_peer() {
     assert_contains(&replies[19], &["-OOM"]);
     assert_eq!(large.call("FLUSHDB").await, "+OK");
 
+    // The smaller peer could not decode a pop of all these.
+    assert_eq!(large.pipeline(&vec![format!("RPUSH ids{}", " 1".repeat(100_000)); 12]).await[11], ":1200000");
+    assert_contains(&large.call("LPOP ids 1200000").await, &["-OOM"]);
+    assert_eq!(large.call("DEL ids").await, ":1");
+
     fill(&mut large, set_large).await;
     assert_contains(&large.call("SETRANGE more 8000000 x").await, &["-OOM", "the peer that has the least"]);
 

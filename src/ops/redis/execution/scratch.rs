@@ -114,7 +114,7 @@ impl Scratch {
     #[cold]
     fn refusal(&self) -> ErrorReply {
         let message = format!(
-            "the request needs more than the {} MiB that this peer has free: ask for less at a time, or raise --memory",
+            "the request needs more than the {} MiB of memory that are free: ask for less at a time, or raise --memory",
             self.bytes_max >> 20
         );
         ErrorReply { code: ErrorCode::OutOfMemory, message: message.into(), needs_serial_address: false }

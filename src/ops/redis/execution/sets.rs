@@ -3,6 +3,7 @@
 use super::collection::{Collection, Entries};
 use super::database::{Database, Mode};
 use super::random::Draw;
+use super::scratch::copied_bytes;
 use super::take::{self, Removal};
 use crate::message::operation::Operation;
 use crate::message::{Found, Value};
@@ -28,6 +29,8 @@ impl<B: RedisBackend> Database<B> {
         let Mode::Serial(workspace) = &self.mode else { return take::pop(self, key, &RandomPop(count)).await };
 
         let members = RandomPop(count).find_on_copy(self, key).await?;
+        // The members are in two effects: their removal, and their hold.
+        self.claim(copied_bytes::<()>(members.len()))?;
         workspace.borrow_mut().pop_members(key, members.clone());
         Ok(members)
     }

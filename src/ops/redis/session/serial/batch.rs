@@ -512,7 +512,11 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         workspace.tracks_reads = request.tracking.as_ref().is_some_and(Tracking::tracks_reads);
         // A client that has left makes no reservation.
         let reserved = if request.discards_reply() { None } else { request.reply_room.reserved_bytes() };
-        let free_bytes = self.sequencer.shared.usage().working_bytes().unwrap_or(usize::MAX);
+        let mut free_bytes = self.sequencer.shared.usage().working_bytes().unwrap_or(usize::MAX);
+        if request.may_write {
+            // Every peer decodes the elements that a pop or a removal names.
+            free_bytes = free_bytes.min(self.room.free_at_smallest_peer(workspace.dataset().memory_bytes()));
+        }
         workspace.scratch = Scratch::new(free_bytes, reserved);
         drop(workspace);
 

@@ -1,6 +1,7 @@
 //! The memory limit of the serial databases. Every write passes [`Room::check`]: those of clients in their batch, and those of a
 //! restore or a load as an `import`.
 
+use super::bytes_to_reserve;
 use crate::sequence::Size;
 use crate::serial::{Effect, KeyChange};
 
@@ -154,6 +155,15 @@ impl Room {
             return Ok(());
         }
         self.check_total(if purpose == Purpose::TakesJob { purpose } else { Purpose::FollowsJob }, before, after)
+    }
+
+    /// The memory that another peer has free, if that sets the limit. `key_bytes` is the size of this database.
+    #[inline]
+    pub fn free_at_smallest_peer(self, key_bytes: usize) -> usize {
+        if self.limit.shortage != Shortage::OtherPeer {
+            return usize::MAX;
+        }
+        bytes_to_reserve(self.limit.bytes).saturating_sub(self.elsewhere + key_bytes)
     }
 
     fn check_total(self, purpose: Purpose, before: Size, after: Size) -> Result<(), Excess> {
