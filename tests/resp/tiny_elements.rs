@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 /// Arguments that cover all or most of the key `k`.
-const FORMS: &str = "*; k; k 0 -1; k 1 -2; k 9999999; k -1000000; k 0 COUNT 9999999; k 0 1; k 1 COUNT 0; k to; \
+const FORMS: &str = "*; k; ENCODING k; k 0 -1; k 1 -2; k 9999999; k -1000000; k 0 COUNT 9999999; k 0 1; k 1 COUNT 0; k to; \
     k -inf +inf; k +inf -inf; k - +; k + -; 1 k; to k; to 1 k; to k 0 -1; k ALPHA; k BY nosort STORE to; \
     1 k LEFT COUNT 9999999; 1 1 k LEFT COUNT 9999999; 1 k MIN COUNT 9999999; 1 1 k MIN COUNT 9999999; \
     k -180 -85 9999 km WITHCOORD; k FROMLONLAT -180 -85 BYRADIUS 9999 km WITHCOORD; \
@@ -102,6 +102,7 @@ async fn no_command_on_a_database_full_of_tiny_elements_exceeds_the_memory_at_sc
         }
 
         cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
+        assert!(!refused.contains("object"), "it copies nothing");
         assert!(shape.refused.iter().all(|name| refused.contains(*name)), "{}: {refused:?}", shape.name);
     }
 }

@@ -10,12 +10,17 @@ use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::reply_budget::UNRESERVED_BYTES_MAX;
 use crate::ops::redis::response::{CommandResult, Response, bounded, syntax_error};
 use crate::rdb::{Contents, FieldExpiries, Unsupported, payload};
+use crate::serial::Item;
 use bytes::Bytes;
 
 /// `DUMP key`.
 pub(crate) async fn dump(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let Some(value) = db.read_any(&args[1]).await? else { return Ok(Response::Null) };
-    match payload::encode(&value) {
+    let item = Item { value, expiry_ms: None };
+
+    // The payload grows in a buffer that doubles.
+    db.claim(2 * item.memory_bytes(&args[1]))?;
+    match payload::encode(&item.value) {
         Ok(payload) => bounded(Response::Bulk(payload.into())),
         Err(reason) => Err(Response::error(format!("cannot dump the stream: {reason}. Use `henge export --serial --format resp`"))),
     }

@@ -20,10 +20,7 @@ impl<B: RedisBackend> Database<B> {
     /// The value of a key; `None` if the key is missing.
     pub(crate) async fn read_any(&self, key: &Bytes) -> Result<Option<Value>, Response> {
         if let Some(mut workspace) = self.workspace() {
-            let Some(item) = workspace.item(key).cloned() else { return Ok(None) };
-            // The caller encodes it, in a buffer that doubles.
-            workspace.scratch.claim(2 * item.memory_bytes(key))?;
-            return Ok(Some(item.value));
+            return Ok(workspace.item(key).map(|item| item.value.clone()));
         }
 
         let Some(found) = self.get(key).await? else { return Ok(None) };
