@@ -98,7 +98,7 @@ pub(super) fn list(shared: &Arc<Shared>, client: &LocalClient, args: &[Bytes]) -
     let shared = shared.clone();
     let client = client.clone();
     let gather = async move {
-        // The length is known only at the end, and a connection must not wait for memory while it holds some.
+        // The length is known only at the end, so a list that outgrows its reservation is dropped and gathered again.
         let mut bytes_max = own_bytes.max(UNRESERVED_BYTES_MAX);
         loop {
             cover(&client, bytes_max).await;
