@@ -69,12 +69,19 @@ impl Crdt {
     }
 }
 
-/// Fails if a merge patch writes a member of an object where there is only a set.
+/// Fails if a merge patch writes a member of an object where there is only a set, which remains.
 fn check_outside_sets(edits: &[DocumentEdit], view: View<'_>) -> Result<(), PrepareError> {
-    let mut sets = BTreeSet::from_iter(unexpired(view).filter(|version| version.kind == Kind::Element).map(value_path));
-    if sets.is_empty() {
+    let mut members = unexpired(view).filter(|version| version.kind == Kind::Element).peekable();
+    if members.peek().is_none() {
         return Ok(());
     }
+
+    // A set ends with its last member, so a patch that removes or overwrites all may begin an object there.
+    let replaced = BTreeSet::from_iter(edits.iter().filter_map(|edit| match edit {
+        DocumentEdit::Remove { path } | DocumentEdit::Set { path, .. } | DocumentEdit::Object { path } => Some(path),
+        _ => None,
+    }));
+    let mut sets = BTreeSet::from_iter(members.filter(|member| !replaced.contains(&member.path)).map(value_path));
 
     for edit in edits {
         if let DocumentEdit::Set { path, .. } | DocumentEdit::Object { path } = edit

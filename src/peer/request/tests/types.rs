@@ -43,6 +43,21 @@ fn an_addition_to_another_type_is_refused_also_in_a_large_document() {
 }
 
 #[test]
+fn a_patch_that_replaces_every_member_may_begin_an_object() {
+    for (patch, result) in [
+        (r#"{"set":{"a":1,"m":null}}"#, r#"{"set":{"a":1}}"#),
+        (r#"{"set":{"m":1}}"#, r#"{"set":{"m":1}}"#),
+        (r#"{"set":{"m":{"x":1}}}"#, r#"{"set":{"m":{"x":1}}}"#),
+    ] {
+        let mut cluster = TestCluster::new(3);
+        written(cluster.request(0, add_member("set")));
+        written(cluster.request(1, merge(patch)));
+        let found = cluster.found(2, "k");
+        assert_eq!((found.value, found.conflicts), (Some(Value::Json(bytes(result))), Vec::new()));
+    }
+}
+
+#[test]
 fn an_expired_value_is_not_in_the_way() {
     for request in [increment(""), add_member("a")] {
         let mut cluster = TestCluster::new(3);
