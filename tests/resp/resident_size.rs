@@ -5,6 +5,7 @@ use super::serial::{connect, start};
 use crate::harness::cgroup::Cgroup;
 use crate::harness::{Cluster, Frontend, assert_contains, machine, sized};
 use crate::resp_client::Redis;
+use futures_util::future::join_all;
 use henge::limits::MEMORY_BYTES_MIN;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -55,5 +56,24 @@ async fn a_script_gets_no_more_memory_than_a_full_peer_has() {
     for mut redis in [sharded, connect(&cluster, 0).await] {
         assert_contains(&redis.call_args(&["EVAL", LARGE, "0"]).await, &["--memory if the peer is full"]);
     }
+    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
+}
+
+/// At the serial port, each list is in memory while the other peers are asked for their lines.
+#[tokio::test]
+async fn clients_that_all_list_each_other_stay_within_the_memory() {
+    const CLIENTS: usize = 500;
+    let cluster = start("resident-lists", 2, &["--memory", "128MiB", "--sync", "never"]).await;
+    let name = "n".repeat(256);
+    let introduction = ["SETNAME", "SETINFO LIB-NAME", "SETINFO LIB-VER"].map(|field| format!("CLIENT {field} {name}"));
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = connect(&cluster, 0).await;
+        assert_eq!(client.pipeline(&introduction).await, ["+OK"; 3]);
+        clients.push(client);
+    }
+
+    let lines = join_all(clients.iter_mut().map(async |client| client.call("CLIENT LIST").await.lines().count())).await;
+    assert_eq!(lines, [CLIENTS; CLIENTS]);
     cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }
