@@ -15,6 +15,10 @@ pub(crate) const FORMAT_DATABASES: u32 = 3;
 pub(crate) const FORMAT_SERIAL: u32 = 4;
 /// The format of a backup that has function libraries, or hashes whose fields expire.
 pub(crate) const FORMAT_LIBRARIES: u32 = 5;
+/// The format of a backup that has the S3 bucket of its prefix.
+pub(crate) const FORMAT_BUCKET: u32 = 6;
+/// Format 6 waits for this protocol, so that a backup can be restored after a rollback.
+pub(crate) const PROTOCOL_FORMAT_BUCKET: u16 = 9;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
@@ -97,7 +101,7 @@ impl<R: Read> BlockReader<R> {
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
             _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, format @ FORMAT..=FORMAT_LIBRARIES)) => Ok(BlockReader { format, ..blocks }),
+            Ok((_, format @ FORMAT..=FORMAT_BUCKET)) => Ok(BlockReader { format, ..blocks }),
             Ok((_, format)) => Err(ReadError::Newer(format)),
             Err(error) => Err(error),
         }

@@ -1,9 +1,10 @@
 //! Reads and validates the records of an untrusted backup.
 
-use super::block::{BlockReader, FORMAT_LIBRARIES, FORMAT_SERIAL};
-use super::record::{CANCEL, DATA, END, KEY, LIBRARY, SERIAL, START};
+use super::block::{BlockReader, FORMAT_BUCKET, FORMAT_LIBRARIES, FORMAT_SERIAL};
+use super::record::{BUCKET, CANCEL, DATA, END, KEY, LIBRARY, SERIAL, START};
 use super::{Losses, Origin, ReadError, Totals};
 use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{DatabaseId, KeySnapshot, Manifest, SnapshotError, Verifier, is_internal_key};
 use crate::ring::ClusterId;
 use crate::serial::{Dataset, FormatError, Replay};
@@ -32,10 +33,18 @@ pub enum Record {
     End(Totals, Losses),
 }
 
+/// The S3 bucket of a backup's prefix. It is not one of the backup's keys, and has no large object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Bucket {
+    pub key: Bytes,
+    pub snapshot: KeySnapshot,
+}
+
 /// Reads a backup in one pass.
 pub struct Reader<R> {
     stream: Stream<R>,
     origin: Origin,
+    bucket: Option<Bucket>,
     totals: Totals,
     /// The totals without the last key.
     before_last: Totals,
@@ -84,10 +93,18 @@ impl<R: Read> Reader<R> {
             return Err(stream.blocks.damaged("its first record is invalid"));
         };
         let origin = Origin { cluster: ClusterId(cluster), started_ms, prefix: body };
+
+        let mut bucket = None;
+        if stream.blocks.format >= FORMAT_BUCKET {
+            let (tag, body) = stream.record()?;
+            bucket = Some(decode_bucket(&origin, tag, &body).ok_or_else(|| stream.blocks.damaged("its S3 bucket is invalid"))?);
+        }
+
         let totals = Totals::default();
         Ok(Reader {
             stream,
             origin,
+            bucket,
             totals,
             before_last: totals,
             pending: VecDeque::new(),
@@ -101,6 +118,10 @@ impl<R: Read> Reader<R> {
     /// The backup's source.
     pub fn origin(&self) -> &Origin {
         &self.origin
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&Bucket> {
+        self.bucket.as_ref()
     }
 
     /// The backup's format version.
@@ -154,6 +175,7 @@ impl<R: Read> Reader<R> {
         Reader {
             stream: Stream { blocks: self.stream.blocks.fork(open_at), block: self.stream.block.clone() },
             origin: self.origin.clone(),
+            bucket: self.bucket.clone(),
             totals: self.totals,
             before_last: self.before_last,
             pending: self.pending.clone(),
@@ -225,6 +247,13 @@ impl<R: Read> Reader<R> {
         }
         Ok(Record::End(self.totals, Losses { missing_partitions, damaged_keys }))
     }
+}
+
+fn decode_bucket(origin: &Origin, tag: u8, packed: &Bytes) -> Option<Bucket> {
+    let key = bucket_of_prefix(&origin.prefix)?;
+    let snapshot = KeySnapshot::decode(packed).ok()?;
+    let is_valid = tag == BUCKET && snapshot.objects().next().is_none();
+    is_valid.then_some(Bucket { key, snapshot })
 }
 
 /// The contents of all blocks, joined.

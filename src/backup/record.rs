@@ -11,6 +11,7 @@ pub(super) const CANCEL: u8 = 4;
 pub(super) const END: u8 = 5;
 pub(super) const SERIAL: u8 = 6;
 pub(super) const LIBRARY: u8 = 7;
+pub(super) const BUCKET: u8 = 8;
 
 /// The source of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,6 +75,11 @@ impl Encoder {
     pub fn key(&mut self, key: &[u8], snapshot: &KeySnapshot, packed: &[u8]) {
         (self.before_last, self.totals) = (self.totals, self.totals.with(snapshot));
         self.push(KEY, &[&(key.len() as u16).to_le_bytes(), key, packed]);
+    }
+
+    /// Adds the S3 bucket of the origin's prefix. Requires: nothing else has been added, and the snapshot has no large object.
+    pub(crate) fn bucket(&mut self, snapshot: &KeySnapshot) {
+        self.push(BUCKET, &[&snapshot.encode()]);
     }
 
     /// Adds a piece of one object.

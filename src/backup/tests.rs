@@ -107,8 +107,29 @@ fn a_missing_or_repeated_block_and_trailing_data_are_damage() {
 
 #[test]
 fn a_later_format_is_not_taken_for_damage() {
-    let fields = b"HENGEBAK\x06\0\0\0";
-    assert!(matches!(read_all(&[&fields[..], &crc32c::crc32c(fields).to_le_bytes()].concat()), Err(ReadError::Newer(6))));
+    let fields = b"HENGEBAK\x07\0\0\0";
+    assert!(matches!(read_all(&[&fields[..], &crc32c::crc32c(fields).to_le_bytes()].concat()), Err(ReadError::Newer(7))));
+}
+
+#[test]
+fn format_6_begins_with_the_bucket_of_its_prefix() {
+    let open = |format, prefix: &'static str, bucket: Option<KeySnapshot>| {
+        let mut encoder = Encoder::new(&Origin { prefix: prefix.into(), ..origin() });
+        bucket.iter().for_each(|snapshot| encoder.bucket(snapshot));
+        encoder.end(LOSSES);
+        let mut blocks = BlockWriter::with_format(Vec::new(), format).unwrap();
+        blocks.write(encoder.buffer()).unwrap();
+        Reader::open(std::io::Cursor::new(blocks.finish().unwrap().0))
+    };
+
+    let mut reader = open(FORMAT_BUCKET, "media/2024", Some(plain())).unwrap();
+    assert_eq!(reader.bucket(), Some(&reader::Bucket { key: ".buckets/media".into(), snapshot: plain() }));
+    assert_eq!(reader.read().unwrap(), Record::End(Totals::default(), LOSSES));
+
+    for (prefix, bucket) in [("media/", None), ("media", Some(plain())), ("media/", Some(object_snapshot(b"data")))] {
+        assert!(matches!(open(FORMAT_BUCKET, prefix, bucket), Err(ReadError::Damaged { .. })), "{prefix}");
+    }
+    assert!(matches!(open(FORMAT_LIBRARIES, "media/", Some(plain())).unwrap().read(), Err(ReadError::Damaged { .. })));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `henge backup`: writes the keys of a running cluster, or of copies of its data directories, to one file.
 
+mod bucket;
 mod offline;
 mod online;
 mod pace;

@@ -1,7 +1,6 @@
 //! The flags that limit a backup, a restore or an export to some keys.
 
 use super::{Exit, output};
-use crate::auth::{BucketKey, Role};
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{DatabaseId, key_name, prefix_covers};
 use crate::ops::{Page, Scan};
@@ -82,13 +81,6 @@ impl KeyFilter {
         }
     }
 
-    /// True for the key of an S3 bucket that has all selected keys as its objects. S3 cannot read them without it.
-    pub(super) fn needs_bucket(&self, key: &[u8]) -> bool {
-        let KeyFilter::Prefix(prefix) = self else { return false };
-        let Some(BucketKey { bucket, role: Role::Configuration }) = BucketKey::of(key) else { return false };
-        prefix.starts_with(format!("{bucket}/").as_bytes())
-    }
-
     /// True if a key's name has the prefix, but its database is not selected.
     pub(super) fn misses_only_database(&self, database: DatabaseId, name: &[u8]) -> bool {
         match self {
@@ -113,33 +105,5 @@ impl KeyFilter {
             KeyFilter::AllDatabases => page.or_next_database(scan),
             KeyFilter::Prefix(_) => page,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_prefix_needs_the_bucket_that_it_names() {
-        let keys = [".buckets/media", ".buckets/media-2", ".buckets/other", ".buckets/media/a", "media/a"];
-        for (prefix, needed) in [
-            ("media/", &keys[..1]),
-            ("media/2024/", &keys[..1]),
-            ("media-2/", &keys[1..2]),
-            ("media", &[]),
-            ("med/", &[]),
-            ("", &[]),
-            (".", &[]),
-            ("media:", &[]),
-        ] {
-            let filter = KeyFilter::Prefix(prefix.into());
-            assert_eq!(Vec::from_iter(keys.into_iter().filter(|key| filter.needs_bucket(key.as_bytes()))), needed, "{prefix}");
-        }
-    }
-
-    #[test]
-    fn a_prefix_of_another_database_needs_no_bucket() {
-        assert!(!KeyFilter::Prefix(DatabaseId::new(1).unwrap().key(b"media/")).needs_bucket(b".buckets/media"));
     }
 }

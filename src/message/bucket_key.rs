@@ -1,5 +1,6 @@
 //! The keys that belong to an S3 bucket. They are ordinary keys, so grants and other frontends must recognize them too.
 
+use bytes::Bytes;
 use core::net::Ipv4Addr;
 
 /// Precedes the name of a bucket in the key of its configuration.
@@ -48,6 +49,12 @@ pub(crate) fn is_bucket_key(key: &[u8]) -> bool {
     BucketKey::of(key).is_some_and(|key| key.role == Role::Configuration)
 }
 
+/// The key of the bucket that holds all keys with this prefix, if there can be one.
+pub(crate) fn bucket_of_prefix(prefix: &[u8]) -> Option<Bytes> {
+    let BucketKey { bucket, role: Role::Object } = BucketKey::of(prefix)? else { return None };
+    Some(format!("{BUCKETS_ROOT}{bucket}").into())
+}
+
 /// No valid name starts with a dot, so no object's key is that of a bucket or an upload.
 pub(crate) fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| {
@@ -59,7 +66,19 @@ pub(crate) fn is_bucket_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_bucket_name;
+    use super::{bucket_of_prefix, is_bucket_name};
+    use crate::ring::database::DatabaseId;
+
+    #[test]
+    fn only_a_prefix_inside_a_bucket_names_it() {
+        for prefix in ["media/", "media/2024/", "media/a"] {
+            assert_eq!(bucket_of_prefix(prefix.as_bytes()).unwrap(), ".buckets/media", "{prefix}");
+        }
+        for prefix in ["", ".", "media", "media:", "Media/", ".buckets/media", ".uploads/media/"] {
+            assert_eq!(bucket_of_prefix(prefix.as_bytes()), None, "{prefix}");
+        }
+        assert_eq!(bucket_of_prefix(&DatabaseId::new(1).unwrap().key(b"media/")), None);
+    }
 
     #[test]
     fn bucket_names_follow_the_rules_of_dns() {

@@ -1,12 +1,13 @@
 //! Turns copies of data directories into a backup, one partition at a time.
 
-use super::Args;
 use super::sink::{SerialData, Sink};
 use super::summary::{self, KEYS_LISTED, Summary, quoted};
+use super::{Args, bucket};
 use crate::auth::{BUCKETS_ROOT, is_bucket_key};
 use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::{Exit, output};
+use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{KeySnapshot, Manifest, Verifier};
 use crate::ops::libraries::Libraries;
 use crate::ring::database::DATABASES_PREFIX;
@@ -54,7 +55,8 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
     let has_only_default = filter == KeyFilter::AllDatabases
         && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty());
     let filter = if has_only_default { KeyFilter::DEFAULT_DATABASE } else { filter };
-    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), serial_data, &progress)?;
+    let bucket = read_bucket(&mut copies, &origin)?;
+    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), bucket, serial_data, &progress)?;
 
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =
@@ -78,6 +80,18 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
     }
 
     sink.finish(losses).await
+}
+
+/// The S3 bucket of the selected objects, if the backup includes one.
+fn read_bucket(copies: &mut Copies<FileDisk>, origin: &Origin) -> Result<Option<KeySnapshot>, Exit> {
+    let Some(key) = bucket_of_prefix(&origin.prefix) else { return Ok(None) };
+    let (snapshot, is_corrupt) = copies.read_as_written(&key, origin.started_ms)?;
+    // An older version may have a policy that has since been withdrawn.
+    if is_corrupt {
+        bucket::leave_out(&key, "since that key is damaged");
+        return Ok(None);
+    }
+    Ok(bucket::include(&key, snapshot, Some(copies.protocol())))
 }
 
 fn read_serial_data(

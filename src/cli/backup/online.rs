@@ -1,10 +1,10 @@
 //! Backs up a running cluster: one scan lists the keys, and many quorum reads at a time fetch their snapshots.
 
-use super::Args;
 use super::pace::Pace;
 use super::prefetch::{Prefetched, Prefetcher};
 use super::sink::{SerialData, Sink};
 use super::summary::{self, Summary, quoted};
+use super::{Args, bucket};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
 use crate::cli::compatibility::Compatibility;
@@ -14,6 +14,7 @@ use crate::cli::serial::{SerialSource, UsedDatabases};
 use crate::cli::{Exit, GlobalArgs, libraries, output};
 use crate::client::Client;
 use crate::client::download::Download;
+use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum, RequestError};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Page, Scan};
@@ -95,7 +96,9 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         serial_data.libraries = read.map_err(|failure| failed("read the function libraries", failure))?;
     }
 
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, compatibility.may_have_attributes(), serial_data, &progress)?;
+    let bucket = source.read_bucket(compatibility).await?;
+    let allows_attributes = compatibility.may_have_attributes();
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes, bucket, serial_data, &progress)?;
 
     let list = |scan| {
         let source = source.clone();
@@ -147,6 +150,24 @@ impl Source {
             next = page.next;
         }
         Ok(false)
+    }
+
+    /// The S3 bucket of the selected objects, if the backup includes one.
+    async fn read_bucket(&self, compatibility: Compatibility) -> Result<Option<KeySnapshot>, Exit> {
+        let Some(key) = bucket_of_prefix(&self.filter.prefix()) else { return Ok(None) };
+        if !compatibility.may_have_attributes() {
+            return Ok(None);
+        }
+
+        match self.patience.retry(|| snapshot::read(&self.client, key.clone(), self.r, u32::MAX)).await {
+            Ok((read, _)) => Ok(whole(read)?.and_then(|(snapshot, _)| bucket::include(&key, snapshot, compatibility.protocol()))),
+            // A token for the objects alone can still back up those.
+            Err(failure) if failure.is_permission_denied() => {
+                bucket::leave_out(&key, "since the token may not read that key; give it that prefix too");
+                Ok(None)
+            }
+            Err(failure) => Err(unreadable(&key, failure)),
+        }
     }
 
     async fn list(&self, scan: Scan) -> Result<Page, Exit> {

@@ -2,7 +2,8 @@
 
 use super::summary::{Summary, is_milestone};
 use crate::backup::{
-    BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL, Losses, Origin,
+    BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL,
+    Losses, Origin,
 };
 use crate::cli::Exit;
 use crate::cli::key_filter::KeyFilter;
@@ -44,15 +45,20 @@ pub(super) struct Sink {
 
 impl Sink {
     /// Uses the oldest format that can hold the cluster's values, so that a backup can be restored after a rollback.
+    ///
+    /// `bucket` is the S3 bucket of the origin's prefix.
     pub fn create(
         path: &Path,
         origin: Origin,
         filter: &KeyFilter,
         allows_attributes: bool,
+        bucket: Option<KeySnapshot>,
         serial: SerialData,
         progress: &ProgressBar,
     ) -> Result<Sink, Exit> {
-        let format = if !serial.libraries.is_empty() || serial.databases.iter().any(|(_, dataset)| dataset.needs_format_2()) {
+        let format = if bucket.is_some() {
+            FORMAT_BUCKET
+        } else if !serial.libraries.is_empty() || serial.databases.iter().any(|(_, dataset)| dataset.needs_format_2()) {
             FORMAT_LIBRARIES
         } else if !serial.databases.is_empty() {
             FORMAT_SERIAL
@@ -68,17 +74,12 @@ impl Sink {
         let (sender, receiver) = mpsc::channel(2);
         let thread = tokio::task::spawn_blocking(move || write_blocks(output, format, receiver));
 
-        Ok(Sink {
-            path: path.into(),
-            encoder: Encoder::new(&origin),
-            origin,
-            format,
-            serial,
-            progress: progress.clone(),
-            sent: 0,
-            sender,
-            thread,
-        })
+        let mut encoder = Encoder::new(&origin);
+        if let Some(snapshot) = &bucket {
+            encoder.bucket(snapshot);
+        }
+
+        Ok(Sink { path: path.into(), encoder, origin, format, serial, progress: progress.clone(), sent: 0, sender, thread })
     }
 
     /// See [`Encoder::key`].

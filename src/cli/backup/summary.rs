@@ -1,6 +1,6 @@
 //! Progress and summary output of `backup` and `restore`.
 
-use crate::backup::{Losses, Origin, Reader, Totals};
+use crate::backup::{FORMAT_BUCKET, Losses, Origin, Reader, Totals};
 use crate::cli::layout::plural;
 use crate::cli::output::{bytes_text, key_text};
 use crate::message::{database_suffix, key_name};
@@ -37,6 +37,9 @@ impl Summary {
             text += &format!(" with prefix {}", quoted(&self.origin.prefix));
         }
 
+        if self.format == FORMAT_BUCKET {
+            text += " and their S3 bucket";
+        }
         if self.totals.objects > 0 {
             text +=
                 &format!(", including {} ({})", plural(self.totals.objects, "large object"), bytes_text(self.totals.object_bytes));

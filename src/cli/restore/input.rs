@@ -8,6 +8,7 @@ use crate::cli::clock::RemoteClock;
 use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
+use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::journal_key::needs_upgrade;
 use crate::message::{DatabaseId, Failure, KeySnapshot, Restored, key_name};
 use crate::ring::partition_of;
@@ -234,11 +235,18 @@ struct PendingBatch {
 impl Batcher {
     fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, filter: &KeyFilter) -> Result<Summary, ReadError> {
         let mut reader = Reader::open(source)?;
-        if reader.format() >= FORMAT_LIBRARIES
+        if reader.format() == FORMAT_LIBRARIES
             && *filter == KeyFilter::AllDatabases
             && let Err(failure) = self.compatibility.check_libraries_and_field_expiries()
         {
             self.send(Item::Refusal(failure))?;
+        }
+
+        let needed_bucket = bucket_of_prefix(&filter.prefix());
+        if let Some(bucket) = reader.bucket()
+            && (filter.contains(&reader.origin().prefix) || needed_bucket.as_ref() == Some(&bucket.key))
+        {
+            self.send_needed_bucket(&bucket.key, &bucket.snapshot)?;
         }
 
         let mut is_selected = false;
@@ -246,7 +254,10 @@ impl Batcher {
         loop {
             let record = reader.read()?;
             if let Record::Key { key, snapshot, .. } = &record {
-                is_selected = (filter.contains(key) || filter.needs_bucket(key)) && self.admit(key, snapshot)?;
+                is_selected = filter.contains(key) && self.admit(key, snapshot)?;
+                if needed_bucket.as_ref() == Some(key) {
+                    self.send_needed_bucket(key, snapshot)?;
+                }
                 if filter.misses_only_database(DatabaseId::of(key), key_name(key)) {
                     other_databases.insert(DatabaseId::of(key));
                 }
@@ -254,13 +265,6 @@ impl Batcher {
 
             match record {
                 Record::Key { .. } | Record::Data(_) | Record::Cancel if !is_selected => {}
-                Record::Key { key, snapshot, packed } if filter.needs_bucket(&key) => {
-                    // A value that takes several writes is no bucket's configuration.
-                    is_selected = false;
-                    if !takes_several_writes(&snapshot, &packed) {
-                        self.send(Item::NeededBucket(key, packed))?;
-                    }
-                }
                 Record::Key { key, snapshot, packed } if takes_several_writes(&snapshot, &packed) => {
                     let bytes = snapshot.objects().map(|object| object.length).fold(packed.len() as u64, u64::saturating_add);
                     if bytes <= HELD_BYTES_MAX {
@@ -294,6 +298,15 @@ impl Batcher {
                 }
             }
         }
+    }
+
+    fn send_needed_bucket(&self, key: &Bytes, snapshot: &KeySnapshot) -> io::Result<()> {
+        // A value that takes several writes is no bucket's configuration.
+        let packed = snapshot.encode();
+        if self.admit(key, snapshot)? && !takes_several_writes(snapshot, &packed) {
+            self.send(Item::NeededBucket(key.clone(), packed))?;
+        }
+        Ok(())
     }
 
     /// Reads a key's data into memory and sends both, unless the backup withdraws the key.
