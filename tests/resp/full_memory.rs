@@ -183,12 +183,14 @@ async fn the_refusal_of_other_data_repeats_no_job() {
 
 #[tokio::test]
 async fn blocks_that_remove_a_member_and_store_data_leave_the_workers_their_memory() {
-    for (index, removal) in [
-        "SADD set a; SREM set a",
-        "HSET hash a 1; HDEL hash a",
-        "LPUSH feed a b; LTRIM feed 0 0",
-        "LPUSH feed a b; EXPIRE feed 1000; LTRIM feed 0 0",
-        "ZREMRANGEBYSCORE window 0 1; ZADD window 1 a",
+    for (index, block) in [
+        "SADD set a; SREM set a; SETRANGE KEY 20000 x",
+        "SADD set a; SREM set a; HSET KEY field VALUE",
+        "SADD set a; SREM set a; RPUSH KEY VALUE",
+        "HSET hash a 1; HDEL hash a; SETRANGE KEY 20000 x",
+        "LPUSH feed a b; LTRIM feed 0 0; SETRANGE KEY 20000 x",
+        "LPUSH feed a b; EXPIRE feed 1000; LTRIM feed 0 0; SETRANGE KEY 20000 x",
+        "ZREMRANGEBYSCORE window 0 1; ZADD window 1 a; SETRANGE KEY 20000 x",
     ]
     .into_iter()
     .enumerate()
@@ -199,18 +201,19 @@ async fn blocks_that_remove_a_member_and_store_data_leave_the_workers_their_memo
         assert_eq!(last_reply(&mut worker, "RPUSH jobs a b; ZADD window 1 a").await, ":1");
 
         let mut blocks = 0;
-        while !last_reply(&mut other, &format!("MULTI; {removal}; SETRANGE {blocks} 20000 x; EXEC")).await.starts_with("-OOM") {
+        let commands = format!("MULTI; {block}; EXEC").replace("VALUE", &"x".repeat(20_000));
+        while !last_reply(&mut other, &commands.replace("KEY", &blocks.to_string())).await.starts_with("-OOM") {
             blocks += 1;
-            assert!(blocks < 100, "{removal}: the memory has no limit");
+            assert!(blocks < 100, "{block}: the memory has no limit");
         }
 
         let take = "MULTI; LMOVE jobs active LEFT LEFT; SETRANGE receipt 100000 x; EXEC";
-        assert_eq!(last_reply(&mut worker, take).await, "[a :100001]", "{removal}");
+        assert_eq!(last_reply(&mut worker, take).await, "[a :100001]", "{block}");
 
         // RQ finishes a job in this way.
-        assert_eq!(last_reply(&mut worker, "MULTI; LREM active 1 a; ZADD started 1 a; EXEC").await, "[:1 :1]");
-        let finish = format!("MULTI; ZREM started a; XADD result 1-1 value {}; ZADD finished 1 a; EXEC", "x".repeat(10_000));
-        assert_eq!(last_reply(&mut worker, &finish).await, "[:1 1-1 :1]", "{removal}");
+        assert_eq!(last_reply(&mut worker, "MULTI; LREM active 1 a; ZADD started 1 a:run; EXEC").await, "[:1 :1]");
+        let finish = format!("MULTI; ZREM started a:run; XADD result 1-1 value {}; ZADD finished 1 a; EXEC", "x".repeat(10_000));
+        assert_eq!(last_reply(&mut worker, &finish).await, "[:1 1-1 :1]", "{block}");
     }
 }
 

@@ -68,7 +68,7 @@ fn has_id(text: &[u8], id: &[u8]) -> bool {
     ID_BYTES.contains(&id.len()) && memchr::memmem::find(text, id).is_some()
 }
 
-fn added_names(effect: &Effect) -> Vec<&Bytes> {
+pub(super) fn added_names(effect: &Effect) -> Vec<&Bytes> {
     match effect {
         Effect::Key(_, KeyChange::SetFields(fields)) => fields.iter().map(|(name, _)| name).collect(),
         Effect::Key(_, KeyChange::SetScores(members)) => members.iter().map(|member| &member.name).collect(),

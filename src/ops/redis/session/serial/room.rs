@@ -2,8 +2,14 @@
 //! restore or a load as an `import`.
 
 use super::bytes_to_reserve;
+use super::job_records::added_names;
 use crate::sequence::Size;
 use crate::serial::{Effect, KeyChange};
+use bytes::Bytes;
+use memchr::memmem;
+
+/// Only this many removals of a write are compared with its additions, which bounds the work.
+const REMOVALS_MAX: usize = 8;
 
 /// The memory that all databases may take together.
 #[derive(Clone, Copy, Debug)]
@@ -124,19 +130,29 @@ fn takes_job(effects: &[Effect]) -> bool {
     false
 }
 
-/// True if the effects remove members from one key, add to another collection, and store no string. A scheduler moves a due job in
-/// that way, and a worker a finished one. A job that could be taken but not finished would be stranded.
+/// True if the effects move a member to another collection, and store no string. A scheduler moves a due job in that way, and a
+/// worker a finished one. A job that could be taken but not finished would be stranded.
 fn moves_job(effects: &[Effect]) -> bool {
-    use KeyChange::{AddMembers, Patch, Put, RemoveMembers, SetFields, SetScores};
-    let Some(Effect::Key(source, _)) = effects.iter().find(|effect| matches!(effect, Effect::Key(_, RemoveMembers(_)))) else {
-        return false;
+    let removals = effects.iter().filter_map(|effect| match effect {
+        Effect::Key(key, KeyChange::RemoveMembers(members)) => Some((key, members.first()?)),
+        _ => None,
+    });
+    let is_moved = |(source, removed): (&Bytes, &Bytes)| {
+        let elsewhere = effects.iter().filter(|effect| effect.keys().all(|key| key != source));
+        // One of the two may be the job's id, and the other its whole message or the id of its execution.
+        elsewhere.flat_map(added_members).any(|added| removed.starts_with(added) || memmem::find(added, removed).is_some())
     };
+    let stores_string = |effect: &Effect| matches!(effect, Effect::Key(_, KeyChange::Put(_) | KeyChange::Patch { .. }));
 
-    let adds_elsewhere = |effect: &Effect| {
-        let adds = effect.enqueues() || matches!(effect, Effect::Key(_, SetFields(_) | SetScores(_) | AddMembers(_)));
-        adds && effect.keys().any(|key| key != source)
-    };
-    effects.iter().any(adds_elsewhere) && !effects.iter().any(|effect| matches!(effect, Effect::Key(_, Put(_) | Patch { .. })))
+    removals.take(REMOVALS_MAX).any(is_moved) && !effects.iter().any(stores_string)
+}
+
+/// The members, field names and list elements that an effect adds.
+fn added_members(effect: &Effect) -> Vec<&Bytes> {
+    match effect {
+        Effect::Key(_, KeyChange::Insert { elements, .. }) => elements.iter().collect(),
+        _ => added_names(effect),
+    }
 }
 
 impl Room {
