@@ -36,18 +36,7 @@ mod long;
 #[cfg(test)]
 mod manual;
 
-mod cold_sort;
-#[cfg(feature = "server")]
-mod concurrent;
-#[cfg(feature = "server")]
-mod key_map;
-mod msgpack;
-#[cfg(feature = "server")]
-mod prefetch;
-#[cfg(feature = "server")]
-mod recency;
-mod sequence;
-mod varint;
+mod base;
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod hedging;

@@ -154,20 +154,7 @@ fn every_module_imports_only_what_its_layer_allows() {
 fn the_table_holds_every_module_in_order() {
     let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
     let declared = lib.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'));
-    let unlayered = [
-        "cold_sort",
-        "concurrent",
-        "key_map",
-        "long",
-        "manual",
-        "msgpack",
-        "prefetch",
-        "recency",
-        "sequence",
-        "system",
-        "unstable",
-        "varint",
-    ];
+    let unlayered = ["base", "long", "manual", "system", "unstable"];
     let modules: Vec<&str> = declared.filter(|name| !unlayered.contains(name)).collect();
     assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
 }

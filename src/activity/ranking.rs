@@ -1,6 +1,6 @@
 //! Selects the first rows of rankings.
 
-use crate::cold_sort;
+use crate::base::cold_sort;
 use std::cmp::Ordering;
 
 /// The largest of the items offered so far, in bounded space.

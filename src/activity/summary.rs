@@ -2,7 +2,7 @@
 
 use super::ranking::{Largest, busiest};
 use super::{Counters, KeyName, ROWS_MAX, Report, SlowCommand, Traffic};
-use crate::cold_sort;
+use crate::base::cold_sort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@
 use super::context_page::ContextPage;
 use super::response_bytes_max;
 use super::walk;
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::limits::{
     FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX, WINDOW_FACTOR_MAX,
 };

@@ -11,9 +11,9 @@
 
 use super::grant::GrantError;
 use super::{Grant, PROTOCOL_TOKEN_EXPIRY, S3Secret, TokenHash};
+use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
-use crate::msgpack;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;

@@ -3,8 +3,8 @@
 use super::key_path::{Database, parse_key};
 use super::layout::plural;
 use super::{Exit, GlobalArgs, output};
+use crate::base::cold_sort;
 use crate::client::Client;
-use crate::cold_sort;
 use crate::gateway::json::{founder_json, member_lines, shares};
 use crate::message::RingTable;
 use crate::ring::{Founder, partition_of};

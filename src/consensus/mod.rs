@@ -28,7 +28,7 @@ pub use register::{Batch, Delta, Register};
 #[doc(hidden)]
 pub use ticket::Ticket;
 
-use crate::msgpack::BodyWriter;
+use crate::base::msgpack::BodyWriter;
 use bytes::BytesMut;
 
 /// The protocol version that introduced transactions.

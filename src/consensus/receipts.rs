@@ -2,10 +2,10 @@
 //! together with its writes, and the next proposer returns it instead of running the transaction again.
 
 use super::ticket::{Closed, Sender, Ticket};
+use crate::base::msgpack::{self, BodyWriter};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::{Failure, FailureKind, Found, KeyResult, RequestError, TransactionOutcome, TransactionResult};
-use crate::msgpack::{self, BodyWriter};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! The durable consensus state of one replica.
 
 use super::Heads;
+use crate::base::msgpack::{self, BodyWriter};
 use crate::broken::mutant;
 use crate::membership::paxos::{Acceptor, Ballot};
-use crate::msgpack::{self, BodyWriter};
 use crate::vclock::Actor;
 use bytes::Bytes;
 use serde::ser::SerializeStruct;

@@ -1,6 +1,6 @@
 //! The identity of a transaction across its attempts at several proposers.
 
-use crate::msgpack::BodyWriter;
+use crate::base::msgpack::BodyWriter;
 use crate::vclock::{Actor, Generation};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;

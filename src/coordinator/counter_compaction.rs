@@ -9,8 +9,8 @@
 //!   second. So absorbing an unacknowledged fold also supersedes every dot that it superseded.
 
 use super::Draft;
+use crate::base::key_map::KeyMap;
 use crate::broken::mutant;
-use crate::key_map::KeyMap;
 use crate::limits::COUNTER_COMPACTIONS_MAX;
 use crate::vclock::{Dot, DotSet};
 use bytes::Bytes;

@@ -15,10 +15,10 @@
 use super::fallback::{Fallbacks, PreferenceList};
 use super::tally::Tally;
 use super::{Effects, Outcome};
+use crate::base::prefetch::prefetch;
 use crate::broken::mutant;
 use crate::limits::RESEND_BYTES_MAX;
 use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, Message, OperationId, Recipients, Scope, StoodIn, SyncMode};
-use crate::prefetch::prefetch;
 use crate::ring::MemberId;
 use crate::vclock::{Dot, DotSet, Dots, Entry, Path, Timestamp, pack, unpack};
 use bytes::Bytes;

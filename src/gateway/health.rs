@@ -3,7 +3,7 @@
 use super::json::state_text;
 use super::text::{bytes_text, duration_text, plural};
 use crate::auth::{SecurityReport, Validity};
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::membership::{SharedOptions, Topology};
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};

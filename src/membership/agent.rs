@@ -9,8 +9,8 @@
 
 use super::paxos::{Acceptor, Ballot, Round, Step};
 use super::{PROTOCOL_RING_CHANGES, Phase, RingConfig};
+use crate::base::msgpack;
 use crate::broken::mutant;
-use crate::msgpack;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use serde::{Deserialize, Serialize};

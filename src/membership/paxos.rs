@@ -1,7 +1,7 @@
 //! Single-decree Paxos (Lamport, "Paxos Made Simple", 2001), without messaging, timers or storage.
 
+use crate::base::msgpack::BodyWriter;
 use crate::broken::mutant;
-use crate::msgpack::BodyWriter;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use serde::{Deserialize, Serialize};

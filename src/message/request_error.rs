@@ -99,7 +99,7 @@ fn known_reason<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Fai
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::msgpack;
+    use crate::base::msgpack;
 
     fn decoded(value: impl Serialize) -> RequestError {
         msgpack::decode(&rmp_serde::to_vec(&value).unwrap()).unwrap()

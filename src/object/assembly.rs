@@ -15,13 +15,13 @@ use super::backend::striping_for;
 use super::record::{ASSEMBLING, Record};
 use super::retry::Retry;
 use super::writer::ChunkWriter;
+use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::message::{
     Body, Condition, Expiry, Extent, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Transaction,
     Typed, Value,
 };
-use crate::msgpack;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -1,9 +1,9 @@
 //! Runs eviction as a client of this peer.
 
 use super::{Effect, EvictionPolicy, Now, Origin, Peer};
+use crate::base::recency::RecentReads;
 use crate::broken::mutant;
 use crate::message::key_group::Retirements;
-use crate::recency::RecentReads;
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 

@@ -4,7 +4,7 @@ use super::dataset::Upcoming;
 use super::effect::{Effect, KeyChange, Mismatch};
 use super::members::{Member, order_of};
 use super::{Dataset, Item, Value};
-use crate::sequence::detached;
+use crate::base::btree::detached;
 use bytes::Bytes;
 
 /// A shorter record gains nothing.

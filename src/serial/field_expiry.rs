@@ -4,7 +4,7 @@
 
 use super::effect::Mismatch;
 use super::members::{Member, MemberValue, Members};
-use crate::sequence::{Packed, Reader, Sequence, Writer};
+use crate::base::btree::{Packed, Reader, Sequence, Writer};
 use bytes::Bytes;
 
 /// Bounds the names that are copied for one step of a removal.

@@ -1,7 +1,7 @@
 //! The values of a journal's keys. See `spec/journal-format.md`.
 
 use super::effect::{Effect, Mismatch};
-use crate::msgpack;
+use crate::base::msgpack;
 use bytes::Bytes;
 use rmp_serde::decode::Error as DecodeError;
 use serde::de::{DeserializeOwned, Error as _};

@@ -2,7 +2,7 @@
 
 use super::effect::{KeyChange, total_bytes};
 use super::{Dataset, Value};
-use crate::sequence::{Packed, Reader, Writer};
+use crate::base::btree::{Packed, Reader, Writer};
 use crate::vclock::sorted::Scored;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use super::effect::{KeyChange, Mismatch};
 use super::members::{Member, MemberValue};
 use super::value::{Kind, Value};
-use crate::sequence::{Packed, Reader, Sequence, Writer, detached};
+use crate::base::btree::{Packed, Reader, Sequence, Writer, detached};
 use bytes::Bytes;
 
 /// Added to the kind in the record of a hash whose fields have expiries. The record's expiry is then the earliest of all, so that

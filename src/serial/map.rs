@@ -1,6 +1,6 @@
 //! A persistent map in the order of its keys.
 
-use crate::sequence::{Iter, Packed, Place, Reader, Sequence, Writer};
+use crate::base::btree::{Iter, Packed, Place, Reader, Sequence, Writer};
 use std::ops::Deref;
 
 /// A sorted map that dereferences to its pairs.

@@ -1,6 +1,6 @@
 //! A persistent map in the order of the hashes of its names, so that a hash can serve as the cursor of a scan.
 
-use crate::sequence::{INLINE_NAME_BYTES_MAX, Iter, Packed, Place, Reader, Sequence, Writer};
+use crate::base::btree::{INLINE_NAME_BYTES_MAX, Iter, Packed, Place, Reader, Sequence, Writer};
 use crate::vclock::sorted::{Ranking, Score};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 
 use super::effect::Effect;
 use super::format::{FormatError, body_of, take_value};
-use crate::msgpack;
+use crate::base::msgpack;
 use bytes::{Buf, Bytes};
 use rmp_serde::decode::Error as DecodeError;
 use std::collections::VecDeque;

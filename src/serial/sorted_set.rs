@@ -1,7 +1,7 @@
 //! A ranking, and an index of its scores by name.
 
 use super::members::Members;
-use crate::sequence::{Packed, Reader, Writer};
+use crate::base::btree::{Packed, Reader, Writer};
 use crate::vclock::sorted::{Ranking, Score, Scored};
 use bytes::Bytes;
 use std::collections::BTreeSet;

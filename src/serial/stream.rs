@@ -2,7 +2,7 @@
 
 use super::effect::{OVERHEAD_BYTES, total_bytes};
 use super::map::Map;
-use crate::sequence::{Packed, Reader, Writer, detached};
+use crate::base::btree::{Packed, Reader, Writer, detached};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;

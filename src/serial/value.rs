@@ -5,8 +5,8 @@ use super::hold::{End, Popped};
 use super::members::Members;
 use super::sorted_set::SortedSet;
 use super::stream::Stream;
+use crate::base::btree::Sequence;
 use crate::limits::{OWN_BUFFER_BYTES_MIN, RESP_COMMAND_BYTES_MAX};
-use crate::sequence::Sequence;
 use crate::vclock::sorted::{Score, Scored};
 use bytes::Bytes;
 

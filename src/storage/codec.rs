@@ -1,8 +1,8 @@
 //! Codecs for the individual on-disk structures, for tools that test corrupt or generated input. The store itself reads and writes
 //! whole logs. See spec/storage-format.md.
 
+use crate::base::msgpack;
 use crate::message::{Lsn, MemberRecord};
-use crate::msgpack;
 use crate::ring::Change;
 use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
 use crate::storage::log::record::{LoggedMember, Malformed, Record};

@@ -1,8 +1,8 @@
 //! Reads the numbers and byte strings of a packed entry.
 
 use super::PackError;
-use crate::varint::{self, VarintError};
-pub(super) use crate::varint::{encode, encoded_len, put};
+use crate::base::varint::{self, VarintError};
+pub(super) use crate::base::varint::{encode, encoded_len, put};
 
 /// Decodes a varint and advances `bytes`. Rejects non-minimal encodings.
 #[inline(always)]

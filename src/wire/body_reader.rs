@@ -1,8 +1,8 @@
 //! Zero-copy MessagePack decoder for the frequent frame kinds. The others use serde (`positional`).
 
 use super::{Kind, WireError};
+use crate::base::msgpack::skip_values;
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
-use crate::msgpack::skip_values;
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Dot, Dots, Generation, Path};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The fields that the frequent frame kinds share, which are encoded by hand. The other kinds use serde (`positional`).
 
+pub(super) use crate::base::msgpack::BodyWriter;
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
-pub(super) use crate::msgpack::BodyWriter;
 use crate::ring::MemberId;
 use crate::vclock::Dot;
 

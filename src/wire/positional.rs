@@ -7,7 +7,7 @@
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
 use super::{Kind, WireError, printable};
-use crate::msgpack::{SharedIdentifiers, skip_values};
+use crate::base::msgpack::{SharedIdentifiers, skip_values};
 use bytes::BytesMut;
 use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::value::SeqAccessDeserializer;

@@ -246,7 +246,7 @@ fn a_missing_field_is_an_error_in_every_kind() {
             rmp::encode::write_array_len(&mut short, fewer).expect("writing to a Vec cannot fail");
             let mut values = rest;
             for _ in 0..fewer {
-                values = crate::msgpack::skip_values(values, 1).expect("valid encoding");
+                values = crate::base::msgpack::skip_values(values, 1).expect("valid encoding");
             }
             short.extend_from_slice(&rest[..rest.len() - values.len()]);
             let error = decode(&raw_frame(frame.kind(), frame.id(), &short, &frame.payload())).expect_err("a field is missing");

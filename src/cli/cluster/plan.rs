@@ -3,11 +3,11 @@
 use super::intent::has_majority;
 use super::refused;
 use super::survey::Survey;
+use crate::base::cold_sort;
 use crate::cli::Exit;
 use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
-use crate::cold_sort;
 use crate::membership::{Command, Consent, Proposal, Resources, RingConfig, RingReport, Topology};
 use crate::ring::{Founder, MemberId, PartitionId, Placement};
 use crate::server::names::DisplayNames;

@@ -2,9 +2,9 @@
 
 use super::plan::{MemberPlan, Plan, partitions_of};
 use super::survey::{ID_DIGITS, Survey};
+use crate::base::cold_sort;
 use crate::cli::layout::{self, plural};
 use crate::cli::output::bytes_text;
-use crate::cold_sort;
 use crate::gateway::json::{RingChange, role_text};
 use crate::gateway::text::change_text;
 use crate::membership::{Command, MemberReport, PROTOCOL};

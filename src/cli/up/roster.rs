@@ -1,11 +1,11 @@
 //! Matches the peers of a local directory with the members of its cluster, which may have changed since it was formed.
 
 use super::{Args, unused_flags, zones};
+use crate::base::cold_sort;
 use crate::cli::cluster::survey::inspect;
 use crate::cli::form::form;
 use crate::cli::{Exit, output};
 use crate::client::Connector;
-use crate::cold_sort;
 use crate::membership::{RingConfig, RingReport};
 use crate::ring::Founder;
 

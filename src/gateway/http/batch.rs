@@ -13,7 +13,7 @@ use super::representation::{require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::AppState;
 use crate::auth::Action;
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Found, Manifest, RequestError, Value};

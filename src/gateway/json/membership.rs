@@ -1,6 +1,6 @@
 //! The membership and its running change as JSON.
 
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::membership::{MemberReport, RingConfig, RingReport, Snapshot};
 use crate::ring::{Founder, MemberId};
 use crate::server::names::DisplayNames;

@@ -2,7 +2,7 @@
 
 use super::{RingChange, role_text};
 use crate::activity::{Counters, Report, Summary};
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::gateway::health::{Health, Response};
 use crate::gateway::text::{NO_ACTIVITY_IN_RELEASE, change_text};
 use crate::gateway::zones::{Zone, Zones};

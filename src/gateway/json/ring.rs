@@ -1,6 +1,6 @@
 //! Members and partition ownership as JSON.
 
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::message::RingTable;
 use crate::ring::Founder;
 use serde_json::json;

@@ -1,12 +1,12 @@
 //! The thread of the serial databases. Their commands and scripts run there one at a time, and delay no other frontend.
 
 use super::script_pool::{STACK_BYTES, ThreadClock};
+use crate::base::btree::reclaim::Reclaimer;
 use crate::limits::RESP_THREAD_REQUESTS_MIN;
 use crate::message::DatabaseId;
 use crate::message::channel::{ChannelCall, Topic};
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::ops::redis::{self, Policy, Quorums, RedisBackend, SerialDatabases, notice_channel};
-use crate::sequence::reclaim::Reclaimer;
 use crate::server::{Ability, LocalClient, Obstacle};
 use futures_util::future::{join, join_all};
 use std::convert::Infallible;

@@ -4,7 +4,7 @@ use super::request::check_version;
 use super::response::{Answer, document, no_content};
 use super::routes::Call;
 use super::xml::{Element, Xml, malformed};
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, NAME_BYTES_MAX, PAGE_ENTRIES_MAX, XML_BYTES_MAX};
 use crate::ops::s3::{Code, Error, Expected};

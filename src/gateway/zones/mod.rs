@@ -6,7 +6,7 @@ mod loss;
 mod tests;
 
 use super::text::plural;
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::membership::{RoundTrips, Topology};
 use crate::ring::MemberId;
 use loss::Loss;

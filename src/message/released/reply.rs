@@ -1,8 +1,8 @@
 //! Plain replies as those of native clients. The result of a query of members travels as a last conflict, at an invalid path.
 
 use super::part::{COUNT_PATH, RANKS_PATH};
+use crate::base::msgpack;
 use crate::message::{Conflict, Found, FoundMembers, KeySnapshot, PlainReply, Reply, Value};
-use crate::msgpack;
 use crate::vclock::{Cardinality, Dots, ExpiresAt, MemberReport};
 use bytes::{Buf, BufMut, Bytes};
 

@@ -7,8 +7,8 @@ mod examine;
 mod ledger;
 
 use super::{Backend, ObjectUsage};
+use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
-use crate::concurrent::for_each_concurrent;
 use crate::message::ObjectId;
 use crate::message::key_group::KeyGroup;
 use crate::ring::PartitionId;

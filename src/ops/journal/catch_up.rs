@@ -1,8 +1,8 @@
 //! Brings a copy of a database up to the head of its journal.
 
 use super::Journal;
+use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
-use crate::concurrent::for_each_concurrent;
 use crate::message::journal_key::JournalKey;
 use crate::message::{FailureKind, Quorum, RequestError};
 use crate::ops::Backend;

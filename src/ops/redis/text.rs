@@ -1,10 +1,10 @@
 //! A stored value as a Redis string.
 
 use super::response::{CommandResult, Response, wrong_type};
+use crate::base::prefetch::prefetch_bytes;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::operation::{Operation, Outcome};
 use crate::message::{Found, Manifest, Value};
-use crate::prefetch::prefetch_bytes;
 use crate::vclock::KeyType;
 use bytes::Bytes;
 use std::ops::Range;

@@ -2,9 +2,9 @@
 
 use super::tags::Tagging;
 use super::{Checksum, Code, Digests, Error, Tags};
+use crate::base::msgpack;
 use crate::limits::s3::{METADATA_BYTES_MAX, STORED_HEADERS_BYTES_MAX};
 use crate::message::{Body, Typed, check_unreserved};
-use crate::msgpack;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 use super::backend::retry_read;
 use super::{Bucket, EntityTag, Error, S3Backend, UploadId};
 use crate::auth::Action;
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, PAGE_MS_MAX};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::cursor_behind_folder;

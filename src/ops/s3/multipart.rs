@@ -13,10 +13,10 @@ use super::{
     S3Backend, Tags,
 };
 use crate::auth::{Action, UPLOADS_ROOT};
+use crate::base::msgpack;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
 use crate::message::{Body, Expiry, Extent, KeyStep, Manifest, ObjectId, RequestError, Typed};
-use crate::msgpack;
 use crate::object::assembly::{Assembly, Table};
 use crate::object::{Backend, Download, Publication};
 use crate::ops::{Change, Runtime, Write, WriteOptions};

@@ -4,8 +4,8 @@
 
 use super::EvictionPolicy;
 use super::buckets::KnownBuckets;
+use crate::base::recency::RecentReads;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::recency::RecentReads;
 use crate::ring::PartitionId;
 use crate::storage::{KeyWalk, Store};
 use crate::vclock::{CheckedTime, ExpiresAt};

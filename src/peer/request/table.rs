@@ -1,8 +1,8 @@
 //! A coordinator's table of in-flight operations, keyed by id.
 
 use super::operation::ActiveOperation;
+use crate::base::prefetch::prefetch;
 use crate::message::OperationId;
-use crate::prefetch::prefetch;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Ids are sequential, and most operations finish quickly and roughly in order. Each is looked up about a dozen times, so recent

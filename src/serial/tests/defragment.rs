@@ -1,6 +1,6 @@
 //! A pass moves every long string of a dataset, and changes nothing else.
 
-use crate::sequence::Pass;
+use crate::base::btree::Pass;
 use crate::serial::stream::{StreamChange, StreamId};
 use crate::serial::{Dataset, Effect, KeyChange, Value};
 use crate::vclock::sorted::{Score, Scored};

@@ -2,6 +2,7 @@
 //!
 //! These are the coordinator's requests. A client's command may take several, and `server::monitor` times it as a whole.
 
+use crate::base::prefetch::prefetch;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockedCall;
 use crate::message::operation::{OperationError, Outcome};
@@ -12,7 +13,6 @@ use crate::message::{
     TransactionResult, Why, key_name,
 };
 use crate::peer::{Call, Origin, Response};
-use crate::prefetch::prefetch;
 use crate::ring::MemberId;
 use bytes::Bytes;
 use prometheus_client::encoding::{EncodeLabelSet, MetricEncoder};

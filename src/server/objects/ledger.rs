@@ -6,7 +6,7 @@
 //!   streams, which thus do not wait for a whole backlog of stalled ones to take their turns.
 //! * A stream's *window* holds further chunks in flight. Windows are optional, and are equal shares of a separate pool.
 
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_WINDOW_CHUNKS, STREAM_IDLE_MS};
 use slotmap::{DefaultKey, SlotMap};
 use std::cmp::Reverse;

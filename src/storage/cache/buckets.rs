@@ -1,6 +1,6 @@
 //! Hash table of cached entries, keyed by log location (`key`).
 
-use crate::prefetch::prefetch;
+use crate::base::prefetch::prefetch;
 use bytes::Bytes;
 
 /// An open-addressing table with linear probing and backward-shift deletion (Knuth, "The Art of Computer Programming", vol. 3,

@@ -10,9 +10,9 @@ use super::file::{
     BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_HEADS, VERSION_LIVES, VERSION_REGISTERS, VERSION_RING_STATE, Writer,
     block, corrupt,
 };
+use crate::base::msgpack;
 use crate::membership::RingState;
 use crate::message::Lsn;
-use crate::msgpack;
 use crate::ring::Change;
 use crate::storage::index::registers::Registers;
 use crate::storage::io::varint::{Reader, put_slice};

@@ -3,7 +3,7 @@
 //! The record is not stored. After a restart, a collection is noticed again with its next write.
 
 use super::Store;
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{database_suffix, is_internal_key, key_name};
 use crate::ring::PartitionId;

@@ -2,11 +2,11 @@
 
 use super::last_read::Afterwards;
 use super::{ListedKey, Store, StoreError};
+use crate::base::prefetch::{prefetch, prefetch_bytes};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::{FolderAsk, ScanRange, cursor_behind_folder};
 use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_reserved_name};
-use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
 use crate::storage::cache::is_chunk;
 use crate::storage::index::{AMOUNT, PLAIN, location_of};

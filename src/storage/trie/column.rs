@@ -1,7 +1,7 @@
 //! An optional number for each slot, in arrays beside the chunks. A chunk whose numbers are all 0 has no array.
 
 use super::handle::Handle;
-use crate::prefetch::prefetch;
+use crate::base::prefetch::prefetch;
 
 /// Arrays grow in powers of two from this length, which keeps small tries small.
 const SLOTS_MIN: usize = 8;

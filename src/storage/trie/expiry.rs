@@ -6,7 +6,7 @@
 use super::column::Column;
 use super::handle::Handle;
 use super::{LeafRef, Trie, node};
-use crate::prefetch::prefetch_bytes;
+use crate::base::prefetch::prefetch_bytes;
 use crate::vclock::ExpiresAt;
 use std::ops::ControlFlow;
 

@@ -11,7 +11,7 @@ use super::handle::{Handle, Kind};
 use super::leaf;
 use super::node;
 use super::slab::{Slabs, put_u32, u32_at};
-use crate::prefetch::prefetch_bytes;
+use crate::base::prefetch::prefetch_bytes;
 
 /// Length byte that marks an out-of-line label.
 pub(super) const LONG: u8 = 255;

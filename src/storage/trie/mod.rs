@@ -38,7 +38,7 @@ mod slab;
 #[cfg(test)]
 mod tests;
 
-use crate::prefetch::{prefetch, prefetch_bytes};
+use crate::base::prefetch::{prefetch, prefetch_bytes};
 use handle::{Handle, Kind};
 use slab::Slabs;
 

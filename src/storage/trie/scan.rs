@@ -3,7 +3,7 @@
 use super::handle::Handle;
 use super::slab::Slabs;
 use super::{Slot, Trie, node};
-use crate::prefetch::prefetch_bytes;
+use crate::base::prefetch::prefetch_bytes;
 use std::cmp::Ordering;
 
 /// An ordered scan of the keys under a prefix. The `Iterator` copies each key; `next_key` and `next_into` avoid that allocation.

@@ -5,7 +5,7 @@
 
 use super::expiry::Times;
 use super::handle::{CHUNK_BYTES, CHUNKS_MAX, Handle, KINDS, Kind};
-use crate::prefetch::prefetch;
+use crate::base::prefetch::prefetch;
 use bytes::BytesMut;
 use std::collections::BTreeMap;
 use std::ops::Range;

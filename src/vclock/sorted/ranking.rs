@@ -1,7 +1,7 @@
 //! The members of a sorted set in order.
 
 use super::Score;
-use crate::sequence::{Packed, Place, Reader, Sequence, Writer};
+use crate::base::btree::{Packed, Place, Reader, Sequence, Writer};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::{Deref, Range};

@@ -20,6 +20,7 @@ pub(crate) mod writes;
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
 use crate::auth::PROTOCOL_ACCESS;
+use crate::base::msgpack::skip_bounded;
 use crate::consensus::{PROTOCOL_ROUNDS, PROTOCOL_TRANSACTIONS};
 use crate::limits::{
     CREDENTIAL_BODY_BYTES_MAX, FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX,
@@ -35,7 +36,6 @@ use crate::message::key_group::PROTOCOL_RETIRED;
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::message::values::PROTOCOL_VALUES;
 use crate::message::writes::PROTOCOL_WRITES;
-use crate::msgpack::skip_bounded;
 use bytes::BytesMut;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

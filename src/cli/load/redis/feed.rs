@@ -9,7 +9,7 @@ use super::notifications::{self, Setting};
 use super::replication::{self, Interpreter};
 use super::reply::{Reply, ReplyReader};
 use super::{Exit, KeyName};
-use crate::cold_sort;
+use crate::base::cold_sort;
 use std::collections::HashMap;
 use std::io;
 use std::time::{Duration, Instant};

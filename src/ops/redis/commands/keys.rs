@@ -1,6 +1,6 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::operation::Operation;
 use crate::ops::redis::arguments::parse_integer;

@@ -1,6 +1,6 @@
 //! SCAN, KEYS and DBSIZE.
 
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::{RESP_CONCURRENT_KEYS, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::key_name;
 use crate::ops::redis::arguments::parse_integer;

@@ -2,7 +2,7 @@
 
 use super::expiry::parse_expiry;
 use super::string_options::SetOptions;
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::Expiry;
 use crate::message::operation::Operation;

@@ -1,7 +1,7 @@
 //! Reads many whole keys of the sharded port at the same time.
 
 use super::database::Database;
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::PlainReply;
 use crate::message::values::BriefReply;

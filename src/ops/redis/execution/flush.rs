@@ -4,7 +4,7 @@ use super::database::Database;
 use super::failures::Failures;
 use super::quorums::Quorums;
 use crate::auth::{BucketKey, Role};
-use crate::concurrent::for_each_concurrent;
+use crate::base::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::{DatabaseId, RequestError};
 use crate::ops::redis::backend::RedisBackend;

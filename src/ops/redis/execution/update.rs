@@ -3,8 +3,8 @@
 use super::combine::{Groups, Job};
 use super::database::Database;
 use super::quorums::Quorums;
+use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
-use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::lock::LockMode;
 use crate::message::operation::{Operation, OperationError, OperationResult, Outcome};

@@ -1,8 +1,8 @@
 //! Examines the objects and uploads of a bucket page by page, and ends those that have expired.
 
 use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, Stage, checked_time};
+use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
-use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
 use crate::message::operation::Edit;
 use crate::message::{Condition, KeyStep, TransactionRequest};

@@ -3,7 +3,7 @@
 //! The best segments of earlier slices stay on a shortlist. A store with no more than one slice is ranked whole each time.
 
 use super::{Compaction, Victim, job};
-use crate::cold_sort;
+use crate::base::cold_sort;
 use crate::storage::log::segment;
 use crate::storage::maintenance::context::Cx;
 

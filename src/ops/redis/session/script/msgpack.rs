@@ -4,8 +4,8 @@ use super::library::native;
 use super::raised::invalid;
 use super::values::Converter;
 use super::{Abort, Invocation};
+use crate::base::msgpack::skip_values;
 use crate::limits::RESP_SCRIPT_DEPTH_MAX;
-use crate::msgpack::skip_values;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 use rmp::{Marker, decode, encode};
 

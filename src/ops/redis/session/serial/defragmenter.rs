@@ -3,7 +3,7 @@
 //! When most values of one size grow or go, the survivors keep all of the allocator's pages for that size resident. No account
 //! shows that, so the peer measures its waste. Each copy is defragmented on its own, and the journal knows nothing of it.
 
-use crate::sequence::Pass;
+use crate::base::btree::Pass;
 use crate::serial::Dataset;
 use std::time::Duration;
 

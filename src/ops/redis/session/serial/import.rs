@@ -6,10 +6,10 @@
 use super::SerialDatabases;
 use super::client::SerialClient;
 use super::room::{Admitted, Purpose, Room, Shortage};
+use crate::base::btree::Size;
 use crate::message::journal_key::JournalKey;
 use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
-use crate::sequence::Size;
 use crate::serial::{self, Dataset, Head, RecordReader};
 use bytes::Bytes;
 use futures_util::future::join_all;

@@ -3,7 +3,7 @@
 
 use super::bytes_to_reserve;
 use super::job_records::added_names;
-use crate::sequence::Size;
+use crate::base::btree::Size;
 use crate::serial::{Effect, KeyChange};
 use bytes::Bytes;
 use memchr::memmem;

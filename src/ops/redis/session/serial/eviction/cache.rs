@@ -3,11 +3,11 @@
 //! A hand passes over the keys in the order of their hashes, and spares those that have recently been read or written.
 
 use super::policy::{Scope, SerialEviction};
+use crate::base::btree::Size;
+use crate::base::recency::RecentReads;
 use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::redis::execution::workspace::Workspace;
-use crate::recency::RecentReads;
-use crate::sequence::Size;
 use crate::serial::{Dataset, Effect, ItemHeader};
 use crate::vclock::{POSITION_BITS, PageRequest, member_position};
 use bytes::Bytes;

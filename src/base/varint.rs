@@ -1,7 +1,5 @@
 //! Unsigned LEB128 varints: seven bits per byte, least significant first, with the top bit set on all bytes but the last.
 
-#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
-
 use std::num::NonZeroUsize;
 
 #[derive(Debug)]

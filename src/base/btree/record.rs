@@ -14,7 +14,7 @@
 use super::leaf::{self, Leaf};
 use super::memory::{Size, buffer_bytes};
 use super::tree::Tree;
-use crate::varint;
+use crate::base::varint;
 use bytes::Bytes;
 
 /// A longer string or sequence is external, so that a change of its neighbours does not copy it.

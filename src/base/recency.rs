@@ -3,8 +3,6 @@
 //! Several peers may evict a key, but only the one that receives a read sees it. So each peer samples its reads, and sends their
 //! hashes to all members. An error in either direction only changes which key is evicted.
 
-#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
-
 use crate::broken::mutant;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;

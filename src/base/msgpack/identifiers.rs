@@ -187,7 +187,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for SharedIdentifiers<A> {
 
 #[cfg(test)]
 mod tests {
-    use crate::msgpack::decode_prechecked;
+    use crate::base::msgpack::decode_prechecked;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
 

@@ -1,0 +1,16 @@
+//! Data structures and encodings that know nothing of the store. Any module may import them.
+
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
+pub(crate) mod btree;
+pub(crate) mod cold_sort;
+#[cfg(feature = "server")]
+pub(crate) mod concurrent;
+#[cfg(feature = "server")]
+pub(crate) mod key_map;
+pub(crate) mod msgpack;
+#[cfg(feature = "server")]
+pub(crate) mod prefetch;
+#[cfg(feature = "server")]
+pub(crate) mod recency;
+pub(crate) mod varint;
