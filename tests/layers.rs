@@ -360,7 +360,7 @@ fn upward_redis_imports_are_found() {
         ("execution/lock.rs", "use crate::ops::redis::{commands::keys, text};", 1),
         ("commands/keys.rs", "fn f() { super::super::session::f() }", 1),
         ("commands/keys.rs", "use crate::ops::redis::Session;", 1),
-        ("session/table.rs", "use crate::ops::redis::commands::keys;", 0),
+        ("table/rows.rs", "use crate::ops::redis::commands::keys;", 0),
     ] {
         assert_eq!(upward_redis_imports(&Path::new("src/ops/redis").join(file), code).len(), expected, "{code}");
     }

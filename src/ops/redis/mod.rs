@@ -25,7 +25,10 @@ mod unsupported;
 
 mod commands;
 mod execution;
+pub mod script;
+mod sequencer;
 mod session;
+mod table;
 
 pub use allowance::Allowance;
 pub(crate) use allowance::ScriptUsage;
@@ -47,22 +50,21 @@ pub use receipt::Receipt;
 pub(crate) use reply_budget::{ReplyBudget, ReplyCharge, UNRESERVED_BYTES_MAX, cover};
 pub(crate) use response::syntax_error;
 pub use response::{CommandFuture, CommandResult, Response};
+pub(crate) use sequencer::browse::{DatabaseView, ValueReader};
+pub(crate) use sequencer::{
+    ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, PROTOCOL_SHARED_MEMORY, Pushed, SerialUsage, bytes_to_reserve,
+};
+pub use sequencer::{
+    ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, MeasuredMemory, SerialDatabases, SerialEviction, SerialSettings,
+    notice_channel,
+};
 pub use session::answers::Clients;
-pub(crate) use session::command::Command;
-pub use session::command::{Args, Local};
 pub(crate) use session::dispatch::dispatch_found;
 pub use session::dispatch::{Connection, Session, Step, dispatch};
 pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};
-pub use session::script;
-pub(crate) use session::serial::browse::{DatabaseView, ValueReader};
-pub(crate) use session::serial::{
-    ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, PROTOCOL_SHARED_MEMORY, Pushed, SerialUsage, bytes_to_reserve,
-};
-pub use session::serial::{
-    ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, MeasuredMemory, SerialDatabases, SerialEviction, SerialSettings,
-    notice_channel,
-};
 pub(crate) use session::shared::Global;
 pub use session::shared::Shared;
 pub(crate) use session::turn::Turn;
+pub(crate) use table::command::Command;
+pub use table::command::{Args, Local};

@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn the_workload_has_every_write_command_of_the_table() {
-        let table = include_str!("../../../../src/ops/redis/session/table.rs");
+        let table = include_str!("../../../../src/ops/redis/table/rows.rs");
         // The rows of the serial port, whose commands this workload cannot send, follow those of the first.
         let rows = table.split("command(").filter_map(|rows| rows.split("serial(").next());
         let writes = rows.filter(|row| row.contains("Write(") && !row.contains("SerialOnly") && row.trim_start().starts_with('"'));

@@ -1,12 +1,12 @@
 //! The dependencies of a command in its connection's queue.
 
-use super::command::{Args, Command, Handler};
-use super::property::Flag;
 use super::queue::KeyAccess;
-use super::script;
 use super::shared::Shared;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::script;
+use crate::ops::redis::table::command::{Args, Command, Handler};
+use crate::ops::redis::table::property::Flag;
 
 impl<B: RedisBackend> Command<B> {
     /// True if it must keep its place among all of a connection's messages, at the sharded port.

@@ -1,10 +1,10 @@
 //! A port's answers to the inquiries of other peers.
 
-use super::script::sharing;
 use super::shared::Shared;
 use crate::message::channel::{ChannelCall, SubscriberId};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::inquiry::message::{Answer, Question};
+use crate::ops::redis::script::sharing;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use std::pin::pin;

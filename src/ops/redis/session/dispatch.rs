@@ -1,16 +1,9 @@
 //! Checks a connection's commands, and starts or queues them.
 
-use super::command::{Args, Command, Handler, HandlerFn, Local};
 use super::monitored;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
-use super::property::Flag;
 use super::queue::KeyAccess;
-use super::script::sharing::Sharing;
-use super::script::{self, Host};
-use super::select::{parse_database, qualify_keys};
-use super::serial::client::{ClientHandle, SerialClient};
-use super::serial::{Invalidations, SerialDatabases};
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use super::wait::AwaitedWrites;
@@ -21,6 +14,13 @@ use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::reply_budget::read_within_budget;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
+use crate::ops::redis::script::sharing::Sharing;
+use crate::ops::redis::script::{self, Host};
+use crate::ops::redis::sequencer::client::{ClientHandle, SerialClient};
+use crate::ops::redis::sequencer::{Invalidations, SerialDatabases};
+use crate::ops::redis::table::command::{Args, Command, Handler, HandlerFn, Local};
+use crate::ops::redis::table::property::Flag;
+use crate::ops::redis::table::select::{parse_database, qualify_keys};
 use bytes::Bytes;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,8 +58,8 @@ pub trait Connection {
 
 /// A connection's rights, watches and open block.
 pub struct Session<B: RedisBackend> {
-    pub(super) db: Rc<Database<B>>,
-    pub(super) env: Environment,
+    pub(in crate::ops::redis) db: Rc<Database<B>>,
+    pub(in crate::ops::redis) env: Environment,
     pub(crate) multi: Multi<B>,
     /// The turn of the connection's queue.
     pub(crate) turn: Arc<Turn>,

@@ -5,20 +5,12 @@
 
 mod access;
 pub(super) mod answers;
-pub(super) mod command;
 pub(super) mod dispatch;
-#[cfg(test)]
-mod manual;
 mod monitored;
-mod multi;
+pub(super) mod multi;
 pub(super) mod plain;
-mod property;
 pub(super) mod queue;
-pub mod script;
-mod select;
-pub(super) mod serial;
 pub(super) mod shared;
-mod table;
 pub(super) mod turn;
 mod wait;
 

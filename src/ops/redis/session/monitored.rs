@@ -1,9 +1,9 @@
 //! Which commands MONITOR shows, and which of their arguments.
 
-use super::command::{Args, Command, Handler, Local};
 use super::dispatch::Connection;
 use crate::message::key_name;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::table::command::{Args, Command, Handler, Local};
 
 const REDACTED: &[u8] = b"(redacted)";
 

@@ -1,14 +1,14 @@
 //! Reads of whole keys, and updates, in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the
 //! backend.
 
-use super::command::{Args, Command};
-use super::property::PlainForm;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::{document_limits, objects};
 use crate::ops::redis::response::{CommandFuture, ReadAs, Response, wrong_type};
+use crate::ops::redis::table::command::{Args, Command};
+use crate::ops::redis::table::property::PlainForm;
 use crate::ops::redis::text::Text;
 use bytes::Bytes;
 use std::mem::take;

@@ -1,36 +1,36 @@
 //! The state that blocks and scripts need besides their keys: per connection, per thread and per listener.
 
 use super::multi::Block;
-use super::script::functions::Catalogs;
-use super::script::{Cache, Host, Vm};
-use super::serial::client::SerialClient;
 use crate::ops::redis::allowance::{Allowance, ScriptUsage};
 use crate::ops::redis::execution::combine::Groups;
 use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
 use crate::ops::redis::inquiry::Inquiries;
 use crate::ops::redis::monitor::Feed;
 use crate::ops::redis::response::Response;
+use crate::ops::redis::script::functions::Catalogs;
+use crate::ops::redis::script::{Cache, Host, Vm};
+use crate::ops::redis::sequencer::client::SerialClient;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Where the blocks and scripts of one connection run.
 #[derive(Clone)]
-pub(super) struct Environment {
-    pub(super) shared: Rc<Shared>,
-    pub(super) script_host: Option<Rc<dyn Host>>,
+pub(in crate::ops::redis) struct Environment {
+    pub(in crate::ops::redis) shared: Rc<Shared>,
+    pub(in crate::ops::redis) script_host: Option<Rc<dyn Host>>,
     /// Present on the serial port.
-    pub(super) serial: Option<SerialClient>,
+    pub(in crate::ops::redis) serial: Option<SerialClient>,
 }
 
 /// The state of one thread's connections.
 pub struct Shared {
-    pub(super) listener: Rc<Listener>,
-    pub(super) blocks: Groups<Block>,
+    pub(in crate::ops::redis) listener: Rc<Listener>,
+    pub(in crate::ops::redis) blocks: Groups<Block>,
     /// Kept between scripts, on a thread that runs them.
-    pub(super) interpreter: Cell<Option<Vm>>,
+    pub(in crate::ops::redis) interpreter: Cell<Option<Vm>>,
     /// Used only on the thread of the sequencers.
-    pub(super) catalogs: Catalogs,
+    pub(in crate::ops::redis) catalogs: Catalogs,
     global: Arc<Global>,
 }
 
@@ -59,7 +59,7 @@ impl Shared {
 
     /// The limits of a script or block that begins now. Those of the serial port run one at a time, so each may have all free
     /// memory.
-    pub(super) fn allowance(&self) -> Allowance {
+    pub(in crate::ops::redis) fn allowance(&self) -> Allowance {
         let mut allowance = self.listener.policy.allowance;
         let Some(free_bytes) = self.usage().working_bytes() else { return allowance };
 
@@ -70,21 +70,21 @@ impl Shared {
         allowance
     }
 
-    pub(super) fn serial_address(&self) -> Option<&Arc<str>> {
+    pub(in crate::ops::redis) fn serial_address(&self) -> Option<&Arc<str>> {
         self.global.serial_address.get()
     }
 
     #[inline]
-    pub(super) fn monitor(&self) -> &Feed {
+    pub(in crate::ops::redis) fn monitor(&self) -> &Feed {
         &self.global.monitor
     }
 
-    pub(super) fn usage(&self) -> &Arc<ScriptUsage> {
+    pub(in crate::ops::redis) fn usage(&self) -> &Arc<ScriptUsage> {
         &self.global.usage
     }
 
     /// Returns the reply to a script or block that has been undone, and tells the operator of it.
-    pub(super) fn report_abort(&self, reply: impl Into<Response>) -> Response {
+    pub(in crate::ops::redis) fn report_abort(&self, reply: impl Into<Response>) -> Response {
         let reply = reply.into();
         if let Response::Error(error) = &reply {
             self.usage().record_abort(error);
@@ -92,7 +92,7 @@ impl Shared {
         reply
     }
 
-    pub(super) fn scripts(&self) -> MutexGuard<'_, Cache> {
+    pub(in crate::ops::redis) fn scripts(&self) -> MutexGuard<'_, Cache> {
         self.global.scripts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,9 @@
 //! Commands that wait together, on a scripted backend.
 
-use super::command::{Command, Handler};
 use crate::message::{Attempt, FailureKind, Found, Members, Missing, PatchBody, PlainReply, Receipt, Request, RequestError, Value};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::table::command::{Command, Handler};
 use crate::ops::redis::{CommandFuture, Policy, Response};
 use crate::ops::testing::{MockBackend, backend, found};
 use crate::ring::MemberId;

@@ -1,12 +1,12 @@
 //! WAIT and WAITAOF. A write has its quorum before its reply, and later acknowledgements are not tracked, so both answer at once.
 
-use super::command::Command;
 use super::dispatch::{Session, Step};
 use super::queue::KeyAccess;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::listener::Listener;
 use crate::ops::redis::response::Response;
+use crate::ops::redis::table::command::Command;
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 

@@ -1,16 +1,16 @@
 //! Runs a block like a pipeline: in order on each key, and concurrently otherwise.
 
-use super::replies::Replies;
 use super::{Item, wrap_in_block};
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, RESP_IN_FLIGHT_MAX};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandFuture, Response};
-use crate::ops::redis::session::command::{Args, Command, Handler};
+use crate::ops::redis::script;
+use crate::ops::redis::script::replies::Replies;
 use crate::ops::redis::session::queue::Queue;
-use crate::ops::redis::session::script;
 use crate::ops::redis::session::shared::Environment;
 use crate::ops::redis::session::turn::Turn;
+use crate::ops::redis::table::command::{Args, Command, Handler};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;

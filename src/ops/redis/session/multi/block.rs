@@ -3,9 +3,7 @@
 //! A block without WATCH holds the locks of its keys from its read to its commit, so other Redis commands cannot make it start
 //! over. Blocks that wait for the same keys run on one copy, and share a commit.
 
-use super::job::Progress;
 use super::offload;
-use super::replies::Replies;
 use crate::broken::mutant;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::channel::ChannelCall;
@@ -16,10 +14,12 @@ use crate::ops::redis::execution::optimistic::{self, NotRun, Plan};
 use crate::ops::redis::execution::staging::StagingArea;
 use crate::ops::redis::execution::watch::Watched;
 use crate::ops::redis::response::Response;
-use crate::ops::redis::session::command::{Args, Command, Handler};
-use crate::ops::redis::session::property::{Group, Members, TypeGuard};
-use crate::ops::redis::session::script::{Abort, Lane, Script};
+use crate::ops::redis::script::job::Progress;
+use crate::ops::redis::script::replies::Replies;
+use crate::ops::redis::script::{Abort, Lane, Script};
 use crate::ops::redis::session::shared::Environment;
+use crate::ops::redis::table::command::{Args, Command, Handler};
+use crate::ops::redis::table::property::{Group, Members, TypeGuard};
 use crate::ops::{Backend, Part, Runtime};
 use bytes::Bytes;
 use std::cell::RefCell;

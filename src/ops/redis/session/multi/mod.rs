@@ -6,18 +6,11 @@
 
 mod batch;
 mod block;
-mod job;
 mod offload;
-mod replies;
 mod serial;
 
-use super::command::{Args, Command, Control, Handler, Local};
 use super::dispatch::{self, Connection, Session, Step};
-use super::property::Flag;
 use super::queue::KeyAccess;
-use super::script::Script;
-use super::select::parse_database;
-use super::serial::watches::Watch as SerialWatch;
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use crate::broken::mutant;
@@ -31,13 +24,16 @@ use crate::ops::redis::execution::optimistic::NotRun;
 use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
+use crate::ops::redis::script::Script;
+use crate::ops::redis::sequencer::watches::Watch as SerialWatch;
+use crate::ops::redis::table::command::{Args, Command, Control, Handler, Local};
+use crate::ops::redis::table::property::Flag;
+use crate::ops::redis::table::select::parse_database;
 use crate::ops::redis::unsupported;
 use crate::ops::{Backend, Part};
 use crate::ring::routing_key;
 pub(super) use block::Block;
 use bytes::Bytes;
-pub(crate) use job::{ScriptJob, ScriptOutcome};
-pub(super) use replies::Replies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -473,7 +469,7 @@ fn is_linearizable_compound<B: RedisBackend>(db: &Database<B>, command: &Command
 }
 
 /// Runs one command as a block. If its script has been looked up, the block keeps it, since the cache may evict it.
-pub(super) async fn run_as_block<B: RedisBackend>(
+pub(in crate::ops::redis) async fn run_as_block<B: RedisBackend>(
     env: Environment,
     db: Rc<Database<B>>,
     args: Args,
@@ -495,7 +491,7 @@ pub(super) async fn run_as_block<B: RedisBackend>(
     Err(if command.runs_script() { shared.report_abort(error) } else { error })
 }
 
-pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
+pub(in crate::ops::redis) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
     let refusal = "Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
     if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.sharded_limit(refusal)) }
 }

@@ -1,7 +1,6 @@
 //! Sends blocks with scripts to a host as a job, and takes over its outcome.
 
 use super::Block;
-use super::job::{Program, ScriptJob};
 use crate::limits::{RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
 use crate::message::Manifest;
 use crate::message::channel::ChannelCall;
@@ -9,7 +8,8 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::staging::StagingArea;
 use crate::ops::redis::response::Response;
-use crate::ops::redis::session::script::{Abort, CountingClock, Fetched, Lane, Objects};
+use crate::ops::redis::script::job::{Program, ScriptJob};
+use crate::ops::redis::script::{Abort, CountingClock, Fetched, Lane, Objects};
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use std::rc::Rc;

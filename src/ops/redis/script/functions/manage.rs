@@ -1,0 +1,294 @@
+//! The subcommands of FUNCTION. [`manage`] runs on the connection's thread, and [`answer`] in a sequencer.
+
+use super::Failure;
+use super::catalog::Catalog;
+use super::library::Function;
+use crate::auth::{Action, Rights};
+use crate::message::library_key::{PROTOCOL_LIBRARIES, needs_upgrade};
+use crate::ops::attempts::{Attempts, Backoff};
+use crate::ops::libraries::{self, Libraries, LibrariesVersion};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::glob::Pattern;
+use crate::ops::redis::response::{CommandResult, Response, bounded, wrong_arity};
+use crate::ops::redis::script::Meter;
+use crate::ops::redis::sequencer::client::SerialClient;
+use crate::ops::redis::table::command::Args;
+use crate::ops::unexpected_reply;
+use crate::rdb::{Unsupported, payload};
+use bytes::Bytes;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A change loses an attempt only to another that succeeds.
+const ATTEMPTS_MAX: u32 = 64;
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+const ENGINE: &str = "LUA";
+const HELP: &[&str] = &[
+    "FUNCTION <subcommand> [<arg> ...]. Subcommands are:",
+    "LOAD [REPLACE] <source>",
+    "    Adds a library, and returns its name.",
+    "DELETE <library>",
+    "    Removes a library.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Removes all libraries.",
+    "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
+    "    Describes the libraries and their functions.",
+    "DUMP",
+    "    Returns all libraries as a payload for RESTORE.",
+    "RESTORE <payload> [APPEND|REPLACE|FLUSH]",
+    "    Adds the libraries of a payload. REPLACE overwrites those of the same names, and FLUSH first removes all.",
+    "STATS",
+    "    Counts the libraries and functions.",
+    "KILL",
+    "    Always fails, since a long function is stopped at its limits.",
+    "HELP",
+    "    Prints this help.",
+];
+
+enum Subcommand<'a> {
+    Load { source: &'a Bytes, replace: bool },
+    Restore { payload: &'a Bytes, policy: Policy },
+    Delete(&'a Bytes),
+    Flush,
+    List { pattern: Option<Pattern>, with_code: bool },
+    Dump,
+    Stats,
+    Kill,
+    Help,
+}
+
+/// The option of FUNCTION RESTORE for the existing libraries.
+#[derive(Clone, Copy, PartialEq)]
+enum Policy {
+    Append,
+    Replace,
+    Flush,
+}
+
+/// A change that is valid as long as the libraries have not changed since it was made.
+struct Proposal {
+    base: LibrariesVersion,
+    changed: Libraries,
+    reply: Response,
+}
+
+/// True for a FUNCTION command that changes libraries.
+pub(in crate::ops::redis) fn is_change(args: &[Bytes]) -> bool {
+    ["load", "restore", "delete", "flush"].iter().any(|name| args[1].eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// `FUNCTION subcommand …`.
+pub(in crate::ops::redis) async fn manage<B: RedisBackend>(
+    client: &SerialClient,
+    db: &Rc<Database<B>>,
+    args: &Args,
+) -> CommandResult {
+    let backend = &*db.backend;
+    let subcommand = parse(args)?;
+    match subcommand {
+        Subcommand::Help => return Ok(Response::Array(HELP.iter().copied().map(Response::Simple).collect())),
+        Subcommand::Kill => return Err(ErrorCode::NotBusy.reply("No scripts in execution right now.")),
+        Subcommand::List { .. } | Subcommand::Stats => return bounded(client.run_function(db.clone(), args.clone()).await?),
+        Subcommand::Dump => {
+            let sources = Vec::from_iter(libraries::read(backend).await?.1.sources.into_values());
+            return Ok(Response::Bulk(payload::encode_libraries(&sources).into()));
+        }
+        Subcommand::Load { .. } | Subcommand::Restore { .. } | Subcommand::Delete(_) | Subcommand::Flush => {}
+    }
+
+    // A function runs with the rights of its caller, who may be anyone.
+    backend.authorize(Action::Unlimited(Rights::Write))?;
+    if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_LIBRARIES) {
+        // A client that flushes as it starts should work before the upgrade, when there can be no libraries.
+        return if let Subcommand::Flush = subcommand { Ok(Response::OK) } else { Err(needs_upgrade().into()) };
+    }
+
+    let mut attempts = Attempts::new(ATTEMPTS_MAX, Backoff::UpTo(PAUSE_MAX));
+    while attempts.next(backend.runtime()).await {
+        if let Some(Proposal { base, changed, reply }) = propose(client, db, &subcommand, args).await?
+            && libraries::swap(backend, &base, &changed).await?
+        {
+            return Ok(reply);
+        }
+    }
+    Err(ErrorCode::Retry.reply("other clients kept changing the libraries; nothing was written"))
+}
+
+/// `None` if another change has come in between.
+async fn propose<B: RedisBackend>(
+    client: &SerialClient,
+    db: &Rc<Database<B>>,
+    subcommand: &Subcommand<'_>,
+    args: &Args,
+) -> Result<Option<Proposal>, Response> {
+    // A flush works even if the sources are unreadable.
+    if let Subcommand::Flush = subcommand {
+        let base = libraries::current_version(&*db.backend).await?;
+        return Ok(Some(Proposal { base, changed: Libraries::default(), reply: Response::OK }));
+    }
+
+    let (base, mut stored) = libraries::read(&*db.backend).await?;
+    if let Subcommand::Delete(name) = subcommand {
+        stored.sources.remove(&*String::from_utf8_lossy(name)).ok_or_else(|| Response::invalid("Library not found"))?;
+        return Ok(Some(Proposal { base, changed: stored, reply: Response::OK }));
+    }
+
+    let Response::Array(answer) = client.run_function(db.clone(), args.clone()).await? else {
+        return Err(unexpected_reply().into());
+    };
+    let [Response::Bulk(before), Response::Bulk(after), reply] = &answer[..] else { return Err(unexpected_reply().into()) };
+    if *before != stored.encode()? {
+        return Ok(None);
+    }
+    Ok(Some(Proposal { base, changed: Libraries::decode(after)?, reply: reply.clone() }))
+}
+
+/// Runs a subcommand that needs the functions of the libraries. For a change, the result has the encoded libraries before and after
+/// it, and then its reply.
+pub(super) fn answer(catalog: &Catalog, cluster_protocol: Option<u16>, meter: &Meter, args: &[Bytes]) -> Result<Response, Failure> {
+    let mut changed = catalog.clone();
+    let reply = match parse(args) {
+        Ok(Subcommand::List { pattern, with_code }) => return list(catalog, meter, pattern.as_ref(), with_code),
+        Ok(Subcommand::Stats) => return stats(catalog, meter),
+        Ok(Subcommand::Load { source, replace }) => Response::Bulk(changed.load(source, replace, cluster_protocol, meter)?.into()),
+        Ok(Subcommand::Restore { payload, policy }) => restore(&mut changed, cluster_protocol, meter, payload, policy)?,
+        _ => return Ok(unexpected_reply().into()),
+    };
+
+    let encode = |catalog: &Catalog| catalog.to_stored().encode().map_err(|refusal| Failure::Invalid(refusal.message));
+    Ok(Response::Array(vec![Response::Bulk(encode(catalog)?), Response::Bulk(encode(&changed)?), reply]))
+}
+
+fn restore(
+    catalog: &mut Catalog,
+    cluster_protocol: Option<u16>,
+    meter: &Meter,
+    payload: &[u8],
+    policy: Policy,
+) -> Result<Response, Failure> {
+    let sources = payload::decode_libraries(payload).map_err(|reason| {
+        Failure::invalid(match reason {
+            Unsupported::Type(_) => "given type is not a function",
+            Unsupported::TooLarge => "the libraries of the payload are too large",
+            _ => "DUMP payload version or checksum are wrong",
+        })
+    })?;
+
+    let mut restored = Catalog::default();
+    for source in sources {
+        restored.load(&source, false, cluster_protocol, meter)?;
+    }
+    if policy == Policy::Flush {
+        catalog.0.clear();
+    }
+    catalog.join(restored, policy == Policy::Replace, meter)?;
+    Ok(Response::OK)
+}
+
+fn list(catalog: &Catalog, meter: &Meter, pattern: Option<&Pattern>, with_code: bool) -> Result<Response, Failure> {
+    let mut described = Vec::new();
+    for (name, library) in &catalog.0 {
+        meter.check()?;
+        if pattern.is_some_and(|pattern| !pattern.matches(name.to_ascii_lowercase().as_bytes())) {
+            continue;
+        }
+
+        let mut fields = vec![
+            ("library_name", Response::Bulk(name.clone().into())),
+            ("engine", Response::bulk(ENGINE)),
+            ("functions", Response::Array(library.functions(Some(meter))?.iter().map(describe).collect())),
+        ];
+        if with_code {
+            fields.push(("library_code", Response::Bulk(library.source.clone())));
+        }
+        described.push(map(fields));
+    }
+    Ok(Response::Array(described))
+}
+
+fn describe(function: &Function) -> Response {
+    map(vec![
+        ("name", Response::Bulk(function.name.clone().into())),
+        ("description", function.description.clone().map_or(Response::Null, Response::Bulk)),
+        ("flags", Response::Set(function.flags.iter().copied().map(Response::Simple).collect())),
+    ])
+}
+
+/// No function is running, since all run on this thread.
+fn stats(catalog: &Catalog, meter: &Meter) -> Result<Response, Failure> {
+    let mut functions = 0;
+    for library in catalog.0.values() {
+        functions += library.functions(Some(meter))?.len();
+    }
+
+    let counts = map(vec![("libraries_count", Response::count(catalog.0.len())), ("functions_count", Response::count(functions))]);
+    Ok(map(vec![("running_script", Response::Null), ("engines", map(vec![(ENGINE, counts)]))]))
+}
+
+fn map(fields: Vec<(&'static str, Response)>) -> Response {
+    Response::Map(fields.into_iter().map(|(name, value)| (Response::bulk(name), value)).collect())
+}
+
+fn parse(args: &[Bytes]) -> Result<Subcommand<'_>, Response> {
+    let name = excerpt(&args[1]);
+    Ok(match (name.to_ascii_lowercase().as_str(), &args[2..]) {
+        ("load", [options @ .., source]) => {
+            if let Some(unknown) = options.iter().find(|option| !option.eq_ignore_ascii_case(b"replace")) {
+                return Err(Response::invalid(format!("Unknown option given: {}", excerpt(unknown))));
+            }
+            Subcommand::Load { source, replace: !options.is_empty() }
+        }
+        ("restore", [payload]) => Subcommand::Restore { payload, policy: Policy::Append },
+        ("restore", [payload, policy]) => Subcommand::Restore { payload, policy: parse_policy(policy)? },
+        ("delete", [library]) => Subcommand::Delete(library),
+        ("flush", []) => Subcommand::Flush,
+        ("flush", [mode]) if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => Subcommand::Flush,
+        ("flush", [_]) => return Err(Response::invalid("FUNCTION FLUSH only supports SYNC|ASYNC option")),
+        ("list", options) => parse_list(options)?,
+        ("dump", []) => Subcommand::Dump,
+        ("stats", []) => Subcommand::Stats,
+        ("kill", []) => Subcommand::Kill,
+        ("help", []) => Subcommand::Help,
+        ("flush" | "restore", [_, ..]) => {
+            return Err(Response::invalid(format!(
+                "unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP."
+            )));
+        }
+        (known @ ("load" | "restore" | "delete" | "dump" | "stats" | "kill" | "help"), _) => {
+            return Err(wrong_arity(&format!("function|{known}")));
+        }
+        _ => return Err(Response::invalid(format!("unknown subcommand '{name}'. Try FUNCTION HELP."))),
+    })
+}
+
+fn parse_policy(name: &[u8]) -> Result<Policy, Response> {
+    match &name.to_ascii_lowercase()[..] {
+        b"append" => Ok(Policy::Append),
+        b"replace" => Ok(Policy::Replace),
+        b"flush" => Ok(Policy::Flush),
+        _ => Err(Response::invalid("Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")),
+    }
+}
+
+fn parse_list(options: &[Bytes]) -> Result<Subcommand<'_>, Response> {
+    let mut pattern = None;
+    let mut with_code = false;
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        if !with_code && option.eq_ignore_ascii_case(b"withcode") {
+            with_code = true;
+        } else if pattern.is_none() && option.eq_ignore_ascii_case(b"libraryname") {
+            let text = options.next().ok_or_else(|| Response::invalid("library name argument was not given"))?;
+            pattern = Some(Pattern::new(&text.to_ascii_lowercase())?);
+        } else {
+            return Err(Response::invalid(format!("Unknown argument {}", excerpt(option))));
+        }
+    }
+    Ok(Subcommand::List { pattern, with_code })
+}
+
+fn excerpt(arg: &[u8]) -> String {
+    arg[..arg.len().min(64)].escape_ascii().to_string()
+}

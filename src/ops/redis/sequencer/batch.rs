@@ -1,0 +1,556 @@
+//! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
+
+use super::holds::{self, RETURNED_BYTES_MAX};
+use super::memory::eviction::EvictionResult;
+use super::memory::job_records::recorded_holds;
+use super::memory::reply_room::NoRoom;
+use super::memory::room::{Excess, Purpose, Room};
+use super::new_entries::NewEntries;
+use super::program::Runner;
+use super::request::{Program, Reply, Request};
+use super::task::Sequencer;
+use super::tracking::{TrackedRequest, Tracking};
+use super::waiters::WaiterId;
+use crate::abandonment::SharedRequester;
+use crate::broken::mutant;
+use crate::limits::SERIAL_REPLY_BYTES_MAX;
+use crate::message::RequestError;
+use crate::message::channel::{ChannelCall, Published};
+use crate::message::journal_key::PROTOCOL_JOURNAL_2;
+use crate::ops::Runtime;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::execution::scratch::Scratch;
+use crate::ops::redis::execution::wait::Wait;
+use crate::ops::redis::execution::workspace::{Lookups, Outputs, Savepoint, Workspace};
+use crate::ops::redis::monitor::ScriptCalls;
+use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::script::{Detached, Fetched};
+use crate::serial::{Dataset, Effect, HoldId, Record};
+use crate::vclock::CheckedTime;
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// A batch takes no further request after this much processor time, since the other peers wait for its lock.
+const TIME_MAX: Duration = Duration::from_millis(20);
+/// A batch may be full long before the end of its queue, so it reserves room for only this many results.
+const RESERVED_RESULTS_MAX: usize = 1_024;
+const NEEDS_UPGRADE: &str = "TTLs of hash fields need a newer cluster: upgrade every peer, and run `henge cluster upgrade`";
+
+/// The work that a batch may do.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    Requests,
+    /// Besides running requests, the batch deletes expired keys, ends holds and evicts.
+    WithUpkeep,
+    /// A request that would write gets this error, and blocked commands keep waiting.
+    ReadsOnly(&'a RequestError),
+}
+
+pub(super) struct Batch {
+    pub record: Record,
+    /// The state after the record.
+    pub dataset: Dataset,
+    pub results: Results,
+}
+
+#[derive(Default)]
+pub(super) struct Results {
+    /// For the first requests of the queue.
+    pub queued: Vec<RequestResult>,
+    /// For the blocked commands that have ended.
+    pub served: BTreeMap<WaiterId, RequestResult>,
+    /// The tracked ones among those, if they have been answered from an earlier state.
+    pub outdated: Vec<TrackedRequest>,
+    /// The blocked commands that could have ended, but whose replies have no memory yet.
+    pub postponed: BTreeMap<WaiterId, NoRoom>,
+    /// The changed keys whose waiters have not all had their turn.
+    pub unserved_keys: BTreeSet<Bytes>,
+    /// The clients of the requests that have effects.
+    pub writers: Vec<SharedRequester>,
+    pub returned_pops: u64,
+    pub expired_keys: u64,
+    /// The batch's position, if the next request of the queue has more jobs to return before it can be refused.
+    pub deferred_refusal: Option<u64>,
+    pub has_upkeep_left: bool,
+    pub eviction: EvictionResult,
+}
+
+/// The result of one request.
+pub(super) struct RequestResult {
+    pub reply: Reply,
+    /// The connection publishes them, so that they keep their place among its others.
+    pub messages: Vec<Published>,
+    /// If set, the command blocks instead of replying.
+    pub wait: Option<Wait>,
+    pub hold: Option<HoldId>,
+    pub has_effects: bool,
+    pub lookups: Lookups,
+    /// Set if its connection has CLIENT TRACKING on.
+    pub tracked: Option<Box<TrackedRequest>>,
+    pub script_calls: ScriptCalls,
+    refusal: Option<Box<Refusal>>,
+}
+
+/// The details of a request whose data has no memory.
+struct Refusal {
+    excess: Excess,
+    /// The pops whose jobs the request would have recorded.
+    unrecorded: Vec<HoldId>,
+}
+
+impl RequestResult {
+    /// True if the request has effects that stay even if its client gets no reply, unlike a held pop.
+    pub fn is_irrevocable(&self) -> bool {
+        self.has_effects && self.hold.is_none()
+    }
+
+    /// The result of a request that has been undone.
+    fn undone(response: Response) -> RequestResult {
+        RequestResult {
+            reply: response.into(),
+            messages: Vec::new(),
+            wait: None,
+            hold: None,
+            has_effects: false,
+            lookups: Lookups::default(),
+            tracked: None,
+            script_calls: ScriptCalls::default(),
+            refusal: None,
+        }
+    }
+}
+
+struct Builder<'s, 'a, B> {
+    sequencer: &'s Sequencer<'a, B>,
+    scope: Scope<'s>,
+    workspace: Rc<RefCell<Workspace>>,
+    results: Results,
+    room: Room,
+    next_hold: HoldId,
+    /// True if every peer can read journal format 2.
+    is_upgraded: bool,
+    /// The number of effects that `unserved_keys` reflects.
+    observed_effects: usize,
+    /// The numbers of receivers that PUBLISH has needed.
+    fetched: Fetched,
+    /// The database of the previous request, which has a copy of `fetched`.
+    last_db: Option<Rc<Database<Detached>>>,
+    new_entries: NewEntries,
+    reply_bytes: usize,
+    /// On the sequencer's clock.
+    deadline: Duration,
+}
+
+impl<B: RedisBackend> Sequencer<'_, B> {
+    pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
+        let mut builder = Builder::new(self, time, scope);
+        builder.results.queued.reserve(self.queue.len().min(RESERVED_RESULTS_MAX));
+        builder.results.unserved_keys = self.waiters.changed.clone();
+        if let Scope::WithUpkeep = scope {
+            builder.run_upkeep();
+        }
+
+        builder.serve_satisfied_reads(time).await;
+        builder.serve_waiters().await;
+        let awaits_eviction = builder.results.eviction.awaited_total.is_some();
+        for request in self.queue.iter().take_while(|request| !awaits_eviction && !request.is_paused()) {
+            let Some(outcome) = builder.run_queued(request).await else { break };
+            builder.results.queued.push(outcome);
+            builder.serve_waiters().await;
+            if builder.is_full() {
+                break;
+            }
+        }
+
+        self.record_use(&builder.workspace.borrow());
+        if let Scope::WithUpkeep = scope
+            && !awaits_eviction
+        {
+            self.evict(&mut builder.workspace.borrow_mut(), &mut builder.results.eviction);
+        }
+
+        builder.make_record_unique();
+        builder.results.expired_keys = builder.workspace.borrow().expired_keys();
+        let (record, dataset) = builder.workspace.borrow_mut().finish();
+        Batch { record, dataset, results: builder.results }
+    }
+
+    fn room(&self) -> Room {
+        self.report_usage();
+        self.databases.usage.room_of(self.journal.database)
+    }
+}
+
+/// Runs keyed reads on the copy, outside a round.
+pub(super) struct Reader<'s, 'a, B>(Builder<'s, 'a, B>);
+
+impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
+    pub fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime) -> Self {
+        Reader(Builder::new(sequencer, time, Scope::Requests))
+    }
+
+    /// `None` if the read needs a round, because it has found an expired key or must wait for memory or for its turn.
+    pub fn run(&mut self, read: &Request) -> Option<RequestResult> {
+        let Reader(builder) = self;
+        if builder.is_full() || read.is_paused() {
+            return None;
+        }
+
+        let start = builder.workspace.borrow().savepoint();
+        let (response, _) = builder.attempt(read);
+        mutant!(ReadExpiresLocally, builder.undo(start));
+        if !builder.workspace.borrow().effects().is_empty() {
+            builder.undo(start);
+            return None;
+        }
+        builder.conclude(read, start, response).map_err(|no_room| read.reply_room.ask(no_room)).ok()
+    }
+
+    pub fn finish(self) {
+        self.0.sequencer.record_use(&self.0.workspace.borrow());
+    }
+}
+
+impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
+    fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime, scope: Scope<'s>) -> Self {
+        let mut workspace = Workspace::new(sequencer.copy.dataset.clone(), time);
+        workspace.is_monitored = sequencer.shared.monitor().is_on();
+        workspace.hits = sequencer.evictor.has_cache().then(Vec::new);
+        Builder {
+            sequencer,
+            scope,
+            workspace: Rc::new(RefCell::new(workspace)),
+            results: Results::default(),
+            room: sequencer.room(),
+            next_hold: HoldId { position: sequencer.copy.position(), number: sequencer.runtime().random_fraction().to_bits() },
+            is_upgraded: sequencer.journal.backend.cluster_protocol() >= Some(PROTOCOL_JOURNAL_2),
+            observed_effects: 0,
+            fetched: Fetched::default(),
+            last_db: None,
+            new_entries: NewEntries::default(),
+            reply_bytes: 0,
+            deadline: sequencer.clock.now().unwrap_or_default() + TIME_MAX,
+        }
+    }
+
+    fn run_upkeep(&mut self) {
+        let mut workspace = self.workspace.borrow_mut();
+        workspace.sweep();
+        self.results.returned_pops = self.sequencer.holds.settle(&mut workspace);
+        self.results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
+        self.sequencer.evict_for_waiting(&mut workspace, &mut self.results.eviction);
+        // The sweep belongs to no request.
+        workspace.take_outputs();
+    }
+
+    fn is_full(&self) -> bool {
+        self.workspace.borrow().effect_bytes() >= self.sequencer.journal.settings.fragment_bytes / 4 * 3
+            || self.reply_bytes >= SERIAL_REPLY_BYTES_MAX
+            || self.sequencer.clock.now().is_none_or(|now| now >= self.deadline)
+    }
+
+    /// Releases a hold that does not exist, and whose id is random. Two peers that run INCR in the same millisecond would otherwise
+    /// build equal records, and after an unknown outcome each could take the other's for its own.
+    fn make_record_unique(&self) {
+        mutant!(EqualRecordsConfused, return);
+        let mut workspace = self.workspace.borrow_mut();
+        if !workspace.effects().is_empty() {
+            workspace.apply(Effect::Release(self.next_hold));
+        }
+    }
+
+    /// Runs each blocked XREAD on the first committed state that had entries for it.
+    async fn serve_satisfied_reads(&mut self, time: CheckedTime) {
+        for (id, request, dataset) in self.sequencer.waiters.satisfied_reads() {
+            let current = self.workspace.replace(Workspace::new(dataset.clone(), time.at_most(dataset.time_ms)));
+            let outcome = self.run_blocked(id, request).await;
+            self.workspace.replace(current);
+
+            if let Some(mut outcome) = outcome {
+                if let Some(tracked) = outcome.tracked.take() {
+                    self.results.outdated.push(*tracked);
+                }
+                self.results.served.insert(id, RequestResult { wait: None, has_effects: false, ..outcome });
+            }
+            if self.is_full() {
+                return;
+            }
+        }
+    }
+
+    /// Runs a blocked command. Returns `None`, and postpones the command, if its reply has no memory.
+    async fn run_blocked(&mut self, id: WaiterId, request: &Request) -> Option<RequestResult> {
+        match self.run(request).await {
+            Ok(outcome) => Some(outcome),
+            Err(no_room) => {
+                self.results.postponed.insert(id, no_room);
+                None
+            }
+        }
+    }
+
+    /// Runs a request of the queue. Returns `None`, and undoes the request, if it must wait for the next batch.
+    async fn run_queued(&mut self, request: &Request) -> Option<RequestResult> {
+        let start = self.workspace.borrow().savepoint();
+        let outcome = self.run(request).await.map_err(|no_room| request.reply_room.ask(no_room)).ok()?;
+        let mut workspace = self.workspace.borrow_mut();
+
+        if let Some(Refusal { excess, unrecorded }) = outcome.refusal.as_deref() {
+            if excess.fits_at.is_some() && self.sequencer.may_await_eviction() {
+                self.results.eviction.awaited_total = excess.fits_at;
+                return None;
+            }
+
+            // The worker will confirm its pop after the refusal, so the job must have returned by then.
+            self.results.returned_pops += holds::undo(&mut workspace, unrecorded);
+            if unrecorded.iter().any(|id| workspace.dataset().holds().contains(id)) {
+                self.results.deferred_refusal = Some(self.next_hold.position);
+                return None;
+            }
+        }
+
+        mutant!(BatchHidesEntries, return Some(outcome));
+        let effects = &workspace.effects()[start.effects..];
+        if self.new_entries.are_hidden_by(effects, workspace.dataset()) {
+            workspace.roll_back(start);
+            return None;
+        }
+        self.new_entries.record(effects, workspace.dataset());
+        Some(outcome)
+    }
+
+    /// Runs the blocked commands whose keys have changed. They go before later requests, as in Redis.
+    async fn serve_waiters(&mut self) {
+        if let Scope::ReadsOnly(_) = self.scope {
+            return;
+        }
+
+        while let Some(name) = self.next_changed_key() {
+            for (awaited, queue) in self.sequencer.waiters.queues_of(&name) {
+                for (id, request) in queue {
+                    if self.results.served.contains_key(&id) || self.results.postponed.contains_key(&id) {
+                        continue;
+                    }
+                    if !awaited.holds(self.workspace.borrow().dataset(), &name) {
+                        break;
+                    }
+                    let has_advanced = !self.results.served.is_empty() || !self.results.postponed.is_empty();
+                    if has_advanced && self.is_full() {
+                        self.results.unserved_keys.insert(name.clone());
+                        return;
+                    }
+
+                    if let Some(outcome) = self.run_blocked(id, request).await
+                        && outcome.wait.is_none()
+                    {
+                        self.results.served.insert(id, outcome);
+                    }
+                }
+            }
+        }
+    }
+
+    fn next_changed_key(&mut self) -> Option<Bytes> {
+        let workspace = self.workspace.borrow();
+        for effect in &workspace.effects()[self.observed_effects..] {
+            self.results.unserved_keys.extend(self.sequencer.waiters.affected_by(effect));
+        }
+        self.observed_effects = workspace.effects().len();
+        self.results.unserved_keys.pop_first()
+    }
+
+    /// Runs a request, and undoes it unless both its data and its reply have memory.
+    async fn run(&mut self, request: &Request) -> Result<RequestResult, NoRoom> {
+        let start = self.workspace.borrow().savepoint();
+        let (mut result, uncounted) = self.attempt(request);
+        if !uncounted.is_empty() && self.count_receivers(uncounted).await {
+            self.undo(start);
+            (result, _) = self.attempt(request);
+        }
+        self.conclude(request, start, result)
+    }
+
+    fn undo(&self, start: Savepoint) {
+        let mut workspace = self.workspace.borrow_mut();
+        workspace.roll_back(start);
+        workspace.take_outputs();
+    }
+
+    /// Checks the result of a request that has run since `start`, and takes the memory of its reply.
+    fn conclude(&mut self, request: &Request, start: Savepoint, mut result: CommandResult) -> Result<RequestResult, NoRoom> {
+        let mut workspace = self.workspace.borrow_mut();
+        let Outputs { messages, message_bytes, hold, wait, lookups, reads, has_expired_data, script_calls } =
+            workspace.take_outputs();
+        if let Some(bytes) = workspace.scratch.wanted_reservation() {
+            workspace.roll_back(start);
+            return Err(NoRoom(bytes));
+        }
+
+        let has_effects = workspace.effects().len() > start.effects;
+        if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
+            result = Err(refusal.clone().into());
+        }
+        if !self.is_upgraded && workspace.effects()[start.effects..].iter().any(Effect::needs_format_2) {
+            result = Err(Response::error(NEEDS_UPGRADE));
+        }
+
+        let response = match result {
+            // The elements would only return, through the journal.
+            Ok(_) if request.discards_reply() && hold.is_some() => {
+                workspace.roll_back(start);
+                return Ok(RequestResult::undone(Response::Null));
+            }
+            Ok(_) if request.discards_reply() => Response::Null,
+            Ok(response) => response,
+            Err(refusal) => {
+                workspace.roll_back(start);
+                return Ok(RequestResult::undone(refusal));
+            }
+        };
+
+        let purpose = self.purpose_of(request, &workspace, start);
+        if let Err(refusal) = self.check_room(request, purpose, &workspace, start) {
+            workspace.roll_back(start);
+            let error = ErrorCode::OutOfMemory.reply(self.room.limit.shortage.advice());
+            return Ok(RequestResult { refusal: Some(Box::new(refusal)), ..RequestResult::undone(error) });
+        }
+
+        let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
+        if purpose == Purpose::TakesJob {
+            self.expect_record(request, hold);
+        }
+
+        let reply = Reply { response, message_bytes, charge };
+        self.reply_bytes += reply.bytes();
+        // The requests of a pipeline are neighbours.
+        if has_effects
+            && let Some(writer) = &request.requester
+            && self.results.writers.last().is_none_or(|last| !Arc::ptr_eq(last, writer))
+        {
+            self.results.writers.push(writer.clone());
+        }
+
+        let wait = wait.filter(|_| matches!(request.program, Program::Command(_)));
+        if wait.is_some() {
+            request.reply_room.give_back();
+        }
+        self.next_hold.number += u64::from(hold.is_some());
+
+        let effects = start.effects..workspace.effects().len();
+        let tracker = request.tracking.as_ref().map(|tracking| tracking.tracker.clone());
+        let tracked = tracker.map(|tracker| Box::new(TrackedRequest { tracker, effects, has_expired_data, reads }));
+        Ok(RequestResult { reply, messages, wait, hold, has_effects, lookups, tracked, script_calls, refusal: None })
+    }
+
+    /// Checks the memory of a request that has run since `start`.
+    fn check_room(&self, request: &Request, purpose: Purpose, workspace: &Workspace, start: Savepoint) -> Result<(), Refusal> {
+        let effects = &workspace.effects()[start.effects..];
+        let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
+        let size = workspace.dataset().size();
+        let check = |purpose| {
+            // TTLs and removals may lengthen a small hash, whose expiries are inside the record of its key.
+            if effects.iter().any(Effect::may_add_data) {
+                room.check(purpose, start.size, size)?;
+            }
+            if effects.iter().any(Effect::sets_field_expiry) {
+                room.check_field_expiries(purpose, start.size, size)?;
+            }
+            Ok(())
+        };
+        let Err(excess) = check(purpose) else { return Ok(()) };
+
+        // A single command with a job's id usually stores its result.
+        let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());
+        // No client knows the pops of this batch yet.
+        recorded.retain(|id| id.position < request.refused_at.unwrap_or(self.next_hold.position));
+
+        // A push may also come from a producer that sends one job to several queues.
+        let as_record = if effects.iter().any(Effect::enqueues) { Purpose::BesideHeldJobs } else { Purpose::TakesJob };
+        if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err(Refusal { excess, unrecorded: recorded }) }
+    }
+
+    /// The purpose of a request that has run since `start`.
+    fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
+        let holds = workspace.dataset().holds();
+        let follows_own_pop = !holds.is_empty() && request.sender.last_hold().is_some_and(|id| holds.contains(&id));
+        let is_compound = request.is_compound();
+        let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
+        let may_record_job = is_compound && (!holds.is_empty() || expects_record());
+        let purpose = Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, may_record_job);
+
+        let is_pop_unsent = follows_own_pop && !request.sender.has_received_pop.load(Ordering::Relaxed);
+        if purpose == Purpose::FollowsJob && is_pop_unsent { Purpose::BesideHeldJobs } else { purpose }
+    }
+
+    /// Notes that a request has taken a job, so that the record of that job gets the memory of the workers.
+    fn expect_record(&self, request: &Request, hold: Option<HoldId>) {
+        let until = self.sequencer.runtime().monotonic() + self.sequencer.databases.settings.hold_timeout;
+        self.sequencer.holds.expects_record_until.set(until);
+        if hold.is_some() {
+            *request.sender.last_hold() = hold;
+        }
+    }
+
+    /// A pop inside a block or script is not held.
+    fn hold_for(&self, request: &Request) -> Option<HoldId> {
+        mutant!(PopNotHeld, return None);
+        matches!(request.program, Program::Command(_)).then_some(self.next_hold)
+    }
+
+    /// Also returns the channels for which PUBLISH has replied 0, because their receivers had not been counted.
+    fn attempt(&mut self, request: &Request) -> (CommandResult, Vec<Bytes>) {
+        let db = self.database_for(request);
+        let mut workspace = self.workspace.borrow_mut();
+        workspace.next_hold = self.hold_for(request);
+        workspace.tracks_reads = request.tracking.as_ref().is_some_and(Tracking::tracks_reads);
+        // A client that has left makes no reservation.
+        let reserved = if request.discards_reply() { None } else { request.reply_room.reserved_bytes() };
+        let mut free_bytes = self.sequencer.shared.usage().working_bytes().unwrap_or(usize::MAX);
+        if request.may_write {
+            // Every peer decodes the elements that a pop or a removal names.
+            free_bytes = free_bytes.min(self.room.free_at_smallest_peer(workspace.dataset().memory_bytes()));
+        }
+        workspace.scratch = Scratch::new(free_bytes, reserved);
+        drop(workspace);
+
+        let Sequencer { shared, clock, .. } = self.sequencer;
+        let runner = Runner { shared, clock, workspace: &self.workspace, db };
+        (runner.run(&request.program), runner.db.backend.uncounted.take())
+    }
+
+    /// The workspace with the rights of a request. Consecutive requests of one user share it.
+    fn database_for(&mut self, request: &Request) -> Rc<Database<Detached>> {
+        let time_ms = self.workspace.borrow().time_ms();
+        if let Some(db) = &self.last_db
+            && db.backend.acts_for(&request.authorizer)
+            && db.backend.wall_ms() == time_ms
+        {
+            return db.clone();
+        }
+
+        let Sequencer { journal, shared, .. } = self.sequencer;
+        let seed = self.sequencer.runtime().random_fraction();
+        let protocol = journal.backend.cluster_protocol();
+        let backend = Detached::new(request.authorizer.clone(), seed, time_ms, protocol, self.fetched.clone());
+        let mode = Mode::Serial(self.workspace.clone());
+        let db = Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) };
+        self.last_db.insert(Rc::new(db)).clone()
+    }
+
+    /// Returns true if any of the channels has a receiver.
+    async fn count_receivers(&mut self, channels: Vec<Bytes>) -> bool {
+        let call = ChannelCall::CountReceivers(channels.clone());
+        let counts = self.sequencer.journal.backend.call_channels(call).await.unwrap_or_default().counts;
+
+        self.last_db = None;
+        self.fetched.receivers.extend(channels.into_iter().zip(counts.iter().copied()));
+        counts.iter().any(|count| *count > 0)
+    }
+}
