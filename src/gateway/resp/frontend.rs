@@ -95,7 +95,7 @@ pub(super) fn add(count: &AtomicU64, amount: u64) {
 
 impl PerThread {
     pub(super) fn new(shared: &Arc<Shared>, authenticator: Authenticator, policy: Policy) -> PerThread {
-        let commands = Rc::new(redis::Shared::for_thread(policy, shared.commands.clone()));
+        let commands = Rc::new(redis::Shared::with_engine(redis::Engine::for_thread(policy, shared.commands.clone())));
         PerThread { shared: shared.clone(), authenticator, commands }
     }
 }

@@ -14,7 +14,7 @@ const CALLS_MAX: usize = 2;
 
 pub(super) async fn serve(shared: Arc<Shared>, client: LocalClient, policy: Policy) -> Infallible {
     let client = client.limited_to(CALLS_MAX);
-    let commands = redis::Shared::for_thread(policy, shared.commands.clone());
+    let commands = redis::Shared::with_engine(redis::Engine::for_thread(policy, shared.commands.clone()));
     loop {
         if client.cluster_protocol() >= Some(PROTOCOL_INQUIRIES) {
             let subscriber = client.new_subscriber();

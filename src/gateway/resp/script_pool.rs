@@ -6,7 +6,7 @@
 use super::frontend;
 use crate::limits::{RESP_SCRIPT_STUCK_MS, RESP_SCRIPT_WAIT_MS_MAX};
 use crate::ops::redis::script::{Clock, HostError, Lane, ScriptJob, ScriptOutcome};
-use crate::ops::redis::{Global, Policy, Shared};
+use crate::ops::redis::{Engine, Global, Policy};
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl Pool {
             let global = global.clone();
 
             let thread = std::thread::Builder::new().name(name.into()).stack_size(STACK_BYTES);
-            if let Err(error) = thread.spawn(move || inbox.serve(&Rc::new(Shared::for_thread(policy, global)))) {
+            if let Err(error) = thread.spawn(move || inbox.serve(&Rc::new(Engine::for_thread(policy, global)))) {
                 tracing::error!(%error, "cannot start a thread for scripts; raise the limit on threads and restart the peer");
             }
         }
@@ -171,7 +171,7 @@ impl Inbox {
         Some(task)
     }
 
-    fn serve(&self, shared: &Rc<Shared>) {
+    fn serve(&self, engine: &Rc<Engine>) {
         while let Some(task) = self.next_task() {
             if let Some(has_started) = task.has_started.upgrade() {
                 has_started.store(true, Relaxed);
@@ -185,7 +185,7 @@ impl Inbox {
             if is_light {
                 job.room_bytes = task.frontend.spare_bytes() / 2;
             }
-            let mut outcome = job.run(shared, Rc::new(clock));
+            let mut outcome = job.run(engine, Rc::new(clock));
             if is_light {
                 outcome.hold_until_committed(Arc::new(task.frontend.charge(outcome.bytes())));
             }

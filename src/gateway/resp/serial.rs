@@ -37,10 +37,10 @@ pub(super) async fn serve(
     let backend = client.clone().limited_to(RESP_THREAD_REQUESTS_MIN);
 
     std::thread::Builder::new().name("henge-serial".into()).stack_size(STACK_BYTES).spawn(move || {
-        let shared = Rc::new(redis::Shared::for_thread(policy, global));
+        let engine = Rc::new(redis::Engine::for_thread(policy, global));
         LocalSet::new().block_on(&runtime, async {
             tokio::select! {
-                () = run_sequencers(&served, &backend, &shared) => {}
+                () = run_sequencers(&served, &backend, &engine) => {}
                 never = receive_notices(&served, &backend) => match never {},
                 never = load(&served, &backend) => match never {},
                 never = free_large_values() => match never {},
@@ -64,12 +64,12 @@ pub(super) async fn serve(
     Ok(())
 }
 
-async fn run_sequencers(databases: &Arc<SerialDatabases>, client: &LocalClient, shared: &Rc<redis::Shared>) {
+async fn run_sequencers(databases: &Arc<SerialDatabases>, client: &LocalClient, engine: &Rc<redis::Engine>) {
     let tasks = DatabaseId::all().map(|database| {
         let databases = databases.clone();
         let client = client.clone();
-        let shared = shared.clone();
-        spawn_local(async move { databases.serve_with_clock(database, client, shared, Rc::new(ThreadClock::new(None))).await })
+        let engine = engine.clone();
+        spawn_local(async move { databases.serve_with_clock(database, client, engine, Rc::new(ThreadClock::new(None))).await })
     });
     join_all(tasks).await;
 }

@@ -1,9 +1,12 @@
 //! The arguments that commands of all groups have.
 
+use super::error::ErrorCode;
 use super::response::Response;
 use crate::evaluate;
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::operation::OperationError;
+use crate::ring::routing_key;
+use bytes::Bytes;
 
 /// Refuses an invalid key, so that a write of several keys can fail before it has changed any.
 pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
@@ -21,6 +24,17 @@ pub(super) fn parse_at_least(least: usize, arg: &[u8], error: &'static str) -> R
 
 pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {
     Ok(evaluate::parse_integer(arg).ok_or(OperationError::NotAnInteger)?)
+}
+
+/// Keys that share a partition only by chance do not count, so that the result is the same on any cluster.
+pub(super) fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
+    let mut tags = keys.map(|key| routing_key(key));
+    tags.next().is_none_or(|first| tags.all(|tag| tag == first))
+}
+
+pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
+    let refusal = "Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
+    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.sharded_limit(refusal)) }
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! The Redis commands, from their arguments to their responses. `docs/use/redis.md` lists them, and how they differ from Redis.
 //!
-//! There are four layers. Each imports only those before it, which `tests/layers.rs` checks:
+//! Each layer imports only those before it, which `tests/layers.rs` checks:
 //!
 //! 1. The files of this directory: arguments, responses, the backend, and inquiries of other peers.
 //! 2. `execution`: a `Database` reads keys and commits operations. Only its methods differ between the two ports.
 //! 3. `commands`: one function for each command.
-//! 4. `session`: the command table, a connection's queue, blocks and scripts, and the serial databases.
+//! 4. `table`: one row for each command, with its arity, keys and handler.
+//! 5. `script`: the Lua engine, which runs the table's commands on a copy of their keys.
+//! 6. `sequencer`: the serial databases, which belong to no connection.
+//! 7. `session`: one connection, with its queue and its blocks.
 
 mod allowance;
 mod arguments;
@@ -50,6 +53,8 @@ pub use receipt::Receipt;
 pub(crate) use reply_budget::{ReplyBudget, ReplyCharge, UNRESERVED_BYTES_MAX, cover};
 pub(crate) use response::syntax_error;
 pub use response::{CommandFuture, CommandResult, Response};
+pub use script::Engine;
+pub(crate) use script::Global;
 pub(crate) use sequencer::browse::{DatabaseView, ValueReader};
 pub(crate) use sequencer::{
     ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, PROTOCOL_SHARED_MEMORY, Pushed, SerialUsage, bytes_to_reserve,
@@ -63,7 +68,6 @@ pub(crate) use session::dispatch::dispatch_found;
 pub use session::dispatch::{Connection, Session, Step, dispatch};
 pub use session::plain::{Plain, Run, Runner};
 pub use session::queue::{KeyAccess, Queue};
-pub(crate) use session::shared::Global;
 pub use session::shared::Shared;
 pub(crate) use session::turn::Turn;
 pub(crate) use table::command::Command;

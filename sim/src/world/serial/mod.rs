@@ -16,7 +16,7 @@ use crate::oracle::serial::History;
 use crate::rng::SimRng;
 use henge::message::INTERNAL_PREFIX;
 use henge::ring::PartitionId;
-use henge::unstable::redis::{Policy, SerialDatabases, SerialSettings, Shared, notice_channel};
+use henge::unstable::redis::{Engine, Policy, SerialDatabases, SerialSettings, notice_channel};
 use henge::unstable::{Call, ChannelCall, DatabaseId, Delivery, JournalSettings, SubscriberId, Topic};
 use std::cell::RefCell;
 use std::ops::Range;
@@ -116,12 +116,12 @@ impl World {
         self.serial.ports.push(Port { node, incarnation: self.nodes[node].incarnation, databases: databases.clone() });
         self.serial.running_ports += 1;
 
-        let shared = Rc::new(Shared::new(Policy::serial(), 0));
+        let engine = Rc::new(Engine::new(Policy::serial(), 0));
         let serve = async move |task: Task| {
             let frontend = Frontend::new(task.clone());
             tokio::select! {
                 biased;
-                () = databases.serve(DatabaseId::DEFAULT, Frontend::new(task), shared) => {}
+                () = databases.serve(DatabaseId::DEFAULT, Frontend::new(task), engine) => {}
                 never = databases.send_reports(&frontend) => match never {},
             }
         };

@@ -10,8 +10,8 @@ use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::staging::{Origin, Savepoint, StagedWrites, StagingArea};
 use crate::ops::redis::response::Response;
+use crate::ops::redis::script::Engine;
 use crate::ops::redis::script::{self, Abort, Clock, Detached, Fetched, Lane, Meter, Script};
-use crate::ops::redis::session::shared::Shared;
 use crate::ops::redis::table::command::{Args, Command, Handler};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -89,8 +89,8 @@ impl ScriptOutcome {
 }
 
 impl ScriptJob {
-    /// `shared` is the state of the calling thread.
-    pub(crate) fn run(mut self, shared: &Rc<Shared>, clock: Rc<dyn Clock>) -> ScriptOutcome {
+    /// `engine` is the state of the calling thread.
+    pub(crate) fn run(mut self, engine: &Rc<Engine>, clock: Rc<dyn Clock>) -> ScriptOutcome {
         let staging = Rc::new(self.origin.staging());
         let mut outcome = ScriptOutcome::default();
 
@@ -102,10 +102,10 @@ impl ScriptJob {
                 self.cluster_protocol,
                 self.fetched.clone(),
             );
-            let db = Rc::new(Database::new(backend, shared.listener.clone()).in_mode(Mode::Staged(staging.clone())));
+            let db = Rc::new(Database::new(backend, engine.listener.clone()).in_mode(Mode::Staged(staging.clone())));
 
             let savepoint = staging.savepoint();
-            let mut result = self.run_program(&mut program, shared, &db, &staging, &clock);
+            let mut result = self.run_program(&mut program, engine, &db, &staging, &clock);
             match (db.backend.missing_object.get(), self.lane) {
                 (Some(_), Lane::Light) => result = Err(Abort::LargeValue),
                 (Some(object), Lane::Heavy) => outcome.missing_object = Some(object.clone()),
@@ -134,7 +134,7 @@ impl ScriptJob {
     fn run_program(
         &self,
         program: &mut Program,
-        shared: &Shared,
+        engine: &Engine,
         db: &Rc<Database<Detached>>,
         staging: &Rc<StagingArea>,
         clock: &Rc<dyn Clock>,
@@ -146,7 +146,7 @@ impl ScriptJob {
         let mut replies = Replies::new(program.has_room);
         let mut result_bytes = 0;
         let result_bytes_max = self.room_bytes.clamp(RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN, self.result_bytes_max);
-        let meter = Meter::start(self.lane, shared.allowance(), clock.clone());
+        let meter = Meter::start(self.lane, engine.allowance(), clock.clone());
         for args in program.commands.iter().take_while(|_| staging.refusal().is_none()) {
             meter.check()?;
 
@@ -157,7 +157,7 @@ impl ScriptJob {
                 continue;
             }
 
-            let reply = script::run_staged(shared, db, &meter, program.script.clone(), command, args)?;
+            let reply = script::run_staged(engine, db, &meter, program.script.clone(), command, args)?;
             result_bytes += reply.bytes();
             if result_bytes > result_bytes_max {
                 return Err(Abort::LargeResults(result_bytes_max));

@@ -10,6 +10,7 @@ mod bit;
 pub mod brackets;
 mod cache;
 mod detached;
+mod engine;
 pub mod functions;
 mod host;
 pub(super) mod job;
@@ -32,6 +33,8 @@ mod vm;
 pub(super) use abort::Abort;
 pub(super) use cache::{Cache, Script};
 pub(super) use detached::{Detached, Fetched, Objects};
+pub use engine::Engine;
+pub(crate) use engine::Global;
 pub(super) use host::CountingClock;
 pub(crate) use host::{Clock, Host, HostError, HostFuture, Lane};
 pub(crate) use job::{ScriptJob, ScriptOutcome};
@@ -40,20 +43,17 @@ pub(super) use vm::Vm;
 
 use crate::auth::{Action, Rights};
 use crate::limits::{RESP_LIGHT_SCRIPT_MEMORY_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::ops::redis::arguments::check_key;
+use crate::ops::redis::arguments::{check_key, require_one_tag};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
-use crate::ops::redis::session::multi;
-use crate::ops::redis::session::shared::{Environment, Shared};
-use crate::ops::redis::table::command::{Args, Command, declared_keys};
+use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::table::command::{Command, declared_keys};
 use crate::ops::redis::table::property::Flag;
 use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use cache::{names_publish, sha1_hex};
 use run::{Caller, Invocation};
-use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 use vm::Entry;
@@ -61,35 +61,8 @@ use vm::Entry;
 /// The memory that the interpreter of the serial port may keep between scripts.
 const SERIAL_IDLE_BYTES_MAX: usize = 8 << 20;
 
-/// `EVAL`, `EVALSHA`, their `_RO` forms and `SCRIPT`. They use the cache at once, and so in the order of a pipeline.
-pub(super) fn start<B: RedisBackend>(
-    env: &Environment,
-    db: Rc<Database<B>>,
-    command: &Command<B>,
-    mut args: Args,
-) -> CommandFuture {
-    if command.has(Flag::Function) {
-        return functions::start(env, db, command, args);
-    }
-    if !command.runs_script() && !is_load(command, &args) {
-        return Box::pin(ready(manage(&env.shared, &db, &args)));
-    }
-
-    let script = match find(&env.shared, command, &args) {
-        Ok(script) => script,
-        Err(error) => return Box::pin(ready(Err(error))),
-    };
-    if command.runs_script() && !script.may_write {
-        args[0] = "eval_ro".into();
-    }
-    match &env.serial {
-        Some(serial) => serial.run_script(db, args, script),
-        None => Box::pin(multi::run_as_block(env.clone(), db, args, Some(script))),
-    }
-}
-
 /// True if a script or one of its arguments names PUBLISH or SPUBLISH.
-pub(super) fn may_publish<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) -> bool {
+pub(super) fn may_publish<B: RedisBackend>(engine: &Engine, command: &Command<B>, args: &[Bytes]) -> bool {
     if args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"publish") || arg.eq_ignore_ascii_case(b"spublish")) {
         return true;
     }
@@ -97,12 +70,12 @@ pub(super) fn may_publish<B: RedisBackend>(shared: &Shared, command: &Command<B>
         return names_publish(&args[1]);
     }
     // An earlier command of its block may load it.
-    shared.scripts().get(&args[1]).is_none_or(|script| script.names_publish)
+    engine.scripts().get(&args[1]).is_none_or(|script| script.names_publish)
 }
 
 /// Runs any of these commands on a copy. `found` is its script, if that has been looked up.
 pub(super) fn run_staged(
-    shared: &Shared,
+    engine: &Engine,
     db: &Rc<Database<Detached>>,
     meter: &Meter,
     found: Option<Arc<Script>>,
@@ -110,31 +83,31 @@ pub(super) fn run_staged(
     args: &[Bytes],
 ) -> Result<Response, Abort> {
     if command.has(Flag::Function) {
-        return functions::run_staged(shared, db, meter, command, args);
+        return functions::run_staged(engine, db, meter, command, args);
     }
     if !command.runs_script() && !is_load(command, args) {
-        return Ok(manage(shared, db, args).unwrap_or_else(|error| error));
+        return Ok(manage(engine, db, args).unwrap_or_else(|error| error));
     }
-    let script = match found.map_or_else(|| find(shared, command, args), Ok) {
+    let script = match found.map_or_else(|| find(engine, command, args), Ok) {
         Ok(script) => script,
         Err(error) => return Ok(error),
     };
 
     let outcome = if is_load(command, args) {
-        with_interpreter(shared, db, |vm| Ok(vm.compile(&script, meter)?.map(|_| Response::Bulk(script.sha1.clone().into()))))?
+        with_interpreter(engine, db, |vm| Ok(vm.compile(&script, meter)?.map(|_| Response::Bulk(script.sha1.clone().into()))))?
     } else {
         let entry = Entry { script: &script, name: &script.sha1, function: None };
-        call(shared, db, meter, &entry, command.has(Flag::ReadOnlyScript) || !script.may_write, args)?
+        call(engine, db, meter, &entry, command.has(Flag::ReadOnlyScript) || !script.may_write, args)?
     };
     Ok(outcome.unwrap_or_else(|reason| {
-        shared.scripts().remove(&script);
+        engine.scripts().remove(&script);
         Response::invalid(format!("Error compiling script (new function): {reason}"))
     }))
 }
 
 /// Runs a script or function with the keys and arguments of its command. The inner error is one of syntax.
 fn call(
-    shared: &Shared,
+    engine: &Engine,
     db: &Rc<Database<Detached>>,
     meter: &Meter,
     entry: &Entry,
@@ -144,13 +117,13 @@ fn call(
     let keys = declared_keys(args).unwrap_or_default();
     let caller = Caller {
         db: db.clone(),
-        usage: db.is_serial().then(|| shared.usage().clone()),
-        serial_address: shared.serial_address().cloned(),
+        usage: db.is_serial().then(|| engine.usage().clone()),
+        serial_address: engine.serial_address().cloned(),
         keys: keys.into(),
         is_read_only,
     };
     let attempt = |lists_arguments| {
-        with_interpreter(shared, db, |vm| match vm.compile(entry.script, meter)? {
+        with_interpreter(engine, db, |vm| match vm.compile(entry.script, meter)? {
             Ok(chunk) => vm.run(chunk, entry, &caller, meter, &args[3 + keys.len()..], lists_arguments).map(Ok),
             Err(reason) => Ok(Err(reason)),
         })
@@ -171,15 +144,15 @@ fn call(
 }
 
 /// Lends out the thread's interpreter, and keeps it unless `work` is aborted.
-fn with_interpreter<T>(shared: &Shared, db: &Database<Detached>, work: impl FnOnce(&Vm) -> Result<T, Abort>) -> Result<T, Abort> {
-    let vm = shared.interpreter.take().map_or_else(Vm::new, Ok)?;
+fn with_interpreter<T>(engine: &Engine, db: &Database<Detached>, work: impl FnOnce(&Vm) -> Result<T, Abort>) -> Result<T, Abort> {
+    let vm = engine.interpreter.take().map_or_else(Vm::new, Ok)?;
     let outcome = work(&vm)?;
-    shared.interpreter.set(vm.recycle(if db.is_serial() { SERIAL_IDLE_BYTES_MAX } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
+    engine.interpreter.set(vm.recycle(if db.is_serial() { SERIAL_IDLE_BYTES_MAX } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
     Ok(outcome)
 }
 
 /// True for `SCRIPT LOAD`. Requires: the command runs or manages scripts.
-fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
+pub(super) fn is_load(command: &Command<impl RedisBackend>, args: &[Bytes]) -> bool {
     !command.runs_script() && matches!(args, [_, action, _] if action.eq_ignore_ascii_case(b"load"))
 }
 
@@ -191,49 +164,49 @@ fn check_keys(keys: &[Bytes]) -> Result<(), Response> {
     for key in keys {
         check_key(key)?;
     }
-    multi::require_one_tag(keys)
+    require_one_tag(keys)
 }
 
-fn find<B: RedisBackend>(shared: &Shared, command: &Command<B>, args: &[Bytes]) -> Result<Arc<Script>, Response> {
+pub(super) fn find<B: RedisBackend>(engine: &Engine, command: &Command<B>, args: &[Bytes]) -> Result<Arc<Script>, Response> {
     if is_load(command, args) {
-        return load(shared, &args[2]);
+        return load(engine, &args[2]);
     }
 
     let keys = declared_keys(args)?;
-    if !shared.listener.policy.is_serial {
+    if !engine.listener.policy.is_serial {
         check_keys(keys)?;
     }
 
     if !command.has(Flag::ScriptByDigest) {
-        return load(shared, &args[1]);
+        return load(engine, &args[1]);
     }
-    shared.scripts().get(&args[1]).ok_or_else(|| ErrorCode::NoScript.reply("No matching script. Please use EVAL."))
+    engine.scripts().get(&args[1]).ok_or_else(|| ErrorCode::NoScript.reply("No matching script. Please use EVAL."))
 }
 
 /// Adds a script to the cache. It is removed again if it does not compile.
-fn load(shared: &Shared, source: &[u8]) -> Result<Arc<Script>, Response> {
-    let known = shared.scripts().get(sha1_hex(source).as_bytes());
+fn load(engine: &Engine, source: &[u8]) -> Result<Arc<Script>, Response> {
+    let known = engine.scripts().get(sha1_hex(source).as_bytes());
     if let Some(script) = known.filter(|script| *script.original == *source) {
         return Ok(script);
     }
 
     let script = Arc::new(Script::new(source)?);
-    shared.scripts().insert(script.clone());
+    engine.scripts().insert(script.clone());
     Ok(script)
 }
 
 /// `SCRIPT EXISTS`, `FLUSH` and `KILL`.
-fn manage(shared: &Shared, db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+pub(super) fn manage(engine: &Engine, db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let is_mode = |mode: &Bytes| mode.eq_ignore_ascii_case(b"SYNC") || mode.eq_ignore_ascii_case(b"ASYNC");
     match (&args[1].to_ascii_uppercase()[..], &args[2..]) {
         (b"EXISTS", digests @ [_, ..]) => {
-            let mut cache = shared.scripts();
+            let mut cache = engine.scripts();
             Ok(Response::Array(digests.iter().map(|sha1| Response::Integer(cache.get(sha1).is_some().into())).collect()))
         }
         (b"FLUSH", modes) if modes.len() <= 1 && modes.iter().all(is_mode) => {
             // The cache is that of all clients.
             db.backend.authorize(Action::Unlimited(Rights::Write))?;
-            shared.scripts().flush(db.runtime().wall_ms());
+            engine.scripts().flush(db.runtime().wall_ms());
             Ok(Response::OK)
         }
         (b"FLUSH", _) => Err(Response::invalid("SCRIPT FLUSH only support SYNC|ASYNC option")),

@@ -9,7 +9,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::inquiry::message::{Answer, Question};
 use crate::ops::redis::response::{CommandFuture, CommandResult};
-use crate::ops::redis::session::shared::Shared;
+use crate::ops::redis::script::Engine;
 use crate::ops::redis::table::command::{Command, Handler};
 use crate::ops::redis::table::property::Flag;
 use crate::ops::{Backend, Runtime};
@@ -46,7 +46,7 @@ struct Miss {
 
 /// The inquiries that one command or block may need.
 pub(in crate::ops::redis) struct Detour {
-    shared: Rc<Shared>,
+    engine: Rc<Engine>,
     digests: BTreeSet<Bytes>,
     flushes: bool,
     last_miss: Rc<RefCell<Miss>>,
@@ -57,13 +57,13 @@ impl Sharing {
     /// Returns `None` in the usual case, in which these commands can use the local cache at once.
     pub fn detour<'a, B: RedisBackend>(
         &self,
-        shared: &Rc<Shared>,
+        engine: &Rc<Engine>,
         commands: impl Iterator<Item = (&'a Command<B>, &'a [Bytes])> + Clone,
     ) -> Option<Detour> {
         let scripting = commands.filter(|(command, _)| matches!(command.handler, Handler::Script) && !command.has(Flag::Function));
         let digests = scripting.clone().flat_map(|(command, args)| named_digests(command, args));
         let flushes = scripting.clone().any(|(command, args)| is_subcommand(command, args, b"flush"));
-        let needs_peers = flushes || digests.clone().any(|digest| is_missing(shared, digest));
+        let needs_peers = flushes || digests.clone().any(|digest| is_missing(engine, digest));
 
         // A command that used the cache at once would overtake an earlier one that waits for the peers.
         let must_keep_order = Rc::strong_count(&self.pending) > 1 && scripting.count() > 0;
@@ -72,7 +72,7 @@ impl Sharing {
         }
 
         Some(Detour {
-            shared: shared.clone(),
+            engine: engine.clone(),
             digests: digests.filter(|digest| is_digest(digest)).map(|digest| Bytes::from(digest.to_ascii_lowercase())).collect(),
             flushes,
             last_miss: self.last_miss.clone(),
@@ -88,10 +88,10 @@ impl Detour {
         Box::pin(async move {
             self.fetch_missing(&*db.backend, arrived_at).await;
 
-            let epoch = self.shared.scripts().epoch();
+            let epoch = self.engine.scripts().epoch();
             let result = run.await;
-            if self.flushes && self.shared.scripts().epoch() > epoch {
-                exchange_epochs(&self.shared, &*db.backend).await;
+            if self.flushes && self.engine.scripts().epoch() > epoch {
+                exchange_epochs(&self.engine, &*db.backend).await;
             }
 
             drop(self.pending);
@@ -100,7 +100,7 @@ impl Detour {
     }
 
     async fn fetch_missing(&self, backend: &impl RedisBackend, arrived_at: Duration) {
-        let missing = self.digests.iter().filter(|digest| is_missing(&self.shared, digest));
+        let missing = self.digests.iter().filter(|digest| is_missing(&self.engine, digest));
         let mut digests: BTreeSet<Bytes> = missing.take(DIGESTS_MAX).cloned().collect();
         if digests.is_empty() {
             return;
@@ -118,19 +118,19 @@ impl Detour {
         }
 
         let asked_at = runtime.monotonic();
-        fetch(&self.shared, backend, &mut digests).await;
+        fetch(&self.engine, backend, &mut digests).await;
         *self.last_miss.borrow_mut() = Miss { digests, asked_at };
     }
 }
 
 /// Tells the other peers of this one's latest flush, and learns of theirs.
-pub(in crate::ops::redis) async fn exchange_epochs(shared: &Shared, backend: &impl RedisBackend) {
-    fetch(shared, backend, &mut BTreeSet::new()).await;
+pub(in crate::ops::redis) async fn exchange_epochs(engine: &Engine, backend: &impl RedisBackend) {
+    fetch(engine, backend, &mut BTreeSet::new()).await;
 }
 
 /// Answers [`Question::Scripts`].
-pub(in crate::ops::redis) fn answer(shared: &Shared, epoch: u64, digests: &[Bytes]) -> Answer {
-    let mut cache = shared.scripts();
+pub(in crate::ops::redis) fn answer(engine: &Engine, epoch: u64, digests: &[Bytes]) -> Answer {
+    let mut cache = engine.scripts();
     cache.advance_to(epoch);
 
     let mut sources = Vec::new();
@@ -146,22 +146,22 @@ pub(in crate::ops::redis) fn answer(shared: &Shared, epoch: u64, digests: &[Byte
 }
 
 /// Copies scripts from the other peers, and removes their digests from `wanted`. If none is wanted, this waits for all peers.
-async fn fetch(shared: &Shared, backend: &impl RedisBackend, wanted: &mut BTreeSet<Bytes>) {
+async fn fetch(engine: &Engine, backend: &impl RedisBackend, wanted: &mut BTreeSet<Bytes>) {
     let awaits_all = wanted.is_empty();
-    let question = Question::Scripts { epoch: shared.scripts().epoch(), digests: wanted.iter().cloned().collect() };
+    let question = Question::Scripts { epoch: engine.scripts().epoch(), digests: wanted.iter().cloned().collect() };
     let visit = |answer: Answer| {
         if let Answer::Scripts { epoch, sources } = answer {
-            adopt(shared, epoch, &sources, wanted);
+            adopt(engine, epoch, &sources, wanted);
         }
         if wanted.is_empty() && !awaits_all { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    shared.listener.inquiries.ask(backend, question, visit).await;
+    engine.listener.inquiries.ask(backend, question, visit).await;
 }
 
 /// Caches the wanted scripts of an answer. Their digests are computed here, so no peer can pass off one script as another.
-fn adopt(shared: &Shared, epoch: u64, sources: &[Bytes], wanted: &mut BTreeSet<Bytes>) {
+fn adopt(engine: &Engine, epoch: u64, sources: &[Bytes], wanted: &mut BTreeSet<Bytes>) {
     let scripts = Vec::from_iter(sources.iter().filter_map(|source| Script::new(source).ok()));
-    let mut cache = shared.scripts();
+    let mut cache = engine.scripts();
     cache.advance_to(epoch);
 
     let mut predates_flush = epoch < cache.epoch();
@@ -177,8 +177,8 @@ fn adopt(shared: &Shared, epoch: u64, sources: &[Bytes], wanted: &mut BTreeSet<B
     }
 }
 
-fn is_missing(shared: &Shared, digest: &[u8]) -> bool {
-    !shared.scripts().contains(digest) && is_digest(digest)
+fn is_missing(engine: &Engine, digest: &[u8]) -> bool {
+    !engine.scripts().contains(digest) && is_digest(digest)
 }
 
 fn is_subcommand<B: RedisBackend>(command: &Command<B>, args: &[Bytes], name: &[u8]) -> bool {
@@ -203,14 +203,14 @@ mod tests {
 
     #[test]
     fn only_a_source_with_the_wanted_digest_is_adopted() {
-        let shared = Shared::new(Policy::default(), 0);
+        let engine = Engine::new(Policy::default(), 0);
         let digest = Bytes::from(sha1_hex(b"return 1"));
         let mut wanted = BTreeSet::from([digest.clone()]);
 
-        adopt(&shared, 0, &["return 2".into()], &mut wanted);
-        assert!(is_missing(&shared, &digest) && is_missing(&shared, sha1_hex(b"return 2").as_bytes()));
+        adopt(&engine, 0, &["return 2".into()], &mut wanted);
+        assert!(is_missing(&engine, &digest) && is_missing(&engine, sha1_hex(b"return 2").as_bytes()));
 
-        adopt(&shared, 0, &["return 1".into()], &mut wanted);
-        assert!(wanted.is_empty() && !is_missing(&shared, &digest));
+        adopt(&engine, 0, &["return 1".into()], &mut wanted);
+        assert!(wanted.is_empty() && !is_missing(&engine, &digest));
     }
 }

@@ -221,7 +221,7 @@ impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
 impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime, scope: Scope<'s>) -> Self {
         let mut workspace = Workspace::new(sequencer.copy.dataset.clone(), time);
-        workspace.is_monitored = sequencer.shared.monitor().is_on();
+        workspace.is_monitored = sequencer.engine.monitor().is_on();
         workspace.hits = sequencer.evictor.has_cache().then(Vec::new);
         Builder {
             sequencer,
@@ -512,7 +512,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         workspace.tracks_reads = request.tracking.as_ref().is_some_and(Tracking::tracks_reads);
         // A client that has left makes no reservation.
         let reserved = if request.discards_reply() { None } else { request.reply_room.reserved_bytes() };
-        let mut free_bytes = self.sequencer.shared.usage().working_bytes().unwrap_or(usize::MAX);
+        let mut free_bytes = self.sequencer.engine.usage().working_bytes().unwrap_or(usize::MAX);
         if request.may_write {
             // Every peer decodes the elements that a pop or a removal names.
             free_bytes = free_bytes.min(self.room.free_at_smallest_peer(workspace.dataset().memory_bytes()));
@@ -520,8 +520,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         workspace.scratch = Scratch::new(free_bytes, reserved);
         drop(workspace);
 
-        let Sequencer { shared, clock, .. } = self.sequencer;
-        let runner = Runner { shared, clock, workspace: &self.workspace, db };
+        let Sequencer { engine, clock, .. } = self.sequencer;
+        let runner = Runner { engine, clock, workspace: &self.workspace, db };
         (runner.run(&request.program), runner.db.backend.uncounted.take())
     }
 
@@ -535,12 +535,12 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             return db.clone();
         }
 
-        let Sequencer { journal, shared, .. } = self.sequencer;
+        let Sequencer { journal, engine, .. } = self.sequencer;
         let seed = self.sequencer.runtime().random_fraction();
         let protocol = journal.backend.cluster_protocol();
         let backend = Detached::new(request.authorizer.clone(), seed, time_ms, protocol, self.fetched.clone());
         let mode = Mode::Serial(self.workspace.clone());
-        let db = Database { mode, selected: journal.database, ..Database::new(backend, shared.listener.clone()) };
+        let db = Database { mode, selected: journal.database, ..Database::new(backend, engine.listener.clone()) };
         self.last_db.insert(Rc::new(db)).clone()
     }
 

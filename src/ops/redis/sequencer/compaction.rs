@@ -10,7 +10,7 @@ use crate::ops::journal::{Compactor, Journal};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::lock::Locked;
-use crate::ops::redis::session::shared::Shared;
+use crate::ops::redis::script::Engine;
 use crate::serial::{Replay, Snapshot};
 use std::cell::Cell;
 use std::time::Duration;
@@ -38,13 +38,13 @@ pub(super) struct Offers {
 struct Throttle<'a, B: RedisBackend> {
     journal: Journal<'a, B>,
     usage: &'a SerialUsage,
-    shared: &'a Shared,
+    engine: &'a Engine,
     /// The lock of the head, and the monotonic time at which to release it.
     pause: Option<(Locked<B>, Duration)>,
     next_pause: Duration,
 }
 
-pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, shared: &Shared, copies: &Offers) {
+pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, engine: &Engine, copies: &Offers) {
     let mut compactor = Compactor::default();
     loop {
         copies.is_busy.set(false);
@@ -52,7 +52,7 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         copies.is_busy.set(true);
 
         let Offer { copy, damaged_snapshot } = copies.inbox.take();
-        let mut throttle = Throttle { journal, usage, shared, pause: None, next_pause: PAUSE_MIN };
+        let mut throttle = Throttle { journal, usage, engine, pause: None, next_pause: PAUSE_MIN };
         if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, async |bytes| throttle.on_part(bytes).await).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
@@ -71,7 +71,7 @@ impl<B: RedisBackend> Throttle<'_, B> {
         if !is_short {
             self.next_pause = PAUSE_MIN;
         } else if self.pause.is_none() {
-            let db = Database::new(backend.clone(), self.shared.listener.clone());
+            let db = Database::new(backend.clone(), self.engine.listener.clone());
             let mut lock =
                 db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, PAUSE_MAX.as_millis() as u32).await;
             lock.count_commands(0);

@@ -30,7 +30,7 @@ mod request;
 mod round;
 mod task;
 mod time;
-mod tracking;
+pub(super) mod tracking;
 mod waiters;
 pub(super) mod watches;
 
@@ -50,7 +50,7 @@ use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{DatabaseId, Quorum};
 use crate::ops::journal::{Journal, JournalSettings};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::session::shared::Shared;
+use crate::ops::redis::script::Engine;
 use crate::serial;
 use futures_channel::oneshot;
 use futures_util::future::join_all;
@@ -132,18 +132,18 @@ impl SerialDatabases {
     }
 
     /// Serves a database until [`SerialDatabases::stop`]. `backend` must have all rights. The time of scripts is counted in steps.
-    pub async fn serve(&self, database: DatabaseId, backend: impl RedisBackend, shared: Rc<Shared>) {
-        self.serve_with_clock(database, backend, shared, Rc::new(CountingClock::default())).await;
+    pub async fn serve(&self, database: DatabaseId, backend: impl RedisBackend, engine: Rc<Engine>) {
+        self.serve_with_clock(database, backend, engine, Rc::new(CountingClock::default())).await;
     }
 
     pub(crate) async fn serve_with_clock(
         &self,
         database: DatabaseId,
         backend: impl RedisBackend,
-        shared: Rc<Shared>,
+        engine: Rc<Engine>,
         clock: Rc<dyn Clock>,
     ) {
-        Sequencer::new(self, database, &backend, shared, clock).run().await;
+        Sequencer::new(self, database, &backend, engine, clock).run().await;
     }
 
     /// Handles a message of the [`notice_channel`]. One of an unknown format is ignored, since notices only save time.

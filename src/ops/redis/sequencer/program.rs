@@ -4,9 +4,9 @@ use super::request::Program;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::response::{CommandResult, Response, bounded};
+use crate::ops::redis::script::Engine;
 use crate::ops::redis::script::replies::Replies;
 use crate::ops::redis::script::{self, Abort, Clock, Detached, Meter, Script};
-use crate::ops::redis::session::shared::Shared;
 use crate::ops::redis::table::command::{Args, Command};
 use crate::serial::Effect;
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(super) struct Runner<'a> {
-    pub shared: &'a Shared,
+    pub engine: &'a Engine,
     pub clock: &'a Rc<dyn Clock>,
     pub workspace: &'a Rc<RefCell<Workspace>>,
     /// On that workspace, with the rights of the request.
@@ -24,7 +24,7 @@ pub(super) struct Runner<'a> {
 impl Runner<'_> {
     /// After an error the caller must undo the request. An error that Redis gives too is an ordinary reply.
     pub fn run(&self, program: &Program) -> CommandResult {
-        let meter = Meter::start_serial(self.shared.allowance(), self.clock.clone(), self.workspace);
+        let meter = Meter::start_serial(self.engine.allowance(), self.clock.clone(), self.workspace);
         let report = |abort: Abort| self.report(abort);
         let response = match program {
             Program::Command(args) => {
@@ -69,7 +69,7 @@ impl Runner<'_> {
 
     /// A request that will run again with a reservation has not failed.
     fn report(&self, abort: Abort) -> Response {
-        if self.workspace.borrow().scratch.wanted_reservation().is_some() { abort.into() } else { self.shared.report_abort(abort) }
+        if self.workspace.borrow().scratch.wanted_reservation().is_some() { abort.into() } else { self.engine.report_abort(abort) }
     }
 
     /// A reply shares its strings with the database, but its encoding does not.
@@ -91,7 +91,7 @@ impl Runner<'_> {
     fn run_command(&self, meter: &Meter, args: &Args, script: Option<Arc<Script>>) -> Result<Response, Abort> {
         let command = Command::<Detached>::of(args);
         let Some(run) = command.handler.function() else {
-            return script::run_staged(self.shared, &self.db, meter, script, command, args);
+            return script::run_staged(self.engine, &self.db, meter, script, command, args);
         };
 
         command.begin_on(&mut self.workspace.borrow_mut(), args);

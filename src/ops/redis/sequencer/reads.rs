@@ -143,7 +143,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                         if let Some(tracked) = result.tracked {
                             self.tracked.borrow_mut().insert_reads(*tracked);
                         }
-                        self.shared.listener.reads.record(result.lookups);
+                        self.engine.listener.reads.record(result.lookups);
                         read.respond(result.reply);
                         continue;
                     }

@@ -111,7 +111,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     /// Waits for the exclusive lock of the head, which also holds off the peers that append without it.
     fn lock_head(&self) -> impl Future<Output = Locked<B>> + use<B> {
-        let db = Database::new(self.journal.backend.clone(), self.shared.listener.clone());
+        let db = Database::new(self.journal.backend.clone(), self.engine.listener.clone());
         let key = JournalKey::Head.of(self.journal.database);
         async move {
             // The limits of blocks and scripts bound a batch, and one that lost its turn would only run again.
@@ -139,8 +139,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let mut calls_function = self.queue.iter().any(|request| request.program.calls_function());
             mutant!(StaleLibraries, calls_function &= self.own_position == 0);
             if calls_function {
-                let shared = self.shared.clone();
-                Box::pin(self.await_peer(functions::refresh(&shared, self.journal.backend, self.journal.database))).await;
+                let engine = self.engine.clone();
+                Box::pin(self.await_peer(functions::refresh(&engine, self.journal.backend, self.journal.database))).await;
             }
 
             self.dismiss_abandoned();
@@ -381,9 +381,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             mutant!(PopConfirmedEarly, receipt.clone().confirm());
             reply.response = Response::Held(Box::new(reply.response), receipt);
         }
-        self.shared.listener.reads.record(lookups);
+        self.engine.listener.reads.record(lookups);
         if !script_calls.is_empty() {
-            self.shared.monitor().show_script_calls(self.runtime().wall_ms(), self.journal.database, &script_calls);
+            self.engine.monitor().show_script_calls(self.runtime().wall_ms(), self.journal.database, &script_calls);
         }
         if !messages.is_empty() {
             request.sender.messages().extend(messages);

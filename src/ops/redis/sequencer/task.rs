@@ -22,7 +22,7 @@ use crate::ops::journal::{CatchUpError, Journal, Step};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::script::Clock;
-use crate::ops::redis::session::shared::Shared;
+use crate::ops::redis::script::Engine;
 use crate::serial::{Catalog, Effect, Head, HoldId, Replay, Snapshot};
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -44,7 +44,7 @@ const UPKEEP_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Sequencer<'a, B> {
     pub databases: &'a SerialDatabases,
     pub journal: Journal<'a, B>,
-    pub shared: Rc<Shared>,
+    pub engine: Rc<Engine>,
     /// The processor time of this thread.
     pub clock: Rc<dyn Clock>,
     /// This peer's copy of the database, which has only committed entries.
@@ -96,7 +96,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         databases: &'a SerialDatabases,
         database: DatabaseId,
         backend: &'a B,
-        shared: Rc<Shared>,
+        engine: Rc<Engine>,
         clock: Rc<dyn Clock>,
     ) -> Self {
         Sequencer {
@@ -107,7 +107,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
                 settings: databases.settings.journal,
                 loaded_bytes: Some(&databases.usage.loaded_bytes[database.index()]),
             },
-            shared,
+            engine,
             clock,
             copy: Replay::default(),
             is_behind: true,
@@ -154,8 +154,8 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         let journal = self.journal;
         let copies = Offers::default();
         let backlog = self.notifier.backlog.clone();
-        let shared = self.shared.clone();
-        let compaction = pin!(compact(journal, &self.databases.usage, &shared, &copies));
+        let engine = self.engine.clone();
+        let compaction = pin!(compact(journal, &self.databases.usage, &engine, &copies));
         let notification = pin!(notifier::deliver(journal.backend, journal.database, &backlog));
         let tracked = self.tracked.clone();
         let guard = pin!(tracking::guard(&tracked, self.runtime()));

@@ -11,7 +11,7 @@ use crate::ops::redis::table::property::Flag;
 impl<B: RedisBackend> Command<B> {
     /// True if it must keep its place among all of a connection's messages, at the sharded port.
     pub(super) fn may_publish(&self, shared: &Shared, args: &Args) -> bool {
-        self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(shared, self, args))
+        self.has(Flag::Publishes) || (self.runs_script() && script::may_publish(&shared.engine, self, args))
     }
 
     /// True for FUNCTION.

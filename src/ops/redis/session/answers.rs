@@ -28,7 +28,7 @@ impl Shared {
         subscriber: SubscriberId,
         mut receive: impl AsyncFnMut() -> Option<Vec<Bytes>>,
     ) {
-        let inquiries = &self.listener.inquiries;
+        let inquiries = &self.engine.listener.inquiries;
         if backend.call_channels(ChannelCall::Subscribe(subscriber, inquiries.topics())).await.is_err() {
             return;
         }
@@ -46,7 +46,7 @@ impl Shared {
         });
 
         // Scripts may have been flushed while this port was not subscribed.
-        let exchange = pin!(sharing::exchange_epochs(self, backend));
+        let exchange = pin!(sharing::exchange_epochs(&self.engine, backend));
         if let Either::Right(((), serve)) = select(serve, exchange).await {
             serve.await;
         }
@@ -55,11 +55,11 @@ impl Shared {
 
     fn answer(&self, clients: &impl Clients, question: Question) -> Answer {
         match question {
-            Question::Scripts { epoch, digests } => sharing::answer(self, epoch, &digests),
-            Question::Cursor { user, cursor } => Answer::Cursor(self.listener.reads.cursors().hand_over(&user, cursor)),
+            Question::Scripts { epoch, digests } => sharing::answer(&self.engine, epoch, &digests),
+            Question::Cursor { user, cursor } => Answer::Cursor(self.engine.listener.reads.cursors().hand_over(&user, cursor)),
             Question::ListClients { user, args } => Answer::Clients(clients.list(user.as_deref(), &args)),
             Question::Monitor => {
-                self.monitor().start();
+                self.engine.monitor().start();
                 Answer::Monitored
             }
             Question::KillClients { args } => Answer::Killed(clients.kill(&args)),

@@ -1,12 +1,12 @@
 //! Checks a connection's commands, and starts or queues them.
 
-use super::monitored;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
 use super::queue::KeyAccess;
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use super::wait::AwaitedWrites;
+use super::{monitored, scripts};
 use crate::message::{DatabaseId, Quorum};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -14,8 +14,8 @@ use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::quorums::Quorums;
 use crate::ops::redis::reply_budget::read_within_budget;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response, wrong_arity};
+use crate::ops::redis::script::Host;
 use crate::ops::redis::script::sharing::Sharing;
-use crate::ops::redis::script::{self, Host};
 use crate::ops::redis::sequencer::client::{ClientHandle, SerialClient};
 use crate::ops::redis::sequencer::{Invalidations, SerialDatabases};
 use crate::ops::redis::table::command::{Args, Command, Handler, HandlerFn, Local};
@@ -58,8 +58,8 @@ pub trait Connection {
 
 /// A connection's rights, watches and open block.
 pub struct Session<B: RedisBackend> {
-    pub(in crate::ops::redis) db: Rc<Database<B>>,
-    pub(in crate::ops::redis) env: Environment,
+    pub(super) db: Rc<Database<B>>,
+    pub(super) env: Environment,
     pub(crate) multi: Multi<B>,
     /// The turn of the connection's queue.
     pub(crate) turn: Arc<Turn>,
@@ -87,8 +87,8 @@ impl<B: RedisBackend> Session<B> {
     /// The state of a new connection.
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
         Session {
-            db: Rc::new(Database::new(backend, shared.listener.clone())),
-            awaited_writes: AwaitedWrites::new(&shared.listener),
+            db: Rc::new(Database::new(backend, shared.engine.listener.clone())),
+            awaited_writes: AwaitedWrites::new(&shared.engine.listener),
             env: Environment { shared, script_host: None, serial: None },
             multi: Multi::default(),
             turn: Arc::default(),
@@ -247,7 +247,7 @@ pub(crate) fn dispatch_found<C: Connection>(
         }
     };
 
-    if connection.session().env.shared.monitor().is_on() {
+    if connection.session().env.shared.engine.monitor().is_on() {
         monitored::show(connection, command, &args);
     }
 
@@ -322,14 +322,14 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
 fn start_script<B: RedisBackend>(session: &Session<B>, command: &Command<B>, args: Args) -> Step {
     let Session { db, env, multi, script_sharing, .. } = session;
     let watching = multi.attach_watches(db);
-    let detour = script_sharing.detour(&env.shared, std::iter::once((command, &args[..])));
+    let detour = script_sharing.detour(&env.shared.engine, std::iter::once((command, &args[..])));
     let Some(detour) = detour else {
         let access = command.access(&env.shared, db, &args);
-        return Step::Async(script::start(env, watching, command, args), access);
+        return Step::Async(scripts::start(env, watching, command, args), access);
     };
 
     let env = env.clone();
-    let run = async move { script::start(&env, watching, Command::of(&args), args).await };
+    let run = async move { scripts::start(&env, watching, Command::of(&args), args).await };
     Step::Async(detour.around(db.clone(), run), KeyAccess::All { writes: true })
 }
 

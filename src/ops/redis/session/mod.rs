@@ -1,16 +1,19 @@
 //! Runs the commands of a connection.
 //!
-//! `dispatch` finds a command in the `table`, checks it and starts it, and the `queue` orders commands by their keys. `multi` and
-//! `script` run commands of the same table on a copy of their keys, and `serial` on that of a whole database.
+//! `dispatch` finds a command in the `table`, checks it and starts it, and the `queue` orders commands by their keys. `multi` runs blocks
+//! and `scripts` on a copy of their keys. On the serial port, all of them go to a sequencer instead.
 
 mod access;
 pub(super) mod answers;
 pub(super) mod dispatch;
+mod libraries;
 mod monitored;
-pub(super) mod multi;
+mod multi;
 pub(super) mod plain;
 pub(super) mod queue;
+mod scripts;
 pub(super) mod shared;
+mod tracking;
 pub(super) mod turn;
 mod wait;
 

@@ -19,7 +19,7 @@ pub(super) fn show<C: Connection>(connection: &mut C, command: &Command<C::Backe
     let block = if command.runs_block() { session.multi.commands() } else { &[] };
     for (command, args) in block.iter().map(|(command, args)| (*command, args)).chain([(command, args)]) {
         if let Some(shown) = visible_arguments(command, args) {
-            session.env.shared.monitor().show(session.db.wall_ms(), session.db.selected, &address, &shown);
+            session.env.shared.engine.monitor().show(session.db.wall_ms(), session.db.selected, &address, &shown);
         }
     }
 }

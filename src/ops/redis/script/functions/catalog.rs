@@ -6,8 +6,8 @@ use crate::message::{DatabaseId, RequestError};
 use crate::ops::libraries::{self, Libraries, LibrariesVersion};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
+use crate::ops::redis::script::Engine;
 use crate::ops::redis::script::{Abort, Meter};
-use crate::ops::redis::session::shared::Shared;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +40,8 @@ struct Refreshed {
 }
 
 /// Brings this peer's libraries up to date, before a batch that calls a function. `backend` has all rights.
-pub(in crate::ops::redis) async fn refresh(shared: &Shared, backend: &impl RedisBackend, database: DatabaseId) {
-    let catalogs = &shared.catalogs;
+pub(in crate::ops::redis) async fn refresh(engine: &Engine, backend: &impl RedisBackend, database: DatabaseId) {
+    let catalogs = &engine.catalogs;
     let number = catalogs.begun.get() + 1;
     catalogs.begun.set(number);
     catalogs.failures.borrow_mut().remove(&database);

@@ -3,7 +3,7 @@
 //! The cluster stores only the sources of its libraries; see [`crate::ops::libraries`]. Before a batch with a call, its sequencer
 //! checks their version, and keeps them in a `catalog`. A call then runs as a script does, in a new instance of its library.
 //!
-//! Only the top level of a library tells which functions it has, and Lua must not run on a connection's thread. So `manage` asks
+//! Only the top level of a library tells which functions it has, and Lua must not run on a connection's thread. So a connection asks
 //! a sequencer for everything that depends on the functions.
 
 mod catalog;
@@ -12,7 +12,7 @@ mod manage;
 
 pub(in crate::ops::redis) use catalog::{Catalogs, refresh};
 pub use library::library_name;
-pub(in crate::ops::redis) use manage::{is_change, manage};
+pub(in crate::ops::redis) use manage::{Subcommand, parse};
 
 use super::vm::Entry;
 use super::{Abort, Detached, Meter};
@@ -20,14 +20,12 @@ use crate::ops::libraries::Libraries;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
-use crate::ops::redis::response::{CommandFuture, Response};
-use crate::ops::redis::session::shared::{Environment, Shared};
-use crate::ops::redis::table::command::{Args, Command, declared_keys};
+use crate::ops::redis::response::Response;
+use crate::ops::redis::script::Engine;
+use crate::ops::redis::table::command::{Command, declared_keys};
 use crate::ops::redis::table::property::Flag;
-use crate::ops::redis::unsupported;
 use bytes::Bytes;
 use catalog::Catalog;
-use std::future::ready;
 use std::rc::Rc;
 
 /// Why a command on libraries has no result.
@@ -56,27 +54,17 @@ pub(crate) fn install(libraries: &mut Libraries, sources: &[Bytes], cluster_prot
     results.into_iter().map(|result| result.map_err(|failure| failure.to_string())).collect()
 }
 
-/// `FUNCTION`, `FCALL` and `FCALL_RO`.
-pub(super) fn start<B: RedisBackend>(env: &Environment, db: Rc<Database<B>>, command: &Command<B>, args: Args) -> CommandFuture {
-    let Some(client) = env.serial.clone() else { return Box::pin(ready(Err(Response::error(unsupported::SERIAL_ONLY)))) };
-    if command.runs_script() {
-        return client.run_function(db, args);
-    }
-
-    Box::pin(async move { manage(&client, &db, &args).await })
-}
-
 /// Runs a call, or the sequencer's part of FUNCTION, in a batch.
 pub(super) fn run_staged(
-    shared: &Shared,
+    engine: &Engine,
     db: &Rc<Database<Detached>>,
     meter: &Meter,
     command: &Command<Detached>,
     args: &[Bytes],
 ) -> Result<Response, Abort> {
-    let catalog = shared.catalogs.current(db.selected)?;
+    let catalog = engine.catalogs.current(db.selected)?;
     let outcome = if command.runs_script() {
-        call(shared, db, meter, &catalog, command.has(Flag::ReadOnlyScript), args)
+        call(engine, db, meter, &catalog, command.has(Flag::ReadOnlyScript), args)
     } else {
         manage::answer(&catalog, db.backend.cluster_protocol(), meter, args)
     };
@@ -90,7 +78,7 @@ pub(super) fn run_staged(
 
 /// `FCALL function numkeys key … arg …`.
 fn call(
-    shared: &Shared,
+    engine: &Engine,
     db: &Rc<Database<Detached>>,
     meter: &Meter,
     catalog: &Catalog,
@@ -109,7 +97,7 @@ fn call(
     }
 
     let entry = Entry { script: &library.script, name: &function.name, function: Some(function.position) };
-    super::call(shared, db, meter, &entry, !function.may_write(), args)?.map_err(Failure::Invalid)
+    super::call(engine, db, meter, &entry, !function.may_write(), args)?.map_err(Failure::Invalid)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use super::{Mode, Redirect, Settings, Tracking};
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::response::{CommandResult, Response, syntax_error};
-use crate::ops::redis::session::dispatch::Session;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -127,79 +126,78 @@ impl SerialClient {
         }
         Ok(Response::OK)
     }
+
+    pub fn stop_tracking(&mut self) {
+        self.tracking = None;
+    }
 }
 
-impl<B: RedisBackend> Session<B> {
-    /// `CLIENT TRACKING ON | OFF [option …]`, from its third argument. `find` returns this peer's connection with an id, if that has
-    /// the same token.
-    pub fn track(&mut self, args: &[Bytes], find: impl FnOnce(i64) -> Option<ClientHandle>) -> CommandResult {
-        let (switch, options) = args.split_first().ok_or_else(syntax_error)?;
-        let options = Options::parse(options)?;
-        match &switch.to_ascii_uppercase()[..] {
-            b"ON" => {}
-            b"OFF" => {
-                self.stop_tracking();
-                return Ok(Response::OK);
+/// `CLIENT TRACKING ON | OFF [option …]`, from its third argument. Here and below, `client` is `None` on the sharded port.
+pub(in crate::ops::redis) fn track(
+    client: Option<&mut SerialClient>,
+    backend: &impl RedisBackend,
+    args: &[Bytes],
+    find: impl FnOnce(i64) -> Option<ClientHandle>,
+) -> CommandResult {
+    let (switch, options) = args.split_first().ok_or_else(syntax_error)?;
+    let options = Options::parse(options)?;
+    match &switch.to_ascii_uppercase()[..] {
+        b"ON" => {}
+        b"OFF" => {
+            if let Some(client) = client {
+                client.stop_tracking();
             }
-            _ => return Err(syntax_error()),
+            return Ok(Response::OK);
         }
-
-        let Some(client) = &mut self.env.serial else {
-            return Err(Response::error("CLIENT TRACKING needs the serial port (--resp-serial)").recommending_serial());
-        };
-        let redirect = match options.redirect {
-            Some(client_id) => {
-                let target = find(client_id).ok_or_else(|| Response::invalid(NO_TARGET))?;
-                Some(Redirect { client_id, target: Arc::downgrade(&target.sender), has_closed: false })
-            }
-            None => None,
-        };
-        client.start_tracking(&options, redirect, self.db.backend.authorizer())
+        _ => return Err(syntax_error()),
     }
 
-    pub(crate) fn stop_tracking(&mut self) {
-        if let Some(client) = &mut self.env.serial {
-            client.tracking = None;
+    let Some(client) = client else {
+        return Err(Response::error("CLIENT TRACKING needs the serial port (--resp-serial)").recommending_serial());
+    };
+    let redirect = match options.redirect {
+        Some(client_id) => {
+            let target = find(client_id).ok_or_else(|| Response::invalid(NO_TARGET))?;
+            Some(Redirect { client_id, target: Arc::downgrade(&target.sender), has_closed: false })
         }
-    }
+        None => None,
+    };
+    client.start_tracking(&options, redirect, backend.authorizer())
+}
 
-    /// `CLIENT CACHING YES | NO`.
-    pub fn choose_caching(&mut self, choice: &[u8]) -> CommandResult {
-        let Some(tracking) = self.env.serial.as_mut().and_then(|client| client.tracking.as_mut()) else {
-            return Err(Response::invalid(
-                "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
-            ));
-        };
+/// `CLIENT CACHING YES | NO`.
+pub(in crate::ops::redis) fn choose_caching(client: Option<&mut SerialClient>, choice: &[u8]) -> CommandResult {
+    let Some(tracking) = client.and_then(|client| client.tracking.as_mut()) else {
+        return Err(Response::invalid(
+            "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
+        ));
+    };
 
-        let wrong_mode = |text: &'static str| Err(Response::invalid(text));
-        match (&choice.to_ascii_uppercase()[..], tracking.mode) {
-            (b"YES", Mode::OptIn) | (b"NO", Mode::OptOut) => tracking.is_exception = true,
-            (b"YES", _) => return wrong_mode("CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
-            (b"NO", _) => return wrong_mode("CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."),
-            _ => return Err(syntax_error()),
-        }
-        Ok(Response::OK)
+    let wrong_mode = |text: &'static str| Err(Response::invalid(text));
+    match (&choice.to_ascii_uppercase()[..], tracking.mode) {
+        (b"YES", Mode::OptIn) | (b"NO", Mode::OptOut) => tracking.is_exception = true,
+        (b"YES", _) => return wrong_mode("CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
+        (b"NO", _) => return wrong_mode("CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."),
+        _ => return Err(syntax_error()),
     }
+    Ok(Response::OK)
+}
 
-    /// The reply of CLIENT GETREDIR: the id of the target, 0 without one, and -1 without tracking.
-    pub(crate) fn tracking_redirect(&self) -> i64 {
-        let Some(tracking) = self.tracking() else { return -1 };
-        tracking.tracker.settings().redirect.as_ref().map_or(0, |redirect| redirect.client_id)
-    }
+/// The reply of CLIENT GETREDIR: the id of the target, 0 without one, and -1 without tracking.
+pub(in crate::ops::redis) fn redirect_id(client: Option<&SerialClient>) -> i64 {
+    let Some(tracking) = client.and_then(|client| client.tracking.as_ref()) else { return -1 };
+    tracking.tracker.settings().redirect.as_ref().map_or(0, |redirect| redirect.client_id)
+}
 
-    /// `CLIENT TRACKINGINFO`.
-    pub(crate) fn tracking_info(&self) -> Response {
-        let (flags, prefixes) = self.tracking().map_or_else(|| (vec!["off"], Vec::new()), Tracking::describe);
-        Response::Map(vec![
-            (Response::bulk("flags"), Response::Set(flags.into_iter().map(Response::bulk).collect())),
-            (Response::bulk("redirect"), Response::Integer(self.tracking_redirect())),
-            (Response::bulk("prefixes"), Response::Array(prefixes.into_iter().map(Response::Bulk).collect())),
-        ])
-    }
-
-    fn tracking(&self) -> Option<&Tracking> {
-        self.env.serial.as_ref()?.tracking.as_ref()
-    }
+/// `CLIENT TRACKINGINFO`.
+pub(in crate::ops::redis) fn info(client: Option<&SerialClient>) -> Response {
+    let tracking = client.and_then(|client| client.tracking.as_ref());
+    let (flags, prefixes) = tracking.map_or_else(|| (vec!["off"], Vec::new()), Tracking::describe);
+    Response::Map(vec![
+        (Response::bulk("flags"), Response::Set(flags.into_iter().map(Response::bulk).collect())),
+        (Response::bulk("redirect"), Response::Integer(redirect_id(client))),
+        (Response::bulk("prefixes"), Response::Array(prefixes.into_iter().map(Response::Bulk).collect())),
+    ])
 }
 
 impl Tracking {

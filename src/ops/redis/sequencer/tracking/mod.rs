@@ -4,7 +4,7 @@
 //! `invalidations` into the mailbox of that connection, or of the one to which it redirects them.
 
 mod backlog;
-mod commands;
+pub(in crate::ops::redis) mod commands;
 mod invalidations;
 mod table;
 

@@ -5,9 +5,9 @@ use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, RESP_IN_FLIGHT_MAX};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{CommandFuture, Response};
-use crate::ops::redis::script;
 use crate::ops::redis::script::replies::Replies;
 use crate::ops::redis::session::queue::Queue;
+use crate::ops::redis::session::scripts;
 use crate::ops::redis::session::shared::Environment;
 use crate::ops::redis::session::turn::Turn;
 use crate::ops::redis::table::command::{Args, Command, Handler};
@@ -57,7 +57,7 @@ fn start<B: RedisBackend>(env: &Environment, db: Rc<Database<B>>, command: &Comm
         Handler::Read(run) | Handler::Write(run) | Handler::Scan(run) | Handler::Flush(run) | Handler::Channel(run) => {
             run(db, args)
         }
-        Handler::Script => script::start(env, db, command, args),
+        Handler::Script => scripts::start(env, db, command, args),
         Handler::Local(_) | Handler::Transaction(_) | Handler::Unsupported(_) => unreachable!("{} is never pending", command.name),
     }
 }

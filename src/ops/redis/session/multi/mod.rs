@@ -16,7 +16,7 @@ use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
 use crate::message::{KeyStep, TransactionRequest};
-use crate::ops::redis::arguments::check_key;
+use crate::ops::redis::arguments::{check_key, require_one_tag, share_tag};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
@@ -31,7 +31,6 @@ use crate::ops::redis::table::property::Flag;
 use crate::ops::redis::table::select::parse_database;
 use crate::ops::redis::unsupported;
 use crate::ops::{Backend, Part};
-use crate::ring::routing_key;
 pub(super) use block::Block;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -149,7 +148,7 @@ impl<B: RedisBackend> Multi<B> {
     /// Checks that the state may grow by `bytes`.
     fn admit(&self, shared: &Shared, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
         let total = self.bytes() + bytes;
-        let bytes_max = shared.allowance().value_bytes().max(RESP_BLOCK_BYTES_MAX);
+        let bytes_max = shared.engine.allowance().value_bytes().max(RESP_BLOCK_BYTES_MAX);
         if total > bytes_max {
             return Err(Response::error(format!("a MULTI block must be at most {bytes_max} bytes: raise --script-memory")));
         }
@@ -189,12 +188,6 @@ fn memory<'a>(items: impl Iterator<Item = &'a Bytes>) -> usize {
     items.map(|item| item.len() + OVERHEAD_BYTES).sum()
 }
 
-/// Keys that share a partition only by chance do not count, so that the result is the same on any cluster.
-fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
-    let mut tags = keys.map(|key| routing_key(key));
-    tags.next().is_none_or(|first| tags.all(|tag| tag == first))
-}
-
 /// Adds an admitted command to the open block.
 pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: &Args) -> Response {
     let bytes = OVERHEAD_BYTES + args.iter().map(|arg| ARGUMENT_BYTES + arg.len()).sum::<usize>();
@@ -210,7 +203,7 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
     }
     // No job queue repeats a refused block. So on the serial port, the connection waits for memory before it reads more of one.
     if let Err(error) = multi.admit(&env.shared, has_spare_budget || env.serial.is_some(), bytes) {
-        return multi.refuse(Some(command), env.shared.report_abort(error));
+        return multi.refuse(Some(command), env.shared.engine.report_abort(error));
     }
 
     if let State::Open(commands) = &mut multi.block {
@@ -278,7 +271,9 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let Session { env, multi, script_sharing, .. } = connection.session();
     let detour = match &multi.block {
-        State::Open(commands) => script_sharing.detour(&env.shared, commands.iter().map(|(command, args)| (*command, &args[..]))),
+        State::Open(commands) => {
+            script_sharing.detour(&env.shared.engine, commands.iter().map(|(command, args)| (*command, &args[..])))
+        }
         State::Closed | State::Aborted => None,
     };
 
@@ -432,9 +427,13 @@ async fn run<B: RedisBackend>(
             Ok(Response::Array(replies)) => return Ok(merge_replies(items, replies)),
             Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
             Err(NotRun::TooLarge(reason)) => {
-                return Err(env.shared.report_abort(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}"))).recommending_serial());
+                return Err(env
+                    .shared
+                    .engine
+                    .report_abort(NotRun::TooLarge(format!("{reason}. {BATCH_ADVICE}")))
+                    .recommending_serial());
             }
-            Ok(error @ Response::Error(_)) => return Err(env.shared.report_abort(error)),
+            Ok(error @ Response::Error(_)) => return Err(env.shared.engine.report_abort(error)),
             result => return Ok(result?),
         }
     }
@@ -469,7 +468,7 @@ fn is_linearizable_compound<B: RedisBackend>(db: &Database<B>, command: &Command
 }
 
 /// Runs one command as a block. If its script has been looked up, the block keeps it, since the cache may evict it.
-pub(in crate::ops::redis) async fn run_as_block<B: RedisBackend>(
+pub(super) async fn run_as_block<B: RedisBackend>(
     env: Environment,
     db: Rc<Database<B>>,
     args: Args,
@@ -488,10 +487,5 @@ pub(in crate::ops::redis) async fn run_as_block<B: RedisBackend>(
         }
         Err(not_run) => return Err(not_run.into()),
     };
-    Err(if command.runs_script() { shared.report_abort(error) } else { error })
-}
-
-pub(in crate::ops::redis) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
-    let refusal = "Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
-    if share_tag(keys.iter()) { Ok(()) } else { Err(ErrorCode::CrossSlot.sharded_limit(refusal)) }
+    Err(if command.runs_script() { shared.engine.report_abort(error) } else { error })
 }

@@ -28,7 +28,7 @@ pub(super) async fn stage_all(db: &Database<impl RedisBackend>, staging: &Stagin
         let job = job_of(db, staging, blocks, fetched.clone());
         let result = match &env.script_host {
             Some(host) => host.run(job).await.map_err(Abort::from),
-            None => Ok(job.run(&env.shared, Rc::new(CountingClock::default()))),
+            None => Ok(job.run(&env.shared.engine, Rc::new(CountingClock::default()))),
         };
         let outcome = match result {
             Ok(outcome) => outcome,

@@ -6,10 +6,10 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::{Response, response_too_large};
-use crate::ops::redis::script::functions;
 use crate::ops::redis::sequencer::client::SerialClient;
 use crate::ops::redis::sequencer::watches::Watch;
 use crate::ops::redis::session::dispatch::{Connection, Session, Step};
+use crate::ops::redis::session::libraries;
 use crate::ops::redis::session::queue::KeyAccess;
 use crate::ops::redis::table::command::{Args, Command, Handler};
 use crate::ops::redis::table::property::Flag;
@@ -74,7 +74,7 @@ pub(super) fn exec<C: Connection>(
 
 /// Refuses a block whose result would show that its FUNCTION commands run before the others.
 fn check_library_changes<B: RedisBackend>(commands: &[(&Command<B>, Args)], has_watches: bool) -> Result<(), Response> {
-    let is_change = |(command, args): &(&Command<B>, Args)| command.manages_functions() && functions::is_change(args);
+    let is_change = |(command, args): &(&Command<B>, Args)| command.manages_functions() && libraries::is_change(args);
     let Some(last_change) = commands.iter().rposition(is_change) else { return Ok(()) };
 
     let follows_call = commands[..last_change].iter().any(|(command, _)| command.has(Flag::Function) && command.runs_script());
@@ -96,7 +96,7 @@ async fn answer_outside_batch<B: RedisBackend>(
         let Item::Pending(command, args) = item else { continue };
         let result = match command.handler {
             Handler::Channel(run) if !command.has(Flag::Publishes) => run(db.clone(), args.clone()).await,
-            _ if command.manages_functions() => Box::pin(functions::manage(client, db, args)).await,
+            _ if command.manages_functions() => Box::pin(libraries::manage(client, db, args)).await,
             _ => continue,
         };
 
