@@ -4,6 +4,8 @@
 //! [`is_broken`] is a constant `false` and the compiler removes the mutated code. This is a cfg because a cargo feature of one
 //! workspace member would leak into the release build of the others.
 
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod rules;
 
 pub use rules::{Rule, Suite};

@@ -1,5 +1,7 @@
 //! All limits and defaults, each with its rationale. Any module may import this one; it has no dependencies.
 
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod compat;
 mod http;
 mod resp;

@@ -4,10 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each module and its allowed imports, in the order of `src/lib.rs`. Any module may import `limits` and `broken`.
+/// The modules that every later one may import.
+const FOUNDATION: &[&str] = &["limits", "broken", "base"];
+const ALL_ABOVE: &[&str] = &["all above"];
+
+/// Each module and its further imports, in the order of `src/lib.rs`.
 const LAYERS: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("broken", &[]),
+    ("base", &[]),
     ("hedging", &[]),
     ("abandonment", &[]),
     ("vclock", &[]),
@@ -48,10 +53,27 @@ const LAYERS: &[(&str, &[&str])] = &[
         "ops",
         &["abandonment", "vclock", "ring", "activity", "message", "serial", "rdb", "evaluate", "coordinator", "object", "auth"],
     ),
+    ("system", &["ops"]),
     ("wire", &["vclock", "ring", "activity", "membership", "message", "consensus", "object", "auth"]),
     ("link", &["ring", "message", "consensus", "peer", "wire"]),
     ("transport", &["auth"]),
-    ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "ops", "wire", "transport"]),
+    (
+        "client",
+        &[
+            "hedging",
+            "vclock",
+            "ring",
+            "membership",
+            "message",
+            "consensus",
+            "object",
+            "auth",
+            "ops",
+            "system",
+            "wire",
+            "transport",
+        ],
+    ),
     (
         "server",
         &[
@@ -67,6 +89,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "object",
             "auth",
             "ops",
+            "system",
             "wire",
             "link",
             "transport",
@@ -74,44 +97,31 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "gateway",
-        &["abandonment", "vclock", "ring", "activity", "membership", "message", "object", "auth", "ops", "transport", "server"],
-    ),
-    (
-        "cli",
         &[
-            "hedging",
             "abandonment",
             "vclock",
             "ring",
             "activity",
             "membership",
             "message",
-            "serial",
-            "rdb",
-            "evaluate",
-            "consensus",
-            "storage",
-            "gossip",
-            "coordinator",
-            "hinted_handoff",
-            "anti_entropy",
-            "peer",
             "object",
-            "backup",
             "auth",
             "ops",
-            "wire",
-            "link",
+            "system",
             "transport",
-            "client",
             "server",
-            "gateway",
         ],
     ),
+    ("cli", ALL_ABOVE),
+    ("unstable", ALL_ABOVE),
 ];
 
 /// The sans-I/O core: these modules may not use clocks, sockets, threads, files, async or their own randomness.
 const CORE: &[&str] = &[
+    "limits",
+    "broken",
+    "base",
+    "hedging",
     "abandonment",
     "vclock",
     "ring",
@@ -128,21 +138,26 @@ const CORE: &[&str] = &[
     "anti_entropy",
     "peer",
     "auth",
+    "wire",
     "link",
 ];
+
+/// The directories of `ops/redis`, each of which may import the earlier ones and the files beside them.
+const REDIS_LAYERS: &[&str] = &["execution", "commands", "table", "script", "sequencer", "session"];
 
 #[test]
 fn every_module_imports_only_what_its_layer_allows() {
     let mut violations = Vec::new();
-    for (module, allowed) in LAYERS {
+    let production = production_sources(Path::new("src"));
+    for (module, _) in LAYERS {
+        let allowed = allowed_imports(module);
         for file in files_of(module) {
-            let text = fs::read_to_string(&file).expect("a readable source file");
-            let named = crate_paths(&text);
-            for name in named.iter().filter(|name| {
-                *name != module
-                    && !["limits", "broken", "long", "manual"].contains(&name.as_str())
-                    && !allowed.contains(&name.as_str())
-            }) {
+            let mut named = crate_paths(&fs::read_to_string(&file).expect("a readable source file"));
+            // A test may run an operation on the real clock.
+            if *module == "ops" && !production.get(&file).is_some_and(|code| crate_paths(code).contains("system")) {
+                named.remove("system");
+            }
+            for name in named.iter().filter(|name| name != module && !allowed.contains(&name.as_str())) {
                 violations.push(format!("{} imports crate::{name}, but {module} may import only {allowed:?}", file.display()));
             }
         }
@@ -154,7 +169,8 @@ fn every_module_imports_only_what_its_layer_allows() {
 fn the_table_holds_every_module_in_order() {
     let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
     let declared = lib.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'));
-    let unlayered = ["base", "long", "manual", "system", "unstable"];
+    // These exist only in test builds.
+    let unlayered = ["long", "manual"];
     let modules: Vec<&str> = declared.filter(|name| !unlayered.contains(name)).collect();
     assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
 }
@@ -169,10 +185,8 @@ fn the_architecture_page_has_the_same_table() {
         let cells: Vec<&str> = row.trim_matches('|').split(" |").map(str::trim).collect();
         assert_eq!(cells[0], format!("`{module}`"));
         let last = cells.last().copied().unwrap_or_default();
-        let expected = match *module {
-            "cli" if allowed.len() + 3 == LAYERS.len() => "all above".to_string(),
-            _ => allowed.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(" "),
-        };
+        let quoted = Vec::from_iter(allowed.iter().map(|name| format!("`{name}`")));
+        let expected = if *allowed == ALL_ABOVE { ALL_ABOVE.concat() } else { quoted.join(" ") };
         assert_eq!(last, expected, "{module}");
     }
 }
@@ -180,17 +194,29 @@ fn the_architecture_page_has_the_same_table() {
 #[test]
 fn core_modules_forbid_io_and_async() {
     for module in CORE {
-        let root = fs::read_to_string(format!("src/{module}/mod.rs")).expect("a core module is a folder");
+        let root = fs::read_to_string(format!("src/{module}/mod.rs")).or_else(|_| fs::read_to_string(format!("src/{module}.rs")));
         assert!(
-            root.contains("#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]"),
-            "src/{module}/mod.rs lacks the lint"
+            root.expect("a readable source file").contains("#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]"),
+            "the root of {module} lacks the lint"
         );
         for file in files_of(module) {
             let text = fs::read_to_string(&file).expect("a readable source file");
             for word in ["async fn", ".await", "tokio::", "std::thread", "std::net", "std::fs", "allow(clippy::disallowed"] {
-                assert!(!text.contains(word), "{} has `{word}`", file.display());
+                // It only polls its caller's futures, and its tests need a runtime.
+                let is_exempt = file.ends_with("base/concurrent.rs") && ["async fn", ".await", "tokio::"].contains(&word);
+                assert!(is_exempt || !text.contains(word), "{} has `{word}`", file.display());
             }
         }
+    }
+}
+
+#[test]
+fn the_core_imports_only_the_core() {
+    for (module, _) in LAYERS.iter().filter(|(module, _)| CORE.contains(module)) {
+        // A frame has the counts of a peer's large objects.
+        let outside =
+            allowed_imports(module).into_iter().find(|name| !CORE.contains(name) && (*module, *name) != ("wire", "object"));
+        assert_eq!(outside, None, "{module} could reach a clock or a socket through it");
     }
 }
 
@@ -275,7 +301,7 @@ fn the_core_imports_no_released_request_type() {
     let others = ["Transaction", "KeyOperation", "Mutation", "TransactionReply", "Failure"];
     let is_released = |name: &&str| plain.contains(name) || others.contains(name);
 
-    for module in CORE.iter().chain(&["ops"]).filter(|module| **module != "message") {
+    for module in CORE.iter().chain(&["ops"]).filter(|module| !["message", "wire"].contains(module)) {
         for (file, code) in production_sources(&Path::new("src").join(module)) {
             // These translate: for older proposers, for stored replies, and from the released interface of the object layer.
             if ["consensus/message.rs", "consensus/receipts.rs", "s3/error.rs"].iter().any(|edge| file.ends_with(edge)) {
@@ -339,7 +365,7 @@ fn crate_paths_finds_inline_and_grouped_imports() {
 
 #[test]
 fn subsystems_have_no_import_cycles() {
-    for root in ["src/peer/mod.rs", "src/storage/mod.rs", "sim/src/lib.rs"].map(Path::new) {
+    for root in ["src/peer/mod.rs", "src/storage/mod.rs", "src/base/mod.rs", "sim/src/lib.rs"].map(Path::new) {
         let cycles = cyclic_imports(subsystem_imports(root, &production_sources(root.parent().unwrap())));
         assert!(cycles.is_empty(), "import cycle below {}: {cycles:#?}", root.display());
     }
@@ -354,12 +380,24 @@ fn redis_layers_import_only_those_below() {
 }
 
 #[test]
+fn every_redis_directory_is_a_layer() {
+    for file in rust_files(Path::new("src/ops/redis")) {
+        let Some(name) = module_path(&file).get(2).copied() else { continue };
+        let is_base = Path::new(&format!("src/ops/redis/{name}.rs")).exists();
+        assert!(is_base || REDIS_LAYERS.contains(&name), "add {name} to REDIS_LAYERS");
+    }
+}
+
+#[test]
 fn upward_redis_imports_are_found() {
     for (file, code, expected) in [
         ("text.rs", "use super::execution::database::Database;", 1),
         ("execution/lock.rs", "use crate::ops::redis::{commands::keys, text};", 1),
         ("commands/keys.rs", "fn f() { super::super::session::f() }", 1),
         ("commands/keys.rs", "use crate::ops::redis::Session;", 1),
+        ("table/command.rs", "use crate::ops::redis::script::Script;", 1),
+        ("script/run.rs", "use crate::ops::redis::sequencer::client::SerialClient;", 1),
+        ("sequencer/memory/room.rs", "use crate::ops::redis::session::shared::Shared;", 1),
         ("table/rows.rs", "use crate::ops::redis::commands::keys;", 0),
     ] {
         assert_eq!(upward_redis_imports(&Path::new("src/ops/redis").join(file), code).len(), expected, "{code}");
@@ -421,8 +459,14 @@ fn cycles_are_found_through_every_form_of_import() {
 }
 
 fn files_of(module: &str) -> Vec<PathBuf> {
-    let dir = Path::new("src").join(module);
-    if dir.is_dir() { rust_files(&dir) } else { vec![dir.with_extension("rs")] }
+    rust_files(Path::new("src")).into_iter().filter(|file| module_path(file).first() == Some(&module)).collect()
+}
+
+fn allowed_imports(module: &str) -> Vec<&'static str> {
+    let position = LAYERS.iter().position(|(name, _)| *name == module).expect("a module of the table");
+    let listed = LAYERS[position].1;
+    let above = LAYERS[..position].iter().map(|(name, _)| *name);
+    above.filter(|name| listed == ALL_ABOVE || listed.contains(name) || FOUNDATION.contains(name)).collect()
 }
 
 fn rust_files(dir: &Path) -> Vec<PathBuf> {
@@ -508,16 +552,15 @@ fn absolute_paths<'a>(module: &[&'a str], code: &'a str) -> Vec<Vec<&'a str>> {
 fn upward_redis_imports(file: &Path, code: &str) -> Vec<String> {
     let layer_of = |path: &[&str]| match path {
         ["ops", "redis", name, ..] if Path::new(&format!("src/ops/redis/{name}.rs")).exists() => 0,
-        ["ops", "redis", "execution", ..] => 1,
-        ["ops", "redis", "commands", ..] => 2,
-        ["ops", "redis", "session", ..] => 3,
+        ["ops", "redis", name, ..] if let Some(index) = REDIS_LAYERS.iter().position(|layer| layer == name) => 1 + index,
         // `mod.rs`, which re-exports from all layers.
-        ["ops", "redis", ..] => 4,
+        ["ops", "redis", ..] => 1 + REDIS_LAYERS.len(),
         _ => 0,
     };
 
     let module = module_path(file);
-    let upward = absolute_paths(&module, code).into_iter().filter(|path| layer_of(path) > layer_of(&module));
+    let code = code.replace("pub(in crate::ops::redis)", "pub");
+    let upward = absolute_paths(&module, &code).into_iter().filter(|path| layer_of(path) > layer_of(&module));
     upward.map(|path| path.join("::")).collect()
 }
 

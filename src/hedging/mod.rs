@@ -4,6 +4,8 @@
 //! more requests and removes that peer from the tail (Dean & Barroso, *The Tail at Scale*, 2013). This module reads no clock;
 //! callers pass durations in milliseconds.
 
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod compat;
 pub(crate) mod round_trip;
 
