@@ -419,6 +419,28 @@ fn peer_subsystems_do_not_extend_peer() {
 }
 
 #[test]
+fn sequencer_parts_do_not_know_the_sequencer() {
+    let root = Path::new("src/ops/redis/sequencer");
+    let drivers = [root.join("task/mod.rs"), root.join("task/round.rs")];
+    for (file, code) in production_sources(root) {
+        for line in code.lines().filter(|line| line.split(|c| !is_identifier_char(c)).any(|word| word == "Sequencer")) {
+            let only_starts_it = file == root.join("mod.rs") && !line.starts_with("impl");
+            assert!(
+                drivers.contains(&file) || only_starts_it,
+                "{} names `Sequencer`; take only the parts it needs",
+                file.display()
+            );
+        }
+    }
+
+    let task = std::fs::read_to_string(&drivers[0]).unwrap();
+    let (_, definition) = task.split_once("struct Sequencer").expect("the task defines the sequencer");
+    for field in definition.lines().take_while(|line| *line != "}").map(str::trim) {
+        assert!(!field.starts_with("pub"), "the fields of `Sequencer` must be private: {field}");
+    }
+}
+
+#[test]
 fn mutation_hooks_use_the_macro() {
     for (file, code) in production_sources(Path::new("src")) {
         let has_call = code.split(|c| !is_identifier_char(c)).any(|word| word == "is_broken");

@@ -23,7 +23,7 @@ pub(super) struct Holds {
     /// In monotonic time.
     first_seen: BTreeMap<HoldId, Duration>,
     /// Until this monotonic time, a worker of this peer may still have to record a job whose pop is no longer held.
-    pub expects_record_until: Cell<Duration>,
+    expects_record_until: Cell<Duration>,
 }
 
 impl Holds {
@@ -56,6 +56,15 @@ impl Holds {
             self.fates.entry(*id).or_insert(Fate::Undelivered);
         }
         self.first_seen.iter().any(|(id, since)| now > *since + delay && self.fates.contains_key(id))
+    }
+
+    /// Notes that a worker has taken a job, and may record it until this monotonic time.
+    pub fn expect_record(&self, until: Duration) {
+        self.expects_record_until.set(until);
+    }
+
+    pub fn expects_record(&self, now: Duration) -> bool {
+        now < self.expects_record_until.get()
     }
 
     pub fn has_fates(&self) -> bool {

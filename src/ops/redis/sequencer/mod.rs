@@ -1,12 +1,21 @@
 //! Runs the commands of the serial port. `src/serial/README.md` has the design.
 //!
-//! A connection's `client` puts a `request` into the `inbox` of its database. That database's sequencer, a `task`, takes the requests that
-//! wait, runs them as a `batch` on its copy, and appends their effects to the journal. Between batches it keeps the blocked
-//! commands (`waiters`), the watched and the cached keys (`watches`, `tracking`) and the state of unconfirmed pops (`holds`).
-//! Its `notifier` passes the journal's keyspace events to subscribers.
-//! `outage` deals with a journal that does not respond, and `recovery` with a damaged one.
-//! `reads` are answered beside those rounds, once one of the `peeks` shows that the copy is current.
-//! `memory` has the rules that keep the databases within their limit.
+//! A connection's `client` puts a `request` into the `inbox` of its database. That database's sequencer runs the waiting requests as a
+//! `batch` on its copy, and appends their effects to the journal. `reads` are answered beside those rounds.
+//!
+//! `task` drives the sequencer. Its parts keep their own state, and do not know the sequencer:
+//!
+//! | Part | State |
+//! |---|---|
+//! | `copy` | This peer's copy of the database, and whether it is current |
+//! | `queue`, `peeks` | The requests that wait for a round, and the reads that wait for a peek at the head |
+//! | `waiters` | The blocked commands |
+//! | `observers` | The watched and the cached keys (`watches`, `tracking`), and keyspace events (`notifier`) |
+//! | `holds` | The fates of unconfirmed pops |
+//! | `contention` | Whether other peers are writing too |
+//! | `recovery` | The damage of a journal that cannot be loaded |
+//!
+//! `outage` deals with a journal that does not respond. `memory` has the rules that keep the databases within their limit.
 
 mod batch;
 pub(crate) mod browse;
@@ -14,23 +23,28 @@ pub(super) mod client;
 mod compaction;
 mod condition;
 mod confirmations;
+mod contention;
+mod copy;
+mod env;
 mod holds;
 mod inbox;
 mod memory;
 mod new_entries;
 mod notice;
 mod notifier;
+mod observers;
 mod outage;
 mod peeks;
 mod program;
+mod queue;
 mod reads;
 mod recovery;
 mod reports;
 mod request;
-mod round;
 mod task;
 mod time;
 pub(super) mod tracking;
+mod view;
 mod waiters;
 pub(super) mod watches;
 
@@ -52,6 +66,7 @@ use crate::ops::journal::{Journal, JournalSettings};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::script::Engine;
 use crate::serial;
+use env::Env;
 use futures_channel::oneshot;
 use futures_util::future::join_all;
 use inbox::Inbox;
@@ -143,7 +158,7 @@ impl SerialDatabases {
         engine: Rc<Engine>,
         clock: Rc<dyn Clock>,
     ) {
-        Sequencer::new(self, database, &backend, engine, clock).run().await;
+        Sequencer::new(Env::new(self, database, &backend, engine, clock)).run().await;
     }
 
     /// Handles a message of the [`notice_channel`]. One of an unknown format is ignored, since notices only save time.

@@ -24,7 +24,7 @@ pub(super) struct Notifier {
     copy_position: u64,
     /// The start of the process in Unix milliseconds, until the copy has first caught up. Earlier events have no subscribers here.
     started_ms: Option<u64>,
-    pub backlog: Rc<Inbox<Backlog>>,
+    backlog: Rc<Inbox<Backlog>>,
 }
 
 /// The events that have yet to be passed to the peer.
@@ -46,6 +46,11 @@ struct KeyEvent {
 impl Notifier {
     pub fn new(wall_ms: u64) -> Notifier {
         Notifier { handled_position: 0, copy_position: 0, started_ms: Some(wall_ms), backlog: Rc::default() }
+    }
+
+    /// The input of [`deliver`].
+    pub fn backlog(&self) -> Rc<Inbox<Backlog>> {
+        self.backlog.clone()
     }
 
     /// Handles a record that this peer has committed, which may have several entries.

@@ -4,16 +4,21 @@
 //! connection closes. So the batch waits until the journal can tell whether it has the record.
 
 use super::batch::Results;
-use super::holds::Fate;
+use super::copy::LocalCopy;
+use super::env::Env;
+use super::holds::{Fate, Holds};
+use super::inbox::Inbox;
+use super::peeks::Peeks;
+use super::queue::Queue;
 use super::request::{Request, Senders};
-use super::task::Sequencer;
+use super::waiters::Waiters;
 use crate::broken::mutant;
 use crate::message::{FailureKind, RequestError};
 use crate::ops::Runtime;
 use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
-use crate::serial::{Fragments, Head};
+use crate::serial::Fragments;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,74 +30,92 @@ pub(super) fn journal_unavailable() -> RequestError {
     RequestError::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written")
 }
 
-impl<B: RedisBackend> Sequencer<'_, B> {
-    /// Finds out whether an append after `base` has committed. Tries for as long as a client waits for one of its writes.
-    pub(super) async fn await_resolution(&mut self, base: Head, fragments: &Fragments, results: &Results) -> Resolution {
-        let journal = self.journal;
-        let time_ms = self.copy.dataset.time_ms;
-        let started = self.runtime().monotonic();
+/// A batch whose append has an unknown outcome, and the places where requests wait meanwhile.
+pub(super) struct Outage<'s, 'a, B> {
+    pub env: &'s Env<'a, B>,
+    pub results: &'s Results,
+    pub copy: &'s mut LocalCopy,
+    pub queue: &'s mut Queue,
+    pub peeks: &'s mut Peeks<'a>,
+    pub waiters: &'s mut Waiters,
+}
+
+impl<B: RedisBackend> Outage<'_, '_, B> {
+    /// Finds out whether the fragments follow the copy's head. Tries for as long as a client waits for one of their writes.
+    pub async fn await_resolution(mut self, fragments: &Fragments) -> Resolution {
+        let journal = self.env.journal;
+        let runtime = self.env.runtime();
+        let base = self.copy.head();
+        let time_ms = self.copy.dataset().time_ms;
+        let started = runtime.monotonic();
         mutant!(UnknownCommitReported, return Resolution::Unknown);
 
-        while self.has_waiting_writer(results, started) && !self.databases.is_peer_stopping() {
-            match self.await_peer(journal.resolve(base, fragments, time_ms)).await {
+        while self.has_waiting_writer(started) && !self.env.databases.is_peer_stopping() {
+            match self.waiters.time_out_during(runtime, journal.resolve(base, fragments, time_ms)).await {
                 Ok(resolution) => return resolution,
                 // The owners respond, so the database can still serve reads.
                 Err(failure) if matches!(failure.kind, FailureKind::Storage | FailureKind::OutOfMemory) => break,
                 Err(_) => {}
             }
 
-            self.refuse_others(results);
-            self.await_peer(self.runtime().sleep(RETRY_INTERVAL)).await;
+            self.refuse_others();
+            self.waiters.time_out_during(runtime, runtime.sleep(RETRY_INTERVAL)).await;
         }
         Resolution::Unknown
     }
 
-    fn has_waiting_writer(&self, results: &Results, since: Duration) -> bool {
-        let is_late = self.runtime().monotonic() >= since + CLOSING_WAIT_MAX;
+    fn has_waiting_writer(&self, since: Duration) -> bool {
+        let is_late = self.env.runtime().monotonic() >= since + CLOSING_WAIT_MAX;
         let waits = |request: &Request| if is_late { request.may_wait() } else { !request.is_abandoned() };
 
-        let queued = self.queue.iter().zip(&results.queued);
-        let served = results.served.iter().map(|(id, outcome)| (self.waiters.get(*id), outcome));
+        let queued = self.queue.ready().iter().zip(&self.results.queued);
+        let served = self.results.served.iter().map(|(id, outcome)| (self.waiters.get(*id), outcome));
         queued.chain(served).any(|(request, outcome)| outcome.is_irrevocable() && waits(request))
     }
 
     /// Refuses the requests of the connections that have none in the batch. The rest of a pipeline waits with its start.
-    fn refuse_others(&mut self, results: &Results) {
-        let batch_size = results.queued.len();
-        let batch = self.queue[..batch_size].iter().chain(results.served.keys().map(|id| self.waiters.get(*id)));
+    fn refuse_others(&mut self) {
+        let Results { queued, served, .. } = self.results;
+        let batch = self.queue.ready()[..queued.len()].iter().chain(served.keys().map(|id| self.waiters.get(*id)));
         let senders = Senders::from_iter(batch);
-        let is_other = |request: &mut Request| !senders.contains(request);
+        let is_other = |request: &Request| !senders.contains(request);
 
-        let mut refused = Vec::from_iter(self.queue.extract_if(batch_size.., is_other));
-        self.cancel_peeks();
-        refused.extend(self.deferred.extract_if(.., is_other));
-        self.refreshes.clear();
-        self.inbox().update(|mail| {
-            refused.extend(mail.requests.extract_if(.., is_other));
+        let mut refused = self.queue.take_ready(is_other);
+        self.peeks.cancel(self.queue);
+        refused.extend(self.queue.take_deferred(is_other));
+        drop(self.copy.take_refreshes());
+        self.env.inbox().update(|mail| {
+            refused.extend(mail.requests.extract_if(.., |request| is_other(request)));
             mail.refreshes.clear();
         });
 
-        self.waiters.dismiss_closing(|id| !results.served.contains_key(id));
+        self.waiters.dismiss_closing(|id| !served.contains_key(id));
         if !refused.is_empty() {
-            self.inbox().void_receipts();
+            self.env.inbox().void_receipts();
         }
         for request in refused {
             request.respond(Response::from(journal_unavailable()));
         }
     }
+}
 
-    /// Answers the requests whose effects may have been committed. A pop counts as not run, since its elements will return.
-    pub(super) fn report_unknown(&mut self, results: Results, failure: &RequestError) {
-        let holds = results.queued.iter().chain(results.served.values()).filter_map(|outcome| outcome.hold);
-        self.holds.record(&Vec::from_iter(holds), Fate::Undelivered);
+/// Answers the requests whose effects may have been committed. A pop counts as not run, since its elements will return.
+pub(super) fn report_unknown(
+    results: Results,
+    failure: &RequestError,
+    inbox: &Inbox,
+    queue: &mut Queue,
+    waiters: &mut Waiters,
+    holds: &mut Holds,
+) {
+    let pops = results.queued.iter().chain(results.served.values()).filter_map(|outcome| outcome.hold);
+    holds.record(&Vec::from_iter(pops), Fate::Undelivered);
 
-        let inbox = self.inbox();
-        let mut outcomes = results.queued.iter();
-        let queued = self.queue.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.is_irrevocable()));
-        let served = results.served.iter().filter(|(_, outcome)| outcome.is_irrevocable());
-        for request in queued.chain(served.map(|(id, _)| self.waiters.remove(*id))) {
-            inbox.void_receipts();
-            request.respond(Response::from(failure.clone()));
-        }
+    let mut outcomes = results.queued.iter();
+    let queued = queue.take_ready(|_| outcomes.next().is_some_and(|outcome| outcome.is_irrevocable()));
+    let served = results.served.iter().filter(|(_, outcome)| outcome.is_irrevocable());
+    for request in queued.into_iter().chain(served.map(|(id, _)| waiters.remove(*id))) {
+        inbox.void_receipts();
+        request.respond(Response::from(failure.clone()));
     }
 }

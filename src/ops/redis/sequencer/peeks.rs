@@ -2,6 +2,7 @@
 //!
 //! A peek returns a head at or after every acknowledged entry. So the copy is current for those reads once it has had that head.
 
+use super::queue::Queue;
 use super::request::Request;
 use crate::broken::mutant;
 use crate::message::RequestError;
@@ -23,15 +24,15 @@ const NOTICE_WAIT_MAX: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(super) struct Peeks<'a> {
     /// Oldest first.
-    pub all: VecDeque<Peek<'a>>,
+    all: VecDeque<Peek<'a>>,
     /// The duration of the sequencer's last append or catch-up, from which it estimates that of another peer's append.
-    pub transaction_time: Duration,
+    transaction_time: Duration,
 }
 
 pub(super) struct Peek<'a> {
     pub reads: Vec<Request>,
     /// True if the sequencer's round waits for the peek, and will remove it.
-    pub is_awaited: bool,
+    is_awaited: bool,
     pub state: PeekState<'a>,
 }
 
@@ -61,6 +62,48 @@ impl<'a> Peeks<'a> {
             self.all.push_back(Peek { reads: Vec::new(), is_awaited: false, state: PeekState::Unsent });
         }
         self.all.back_mut().expect("there is a last peek")
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Oldest first.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Peek<'a>> {
+        self.all.iter_mut()
+    }
+
+    /// True if the copy has reached the head of the oldest peek.
+    pub fn is_first_reached(&self) -> bool {
+        self.all.front().is_some_and(|peek| matches!(peek.state, PeekState::Reached))
+    }
+
+    /// Notes the duration of an append or a catch-up.
+    pub fn on_transaction(&mut self, duration: Duration) {
+        self.transaction_time = duration;
+    }
+
+    /// Makes the sequencer's round wait for the next peek to leave.
+    pub fn await_next(&mut self) {
+        self.unsent().is_awaited = true;
+    }
+
+    /// Ends the round's wait, once its peek has been reached, has failed or has been cancelled. `None` until then.
+    pub fn take_awaited(&mut self) -> Option<Result<(), RequestError>> {
+        let Some(peek) = self.all.iter_mut().find(|peek| peek.is_awaited) else { return Some(Ok(())) };
+        let result = match &peek.state {
+            PeekState::Reached => Ok(()),
+            PeekState::Failed(failure) => Err(failure.clone()),
+            _ => return None,
+        };
+        peek.is_awaited = false;
+        self.prune();
+        Some(result)
+    }
+
+    /// Drops all peeks, and leaves their reads for the next round, which catches up or reports why it cannot.
+    pub fn cancel(&mut self, queue: &mut Queue) {
+        queue.defer(self.all.drain(..).flat_map(|peek| peek.reads));
     }
 
     pub fn reads(&self) -> impl Iterator<Item = &Request> {

@@ -5,7 +5,6 @@
 
 use super::SerialDatabases;
 use super::notice::{Notice, Outbox, PROTOCOL_REPORTS, Report};
-use super::task::Sequencer;
 use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::Runtime;
@@ -15,8 +14,6 @@ use std::time::Duration;
 
 /// Far below the timeout of a hold.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval at which a sequencer looks for a report that it waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl SerialDatabases {
     /// Sends reports forever. This must run on another thread than the databases. `backend` must have all rights.
@@ -39,15 +36,6 @@ impl SerialDatabases {
                     send(database, Report::Renewed(waiting));
                 }
             }
-        }
-    }
-}
-
-impl<B: RedisBackend> Sequencer<'_, B> {
-    /// Holds up the rounds of a fast writer until it knows the limits of the peers that have just linked. Reads go on.
-    pub(super) async fn await_first_reports(&mut self) {
-        while self.databases.usage.awaits_report() && self.journal.backend.cluster_protocol() >= Some(PROTOCOL_REPORTS) {
-            Box::pin(self.await_beside_reads(self.runtime().sleep(POLL_INTERVAL), None)).await;
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Waiters {
     /// The deadlines of those that the current batch has served.
     suspended: Vec<(Duration, WaiterId)>,
     /// The keys that have changed since their waiters last ran.
-    pub changed: BTreeSet<Bytes>,
+    changed: BTreeSet<Bytes>,
     /// For each XREAD that a committed record has satisfied, the state after that record. A later one may delete the entries.
     satisfied_reads: BTreeMap<WaiterId, Dataset>,
     /// The commands that have asked their connections for the memory of a reply.
@@ -147,6 +147,16 @@ impl Waiters {
         });
     }
 
+    /// The keys that have changed since their waiters last ran.
+    pub fn changed_keys(&self) -> &BTreeSet<Bytes> {
+        &self.changed
+    }
+
+    /// Notes that the waiters of all other keys have had their turn.
+    pub fn set_changed_keys(&mut self, unserved: BTreeSet<Bytes>) {
+        self.changed = unserved;
+    }
+
     /// The keys whose waiters an effect may satisfy.
     pub fn affected_by(&self, effect: &Effect) -> Vec<Bytes> {
         match effect {
@@ -202,6 +212,11 @@ impl Waiters {
         }
     }
 
+    /// Awaits a call to the peer, and lets blocked commands time out meanwhile. Without a majority, the call takes seconds.
+    pub async fn time_out_during<T>(&mut self, runtime: &impl Runtime, call: impl Future<Output = T>) -> T {
+        with_timeouts(&RefCell::new(self), runtime, call).await
+    }
+
     pub fn unblock(&mut self, Unblock { sender, reply, done }: Unblock) {
         let found = self.all.iter().find(|(_, waiter)| Arc::ptr_eq(&waiter.request.sender, &sender)).map(|(id, _)| *id);
         if let Some(id) = found {
@@ -234,7 +249,7 @@ impl Waiters {
     }
 }
 
-/// Awaits a call to the peer, and lets blocked commands time out meanwhile. Without a majority, the call takes seconds.
+/// Like [`Waiters::time_out_during`], for a call that itself uses the waiters.
 pub(super) async fn with_timeouts<T>(waiters: &RefCell<&mut Waiters>, runtime: &impl Runtime, call: impl Future<Output = T>) -> T {
     let next_deadline = || waiters.borrow().next_deadline();
     let timeouts = async {

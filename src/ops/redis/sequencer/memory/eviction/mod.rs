@@ -16,9 +16,10 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::random::random_index;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::sequencer::SerialSettings;
-use crate::ops::redis::sequencer::notice::{Notice, PROTOCOL_REPORTS, Report};
-use crate::ops::redis::sequencer::task::Sequencer;
-use crate::serial::Effect;
+use crate::ops::redis::sequencer::env::Env;
+use crate::ops::redis::sequencer::notice::{Notice, Outbox, PROTOCOL_REPORTS, Report};
+use crate::ops::redis::sequencer::queue::Queue;
+use crate::serial::{Dataset, Effect};
 use cache::{Cache, Hand, Quota};
 use std::cell::RefCell;
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub(in crate::ops::redis::sequencer) struct Evictor {
     is_failing: bool,
     /// Set while the first request of the queue waits for memory.
     wait: Option<Wait>,
-    pub evicted_keys: u64,
+    evicted_keys: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -115,172 +116,181 @@ impl Evictor {
     pub fn next_announcement(&self) -> Option<Duration> {
         self.cache.as_ref()?.borrow().recent.next_wake().map(Duration::from_millis)
     }
-}
 
-impl<B: RedisBackend> Sequencer<'_, B> {
+    pub fn evicted_keys(&self) -> u64 {
+        self.evicted_keys
+    }
+
+    /// True if this database has been picked to evict in its next batch.
+    pub fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// Notes that this database has been picked to evict.
+    pub fn on_picked(&mut self) {
+        self.is_due = true;
+    }
+
     /// True if a request that does not fit should wait for eviction instead of being refused.
-    pub(in crate::ops::redis::sequencer) fn may_await_eviction(&self) -> bool {
+    pub fn may_await_eviction(&self, env: &Env<'_, impl RedisBackend>) -> bool {
         mutant!(RefusedBeforeEviction, return false);
         // The batch itself shows whether this database has recovered.
-        let has_victims = self.databases.usage.can_evict() || (self.evictor.has_cache() && !self.evictor.hand.is_exhausted());
-        has_victims && self.evictor.wait.is_none_or(|wait| self.runtime().monotonic() < wait.since + WAIT_MAX)
+        let has_victims = env.usage().can_evict() || (self.has_cache() && !self.hand.is_exhausted());
+        has_victims && self.wait.is_none_or(|wait| env.runtime().monotonic() < wait.since + WAIT_MAX)
     }
 
     /// The size that the first request of the queue still waits for. Running it again before then would be wasted work.
-    fn unreached_total(&self) -> Option<usize> {
-        let total_bytes = self.evictor.awaited_total()?;
-        let is_waiting = self.queue.first().is_some_and(|request| request.awaits_eviction) && self.may_await_eviction();
-        (is_waiting && self.databases.usage.memory_bytes() > total_bytes).then_some(total_bytes)
+    fn unreached_total(&self, env: &Env<'_, impl RedisBackend>, queue: &Queue) -> Option<usize> {
+        let total_bytes = self.awaited_total()?;
+        let is_waiting = queue.ready().first().is_some_and(|request| request.awaits_eviction) && self.may_await_eviction(env);
+        (is_waiting && env.usage().memory_bytes() > total_bytes).then_some(total_bytes)
     }
 
     /// Notes the keys that a batch has used. If the batch is then discarded, its requests use them again.
-    pub(in crate::ops::redis::sequencer) fn record_use(&self, workspace: &Workspace) {
-        self.evictor.on_writes(workspace.effects(), self.runtime());
-        if let Some((cache, hits)) = self.evictor.cache.as_ref().zip(workspace.hits.as_ref()) {
+    pub fn record_use(&self, workspace: &Workspace, runtime: &impl Runtime) {
+        self.on_writes(workspace.effects(), runtime);
+        if let Some((cache, hits)) = self.cache.as_ref().zip(workspace.hits.as_ref()) {
             cache.borrow_mut().on_reads(hits, workspace.time_ms());
         }
     }
 
     /// Begins a batch with the evictions for a request that waits. If they suffice, the request runs in the same batch, before
     /// another peer can fill the cache again.
-    pub(in crate::ops::redis::sequencer) fn evict_for_waiting(&self, workspace: &mut Workspace, result: &mut EvictionResult) {
-        let Some(total_bytes) = self.unreached_total() else { return };
+    pub fn evict_for_waiting(
+        &self,
+        env: &Env<'_, impl RedisBackend>,
+        queue: &Queue,
+        workspace: &mut Workspace,
+        result: &mut EvictionResult,
+    ) {
+        let Some(total_bytes) = self.unreached_total(env, queue) else { return };
         result.awaited_total = Some(total_bytes);
-        self.evict(workspace, result);
+        self.evict(env, workspace, result);
 
-        if self.databases.usage.room_of(self.journal.database).elsewhere + workspace.dataset().memory_bytes() <= total_bytes {
+        if env.usage().room_of(env.database()).elsewhere + workspace.dataset().memory_bytes() <= total_bytes {
             result.awaited_total = None;
         }
     }
 
     /// Adds the evictions that a batch needs.
-    pub(in crate::ops::redis::sequencer) fn evict(&self, workspace: &mut Workspace, result: &mut EvictionResult) {
-        if self.databases.settings.eviction.scopes.is_empty() {
+    pub fn evict(&self, env: &Env<'_, impl RedisBackend>, workspace: &mut Workspace, result: &mut EvictionResult) {
+        if env.databases.settings.eviction.scopes.is_empty() {
             return;
         }
 
-        let usage = &self.databases.usage;
-        let database = self.journal.database;
+        let usage = env.usage();
+        let database = env.database();
         let total_max = usage.eviction_target(database).min(result.awaited_total.unwrap_or(usize::MAX));
         let memory_bytes = total_max.checked_sub(usage.room_of(database).elsewhere);
         let is_too_large = |workspace: &Workspace| Some(workspace.dataset().memory_bytes()) > memory_bytes;
-        let hand = result.hand.get_or_insert(self.evictor.hand);
+        let hand = result.hand.get_or_insert(self.hand);
         if !is_too_large(workspace) {
             return hand.rest();
         }
 
-        let picked = if self.evictor.is_due { Some(database) } else { self.pick_cache() };
-        let picked = picked.or((self.evictor.has_cache() && !hand.is_exhausted()).then_some(database));
+        let picked = if self.is_due { Some(database) } else { pick_cache(env) };
+        let picked = picked.or((self.has_cache() && !hand.is_exhausted()).then_some(database));
         let is_picked = picked == Some(database);
         result.next = picked.filter(|_| !is_picked);
 
         // An exhausted cache is not picked, but it must keep up with its new keys.
-        if let Some(cache) = &self.evictor.cache
+        if let Some(cache) = &self.cache
             && (is_picked || hand.is_exhausted())
         {
             let quota = Quota {
                 memory_bytes,
                 visited_keys: workspace.effect_bytes() + if is_picked { STEP_KEYS } else { 0 },
-                effect_bytes: self.journal.settings.fragment_bytes / 4 * 3 + 2 * workspace.effect_bytes(),
+                effect_bytes: env.journal.settings.fragment_bytes / 4 * 3 + 2 * workspace.effect_bytes(),
             };
             result.evicted_keys += cache.borrow().evict(hand, workspace, quota);
 
             if is_picked && is_too_large(workspace) {
-                result.next = self.pick_cache().or((result.evicted_keys > 0).then_some(database));
+                result.next = pick_cache(env).or((result.evicted_keys > 0).then_some(database));
             }
         }
     }
 
-    /// Adopts the result of a batch. `has_advanced` is true if the batch has ended any request of the queue.
-    pub(in crate::ops::redis::sequencer) fn finish_eviction(&mut self, result: EvictionResult, has_advanced: bool) {
+    /// Adopts the result of a batch. `has_advanced` is true if the batch has ended any request of the queue. Returns the database
+    /// that is to evict next.
+    pub fn finish(
+        &mut self,
+        env: &Env<'_, impl RedisBackend>,
+        queue: &mut Queue,
+        result: EvictionResult,
+        has_advanced: bool,
+    ) -> Option<DatabaseId> {
         if let Some(hand) = result.hand {
-            self.evictor.hand = hand;
-            self.evictor.is_due = false;
-            self.evictor.is_failing = false;
+            self.hand = hand;
+            self.is_due = false;
+            self.is_failing = false;
         }
-        self.evictor.evicted_keys += result.evicted_keys;
-        self.needs_upkeep |= self.evictor.is_due && !self.is_backing_off;
+        self.evicted_keys += result.evicted_keys;
 
-        let earlier = self.evictor.wait.take();
+        let earlier = self.wait.take();
         if let Some(total_bytes) = result.awaited_total
-            && let Some(request) = self.queue.first_mut()
+            && let Some(request) = queue.first_mut()
         {
             request.awaits_eviction = true;
-            let used = self.databases.usage.memory_bytes();
-            self.evictor.wait = Some(match earlier {
+            let used = env.usage().memory_bytes();
+            self.wait = Some(match earlier {
                 Some(wait) if !has_advanced && used >= wait.lowest_bytes => Wait { total_bytes, ..wait },
-                _ => Wait { total_bytes, lowest_bytes: used, since: self.runtime().monotonic() },
+                _ => Wait { total_bytes, lowest_bytes: used, since: env.runtime().monotonic() },
             });
         }
-        if let Some(database) = result.next {
-            self.request_eviction(database);
-        }
+        result.next
     }
 
-    /// Gives another database time to evict, if the first request waits for that.
-    pub(in crate::ops::redis::sequencer) async fn await_eviction(&mut self) {
-        if self.unreached_total().is_some() && !self.evictor.is_due {
-            self.await_peer(self.runtime().sleep(RETRY_DELAY)).await;
-        }
+    /// The time to give another database for its eviction, if the first request waits for that.
+    pub fn retry_delay(&self, env: &Env<'_, impl RedisBackend>, queue: &Queue) -> Option<Duration> {
+        if self.unreached_total(env, queue).is_some() && !self.is_due { Some(RETRY_DELAY) } else { None }
     }
 
-    /// Starts an eviction that no batch has asked for, as after a load or when the limit has fallen.
-    pub(in crate::ops::redis::sequencer) fn review_eviction(&mut self) {
-        if self.queue.is_empty() {
-            self.evictor.wait = None;
+    /// Returns a database that is to evict although no batch has asked for it, as after a load or when the limit has fallen.
+    pub fn review(&mut self, env: &Env<'_, impl RedisBackend>, queue: &Queue, dataset: &Dataset) -> Option<DatabaseId> {
+        if queue.ready().is_empty() {
+            self.wait = None;
         }
-        let Some(cache) = &self.evictor.cache else { return };
-        cache.borrow_mut().estimate_size(&self.copy.dataset);
+        let cache = self.cache.as_ref()?;
+        cache.borrow_mut().estimate_size(dataset);
 
-        let used = self.databases.usage.memory_bytes();
-        let target =
-            self.databases.usage.eviction_target(self.journal.database).min(self.evictor.awaited_total().unwrap_or(usize::MAX));
+        let used = env.usage().memory_bytes();
+        let target = env.usage().eviction_target(env.database()).min(self.awaited_total().unwrap_or(usize::MAX));
         if used <= target {
-            self.evictor.hand.rest();
-            self.evictor.is_failing = false;
-        } else if self.evictor.is_failing {
-            self.request_eviction(self.journal.database);
-        } else if self.evictor.hand.is_exhausted() {
-            if cache.borrow().probe(&mut self.evictor.hand, &self.copy.dataset, STEP_KEYS, self.copy.dataset.time_ms) {
-                self.request_eviction(self.journal.database);
-            }
+            self.hand.rest();
+            self.is_failing = false;
+            None
+        } else if self.is_failing {
+            Some(env.database())
+        } else if self.hand.is_exhausted() {
+            cache.borrow().probe(&mut self.hand, dataset, STEP_KEYS, dataset.time_ms).then_some(env.database())
         // The writer keeps its copy just below the target, and this one may be a little larger.
-        } else if used > target + target / 64
-            && let Some(database) = self.pick_cache()
-        {
-            self.request_eviction(database);
-        }
-    }
-
-    pub(in crate::ops::redis::sequencer) fn request_eviction(&mut self, database: DatabaseId) {
-        if database == self.journal.database {
-            self.evictor.is_due = true;
-            self.needs_upkeep = true;
+        } else if used > target + target / 64 {
+            pick_cache(env)
         } else {
-            self.databases.inboxes[database.index()].update(|mail| mail.wants_eviction = true);
+            None
         }
     }
 
     /// Tells the other peers which keys have been read here.
-    pub(in crate::ops::redis::sequencer) fn announce_reads(&mut self, now: Duration) {
-        let Some(cache) = self.evictor.cache.as_mut().map(RefCell::get_mut) else { return };
+    pub fn announce_reads<'a>(&mut self, env: &Env<'a, impl RedisBackend>, outbox: &mut Outbox<'a>, now: Duration) {
+        let Some(cache) = self.cache.as_mut().map(RefCell::get_mut) else { return };
         let Some(hashes) = cache.recent.advance(millis(now), || cache.keys) else { return };
 
         mutant!(SerialReadsUnannounced, return);
-        if self.journal.backend.cluster_protocol() >= Some(PROTOCOL_REPORTS) {
-            self.outbox.send(self.journal.backend, &Notice::of_report(self.journal.database, Report::Read(hashes)));
+        if env.has_protocol(PROTOCOL_REPORTS) {
+            outbox.send(env.backend(), &Notice::of_report(env.database(), Report::Read(hashes)));
         }
     }
+}
 
-    fn pick_cache(&self) -> Option<DatabaseId> {
-        let sizes = self.databases.usage.databases().map(|usage| usage.evictable_bytes);
-        let mut offset = random_index(self.runtime(), sizes.iter().sum());
-        DatabaseId::all().find(|database| {
-            let is_inside = offset < sizes[database.index()];
-            offset = offset.saturating_sub(sizes[database.index()]);
-            is_inside
-        })
-    }
+fn pick_cache(env: &Env<'_, impl RedisBackend>) -> Option<DatabaseId> {
+    let sizes = env.usage().databases().map(|usage| usage.evictable_bytes);
+    let mut offset = random_index(env.runtime(), sizes.iter().sum());
+    DatabaseId::all().find(|database| {
+        let is_inside = offset < sizes[database.index()];
+        offset = offset.saturating_sub(sizes[database.index()]);
+        is_inside
+    })
 }
 
 fn millis(time: Duration) -> u64 {

@@ -3,37 +3,34 @@
 //! A commit is that confirmation, since it is conditional on the head. A batch without effects needs a peek at the head instead,
 //! which must begin after its last request has arrived.
 
-use super::batch::{Batch, RequestResult, Scope};
-use super::outage::journal_unavailable;
-use super::reads::OwnAppend;
-use super::request::{Program, Request};
-use super::task::Sequencer;
-use super::tracking::TrackedRequest;
-use super::waiters::with_timeouts;
+use super::Sequencer;
 use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::mutant;
 use crate::limits::{LOCK_HOLD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
-use crate::message::journal_key::JournalKey;
-use crate::message::lock::{LockMode, LockNeed};
+use crate::message::lock::LockNeed;
 use crate::message::{FailureKind, RequestError};
 use crate::ops::Runtime;
 use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::error::ErrorCode;
-use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::lock::Locked;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::script::functions;
-use crate::serial::{Effect, Fragments, Head, Replay};
+use crate::ops::redis::sequencer::batch::{self, Batch, RequestResult, Scope};
+use crate::ops::redis::sequencer::contention::lock_head;
+use crate::ops::redis::sequencer::notice::PROTOCOL_REPORTS;
+use crate::ops::redis::sequencer::outage::{Outage, journal_unavailable, report_unknown};
+use crate::ops::redis::sequencer::reads::OwnAppend;
+use crate::ops::redis::sequencer::request::{Program, Request};
+use crate::ops::redis::sequencer::time::await_checked_time;
+use crate::serial::{Effect, Fragments, Head};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use std::cell::RefCell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Rounds take the lock for this long after one has lost a race, or would have lost it without the lock.
-const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
+/// The interval at which a round looks for a report that it waits for.
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(PartialEq)]
 enum Attempt {
@@ -45,13 +42,15 @@ enum Attempt {
 impl<B: RedisBackend> Sequencer<'_, B> {
     /// After an error, nothing has been written for the requests that are still queued.
     pub(super) async fn run_round(&mut self) -> Result<(), RequestError> {
-        self.await_checked_time().await;
-        self.await_eviction().await;
+        await_checked_time(self.env.backend(), &mut self.waiters).await;
+        if let Some(delay) = self.evictor.retry_delay(&self.env, &self.queue) {
+            self.await_peer(self.env.runtime().sleep(delay)).await;
+        }
         self.await_first_reports().await;
 
         // A long load must not keep the other peers from writing.
         let mut is_current = false;
-        if self.is_behind {
+        if self.copy.is_behind() {
             self.catch_up().await?;
             is_current = !self.may_write();
             if !is_current {
@@ -60,22 +59,22 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
         }
 
-        mutant!(ContentionForgotten, self.contended_until = Duration::ZERO);
-        mutant!(UncontendedRoundLocks, self.contended_until = Duration::MAX);
         let mut discarded_bytes = 0;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
             let mut lock = None;
-            if attempt > 0 || (self.runtime().monotonic() < self.contended_until && self.may_write()) {
+            if attempt > 0 || (self.contention.is_expected(self.env.runtime().monotonic()) && self.may_write()) {
                 let position = self.copy.position();
-                lock = Some(self.await_beside_reads(self.lock_head(), None).await);
+                lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
                 mutant!(LoserRunsUnlocked, drop(lock.take()));
-                self.is_behind |= attempt > 0;
+                if attempt > 0 {
+                    self.copy.mark_behind();
+                }
                 self.read_mail();
                 is_current = false;
 
-                if self.is_behind || self.copy.position() != position {
-                    self.contended_until = self.runtime().monotonic() + CONTENTION_PERIOD;
+                if self.copy.is_behind() || self.copy.position() != position {
+                    self.contention.on_rival(self.env.runtime().monotonic());
                 }
             }
 
@@ -106,18 +105,14 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     fn may_write(&self) -> bool {
-        self.needs_upkeep || self.queue.iter().chain(self.waiters.ready(&self.copy.dataset)).any(|request| request.may_write)
+        self.needs_upkeep
+            || self.queue.ready().iter().chain(self.waiters.ready(self.copy.dataset())).any(|request| request.may_write)
     }
 
-    /// Waits for the exclusive lock of the head, which also holds off the peers that append without it.
-    fn lock_head(&self) -> impl Future<Output = Locked<B>> + use<B> {
-        let db = Database::new(self.journal.backend.clone(), self.engine.listener.clone());
-        let key = JournalKey::Head.of(self.journal.database);
-        async move {
-            // The limits of blocks and scripts bound a batch, and one that lost its turn would only run again.
-            let mut lock = db.lock_for_work([key], LockMode::Exclusive, u32::MAX).await;
-            lock.count_commands(0);
-            lock
+    /// Holds up the rounds of a fast writer until it knows the limits of the peers that have just linked. Reads go on.
+    async fn await_first_reports(&mut self) {
+        while self.env.usage().awaits_report() && self.env.has_protocol(PROTOCOL_REPORTS) {
+            Box::pin(self.await_beside_reads(self.env.runtime().sleep(REPORT_POLL_INTERVAL), None)).await;
         }
     }
 
@@ -129,35 +124,35 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         mut is_current: bool,
         lock: &mut Option<Locked<B>>,
     ) -> Result<Batch, RequestError> {
-        if self.is_behind || (!is_current && matches!(scope, Scope::Requests)) {
+        if self.copy.is_behind() || (!is_current && matches!(scope, Scope::Requests)) {
             self.synchronize(lock).await?;
             is_current = true;
             mutant!(BatchClosedAfterRead, self.read_mail());
         }
 
         loop {
-            let mut calls_function = self.queue.iter().any(|request| request.program.calls_function());
-            mutant!(StaleLibraries, calls_function &= self.own_position == 0);
+            let mut calls_function = self.queue.ready().iter().any(|request| request.program.calls_function());
+            mutant!(StaleLibraries, calls_function &= !self.copy.has_own_entry());
             if calls_function {
-                let engine = self.engine.clone();
-                Box::pin(self.await_peer(functions::refresh(&engine, self.journal.backend, self.journal.database))).await;
+                let engine = self.env.engine.clone();
+                Box::pin(self.await_peer(functions::refresh(&engine, self.env.backend(), self.env.database()))).await;
             }
 
-            self.dismiss_abandoned();
-            let batch = self.run_batch(self.batch_time()?, scope).await;
+            self.queue.dismiss_abandoned(self.env.inbox());
+            let batch = batch::run(self.view(), &self.queue, self.batch_time()?, scope).await;
             let has_replies = !batch.results.queued.is_empty() || !batch.results.served.is_empty();
             mutant!(IdleBatchUnconfirmed, return Ok(batch));
             if is_current || !has_replies || !batch.record.effects.is_empty() {
                 return Ok(batch);
             }
 
-            let base = self.copy.head;
+            let base = self.copy.head();
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
             let result = self.synchronize(lock).await;
             self.waiters.resume_timeouts();
             result?;
 
-            if self.copy.head == base {
+            if self.copy.head() == base {
                 return Ok(batch);
             }
             is_current = true;
@@ -167,12 +162,24 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     /// Makes the copy include every entry from before the call.
     async fn synchronize(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), RequestError> {
         self.await_peek().await?;
-        if self.is_behind { self.catch_up_in_turn(lock).await } else { Ok(()) }
+        if self.copy.is_behind() { self.catch_up_in_turn(lock).await } else { Ok(()) }
+    }
+
+    /// Waits until the copy has every entry from before the call, or is known to be behind.
+    async fn await_peek(&mut self) -> Result<(), RequestError> {
+        self.peeks.await_next();
+        self.drive_peeks(None);
+        loop {
+            if let Some(result) = self.peeks.take_awaited() {
+                return result;
+            }
+            self.attend_to_reads(None).await;
+        }
     }
 
     /// Catches up, and releases the lock if that takes long, as a reload does. Unlike a batch, it loses nothing to other writers.
     async fn catch_up_in_turn(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), RequestError> {
-        let runtime = self.runtime();
+        let runtime = self.env.runtime();
         let mut catching_up = pin!(self.catch_up());
         mutant!(ReloadKeepsTurn, return catching_up.await);
 
@@ -186,32 +193,12 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         catching_up.await
     }
 
-    pub(super) async fn await_peer<T>(&mut self, call: impl Future<Output = T>) -> T {
-        let runtime = self.runtime();
-        with_timeouts(&RefCell::new(&mut self.waiters), runtime, call).await
-    }
-
-    fn dismiss_abandoned(&mut self) {
-        let inbox = self.inbox();
-        for request in self.queue.extract_if(.., |request| request.is_abandoned()) {
-            if request.is_given_up_write() {
-                inbox.void_receipts();
-            }
-            request.respond(ErrorCode::Unavailable.reply("the command was held up, and its client has left; nothing was written"));
-        }
-    }
-
     async fn commit(&mut self, mut batch: Batch, lock: &mut Option<Locked<B>>) -> Result<Attempt, RequestError> {
-        let journal = self.journal;
-        let base = self.copy.head;
-        if self.copy.is_inside_record() && self.stalled_head != Some(base) {
-            if self.await_peer(journal.yield_to_writer(base)).await? {
-                return Ok(Attempt::Discarded);
-            }
-            self.stalled_head = Some(base);
+        if self.contention.yield_to_writer(&self.env, self.copy.replay(), &mut self.waiters).await? {
+            return Ok(Attempt::Discarded);
         }
 
-        let fragments = batch.record.fragments(journal.settings.fragment_bytes);
+        let fragments = batch.record.fragments(self.env.journal.settings.fragment_bytes);
         let writers: Arc<Vec<SharedRequester>> = Arc::new(std::mem::take(&mut batch.results.writers));
         let entry = fragments.clone().into_only();
         let appended = match entry.clone() {
@@ -223,15 +210,24 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             Ok(Some(head)) => Ok(self.finish_commit(head, batch, entry)),
             Ok(None) => Ok(Attempt::Discarded),
             Err(failure) if failure.kind == FailureKind::Unknown => {
-                mutant!(UnknownBatchKept, self.adopt(self.copy.head, &batch));
+                mutant!(UnknownBatchKept, self.adopt(self.copy.head(), &batch));
                 *lock = None;
-                self.is_behind = true;
+                self.copy.mark_behind();
 
-                match Box::pin(self.await_resolution(base, &fragments, &batch.results)).await {
+                let Sequencer { env, copy, queue, peeks, waiters, .. } = self;
+                let outage = Outage { env, results: &batch.results, copy, queue, peeks, waiters };
+                match Box::pin(outage.await_resolution(&fragments)).await {
                     Resolution::Committed(head) => Ok(self.finish_commit(head, batch, entry)),
                     Resolution::Discarded => Ok(Attempt::Discarded),
                     Resolution::Unknown => {
-                        self.report_unknown(batch.results, &failure);
+                        report_unknown(
+                            batch.results,
+                            &failure,
+                            self.env.inbox(),
+                            &mut self.queue,
+                            &mut self.waiters,
+                            &mut self.holds,
+                        );
                         Err(journal_unavailable())
                     }
                 }
@@ -239,7 +235,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             // The peer has refused the commit for the sake of one client. The others run again without it.
             Err(_) if writers.has_given_up() => Ok(Attempt::Discarded),
             // A flush has another way.
-            Err(failure) if failure.kind == FailureKind::Storage && !self.queue.iter().any(Request::is_flush) => {
+            Err(failure) if failure.kind == FailureKind::Storage && !self.queue.ready().iter().any(Request::is_flush) => {
                 self.serve_reads(&failure).await
             }
             Err(failure) => Err(failure),
@@ -254,9 +250,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         writers: SharedRequester,
         has_lock: bool,
     ) -> Result<Option<Head>, RequestError> {
-        let backend = self.journal.backend;
-        let head = self.copy.head.then(&entry);
-        let transaction = self.journal.append_transaction(self.copy.head, head, entry);
+        let backend = self.env.backend();
+        let head = self.copy.head().then(&entry);
+        let transaction = self.env.journal.append_transaction(self.copy.head(), head, entry);
 
         // The proposer takes the shared lock without a round trip. It lets a peer that has lost a race have its turn.
         let append = backend.on_behalf_of(writers, async {
@@ -268,9 +264,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
         });
 
-        let began = self.runtime().monotonic();
+        let began = self.env.runtime().monotonic();
         let outcome = self.await_beside_reads(append, Some(&OwnAppend::new(Some(head), effects))).await?;
-        self.peeks.transaction_time = self.runtime().monotonic() - began;
+        self.peeks.on_transaction(self.env.runtime().monotonic() - began);
         Ok(outcome.succeeded().then_some(head))
     }
 
@@ -282,20 +278,20 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         writers: SharedRequester,
         lock: &mut Option<Locked<B>>,
     ) -> Result<Option<Head>, RequestError> {
-        let journal = self.journal;
+        let journal = self.env.journal;
         let own = OwnAppend::new(None, effects);
         if lock.is_none() {
-            *lock = Some(self.await_beside_reads(self.lock_head(), Some(&own)).await);
+            *lock = Some(self.await_beside_reads(lock_head(&self.env), Some(&own)).await);
         }
 
         mutant!(LongRecordUnlocked, *lock = None);
-        let append = journal.backend.on_behalf_of(writers, journal.append(self.copy.head, fragments));
+        let append = journal.backend.on_behalf_of(writers, journal.append(self.copy.head(), fragments));
         self.await_beside_reads(append, Some(&own)).await
     }
 
     fn finish_commit(&mut self, head: Head, batch: Batch, entry: Option<Bytes>) -> Attempt {
         self.adopt(head, &batch);
-        self.notifier.on_commit(&self.copy, &batch.record.effects);
+        self.observers.on_commit(self.copy.replay(), &batch.record.effects);
         self.announce(entry, Vec::new());
         self.finish(batch)
     }
@@ -306,40 +302,27 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.evictor.on_failure();
         self.catch_up().await?;
 
-        let batch = self.run_batch(self.batch_time()?, Scope::ReadsOnly(refusal)).await;
-        if self.queue.iter().any(|request| request.may_write) {
-            self.inbox().void_receipts();
+        let batch = batch::run(self.view(), &self.queue, self.batch_time()?, Scope::ReadsOnly(refusal)).await;
+        if self.queue.ready().iter().any(|request| request.may_write) {
+            self.env.inbox().void_receipts();
         }
         Ok(self.finish(batch))
     }
 
     fn adopt(&mut self, head: Head, batch: &Batch) {
-        self.databases.usage.on_growth(batch.dataset.memory_bytes().saturating_sub(self.copy.dataset.memory_bytes()));
-        self.copy = Replay::at(head, batch.dataset.clone());
-        self.own_position = head.position;
+        self.env.usage().on_growth(batch.dataset.memory_bytes().saturating_sub(self.copy.dataset().memory_bytes()));
+        self.copy.adopt(head, batch, self.env.runtime().monotonic());
         self.peeks.on_advance(head);
-        self.confirmed_at = self.runtime().monotonic();
-        self.returned_pops += batch.results.returned_pops;
-        self.expired_keys += batch.results.expired_keys;
-        self.holds.prune(&self.copy);
+        self.holds.prune(self.copy.replay());
         if !batch.results.queued.is_empty() {
             // Otherwise a cache in another database would make room for the request's data a second time.
             self.evictor.end_wait();
         }
-        self.report_usage();
+        self.view().report_usage();
     }
 
     fn finish(&mut self, Batch { record, mut results, .. }: Batch) -> Attempt {
-        // A watch of this batch begins after all of its effects. Its client has sent nothing else meanwhile.
-        for effect in &record.effects {
-            self.watches.observe(effect);
-        }
-
-        // Before the replies, so that a writer gets its own invalidations with its reply.
-        let outcomes = results.queued.iter_mut().chain(results.served.values_mut());
-        let tracked = outcomes.filter_map(|outcome| outcome.tracked.take()).map(|tracked| *tracked).collect();
-        self.tracked.borrow_mut().observe_batch(&record.effects, tracked);
-        results.outdated.into_iter().for_each(TrackedRequest::invalidate_reads);
+        self.observers.on_batch(&record.effects, &mut results);
 
         for (id, no_room) in results.postponed {
             self.waiters.postpone(id, no_room);
@@ -349,7 +332,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.deliver(request, outcome);
         }
         let has_advanced = !results.queued.is_empty();
-        for (request, outcome) in Vec::from_iter(self.queue.drain(..results.queued.len())).into_iter().zip(results.queued) {
+        for (request, outcome) in self.queue.take_first(results.queued.len()).into_iter().zip(results.queued) {
             self.deliver(request, outcome);
         }
         // An outage during the commit may have refused the deferred request.
@@ -360,30 +343,35 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         // A command that has just blocked may have been followed by a push.
-        self.waiters.changed = results.unserved_keys;
-        self.waiters.observe(&self.copy, &record.effects);
-        self.needs_upkeep = results.has_upkeep_left || self.has_overdue_keys(record.time_ms);
-        self.finish_eviction(results.eviction, has_advanced);
+        self.waiters.set_changed_keys(results.unserved_keys);
+        self.waiters.observe(self.copy.replay(), &record.effects);
+        self.needs_upkeep = results.has_upkeep_left || self.copy.has_overdue_keys(record.time_ms);
+
+        let next_to_evict = self.evictor.finish(&self.env, &mut self.queue, results.eviction, has_advanced);
+        self.needs_upkeep |= self.evictor.is_due() && !self.is_backing_off;
+        if let Some(database) = next_to_evict {
+            self.request_eviction(database);
+        }
         Attempt::Done
     }
 
     fn deliver(&mut self, request: Request, result: RequestResult) {
         let RequestResult { mut reply, messages, wait, hold, lookups, script_calls, .. } = result;
         if let Some(wait) = wait {
-            return self.waiters.insert(request, wait, self.copy.position(), self.runtime().monotonic());
+            return self.waiters.insert(request, wait, self.copy.position(), self.env.runtime().monotonic());
         }
         if let Program::Watch(watch) = &request.program {
-            self.watches.insert(watch);
+            self.observers.watch(watch);
         }
 
         if let Some(id) = hold {
-            let receipt = self.inbox().clone().issue_receipt(id);
+            let receipt = self.env.inbox().clone().issue_receipt(id);
             mutant!(PopConfirmedEarly, receipt.clone().confirm());
             reply.response = Response::Held(Box::new(reply.response), receipt);
         }
-        self.engine.listener.reads.record(lookups);
+        self.env.engine.listener.reads.record(lookups);
         if !script_calls.is_empty() {
-            self.engine.monitor().show_script_calls(self.runtime().wall_ms(), self.journal.database, &script_calls);
+            self.env.engine.monitor().show_script_calls(self.env.runtime().wall_ms(), self.env.database(), &script_calls);
         }
         if !messages.is_empty() {
             request.sender.messages().extend(messages);

@@ -1,5 +1,6 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
+use super::env::Env;
 use super::holds::{self, RETURNED_BYTES_MAX};
 use super::memory::eviction::EvictionResult;
 use super::memory::job_records::recorded_holds;
@@ -7,9 +8,10 @@ use super::memory::reply_room::NoRoom;
 use super::memory::room::{Excess, Purpose, Room};
 use super::new_entries::NewEntries;
 use super::program::Runner;
+use super::queue::Queue;
 use super::request::{Program, Reply, Request};
-use super::task::Sequencer;
 use super::tracking::{TrackedRequest, Tracking};
+use super::view::View;
 use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
 use crate::broken::mutant;
@@ -128,7 +130,7 @@ impl RequestResult {
 }
 
 struct Builder<'s, 'a, B> {
-    sequencer: &'s Sequencer<'a, B>,
+    view: View<'s, 'a, B>,
     scope: Scope<'s>,
     workspace: Rc<RefCell<Workspace>>,
     results: Results,
@@ -144,56 +146,50 @@ struct Builder<'s, 'a, B> {
     last_db: Option<Rc<Database<Detached>>>,
     new_entries: NewEntries,
     reply_bytes: usize,
-    /// On the sequencer's clock.
+    /// This thread's processor time at which the batch is full.
     deadline: Duration,
 }
 
-impl<B: RedisBackend> Sequencer<'_, B> {
-    pub(super) async fn run_batch(&self, time: CheckedTime, scope: Scope<'_>) -> Batch {
-        let mut builder = Builder::new(self, time, scope);
-        builder.results.queued.reserve(self.queue.len().min(RESERVED_RESULTS_MAX));
-        builder.results.unserved_keys = self.waiters.changed.clone();
-        if let Scope::WithUpkeep = scope {
-            builder.run_upkeep();
-        }
+/// Runs the blocked commands that can proceed, and the ready requests until the batch is full.
+pub(super) async fn run(view: View<'_, '_, impl RedisBackend>, queue: &Queue, time: CheckedTime, scope: Scope<'_>) -> Batch {
+    let mut builder = Builder::new(view, time, scope);
+    builder.results.queued.reserve(queue.ready().len().min(RESERVED_RESULTS_MAX));
+    builder.results.unserved_keys = view.waiters.changed_keys().clone();
+    if let Scope::WithUpkeep = scope {
+        builder.run_upkeep(queue);
+    }
 
-        builder.serve_satisfied_reads(time).await;
+    builder.serve_satisfied_reads(time).await;
+    builder.serve_waiters().await;
+    let awaits_eviction = builder.results.eviction.awaited_total.is_some();
+    for request in queue.ready().iter().take_while(|request| !awaits_eviction && !request.is_paused()) {
+        let Some(outcome) = builder.run_queued(request).await else { break };
+        builder.results.queued.push(outcome);
         builder.serve_waiters().await;
-        let awaits_eviction = builder.results.eviction.awaited_total.is_some();
-        for request in self.queue.iter().take_while(|request| !awaits_eviction && !request.is_paused()) {
-            let Some(outcome) = builder.run_queued(request).await else { break };
-            builder.results.queued.push(outcome);
-            builder.serve_waiters().await;
-            if builder.is_full() {
-                break;
-            }
+        if builder.is_full() {
+            break;
         }
-
-        self.record_use(&builder.workspace.borrow());
-        if let Scope::WithUpkeep = scope
-            && !awaits_eviction
-        {
-            self.evict(&mut builder.workspace.borrow_mut(), &mut builder.results.eviction);
-        }
-
-        builder.make_record_unique();
-        builder.results.expired_keys = builder.workspace.borrow().expired_keys();
-        let (record, dataset) = builder.workspace.borrow_mut().finish();
-        Batch { record, dataset, results: builder.results }
     }
 
-    fn room(&self) -> Room {
-        self.report_usage();
-        self.databases.usage.room_of(self.journal.database)
+    builder.record_use();
+    if let Scope::WithUpkeep = scope
+        && !awaits_eviction
+    {
+        view.evictor.evict(view.env, &mut builder.workspace.borrow_mut(), &mut builder.results.eviction);
     }
+
+    builder.make_record_unique();
+    builder.results.expired_keys = builder.workspace.borrow().expired_keys();
+    let (record, dataset) = builder.workspace.borrow_mut().finish();
+    Batch { record, dataset, results: builder.results }
 }
 
 /// Runs keyed reads on the copy, outside a round.
 pub(super) struct Reader<'s, 'a, B>(Builder<'s, 'a, B>);
 
 impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
-    pub fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime) -> Self {
-        Reader(Builder::new(sequencer, time, Scope::Requests))
+    pub fn new(view: View<'s, 'a, B>, time: CheckedTime) -> Self {
+        Reader(Builder::new(view, time, Scope::Requests))
     }
 
     /// `None` if the read needs a round, because it has found an expired key or must wait for memory or for its turn.
@@ -214,46 +210,54 @@ impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
     }
 
     pub fn finish(self) {
-        self.0.sequencer.record_use(&self.0.workspace.borrow());
+        self.0.record_use();
     }
 }
 
 impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
-    fn new(sequencer: &'s Sequencer<'a, B>, time: CheckedTime, scope: Scope<'s>) -> Self {
-        let mut workspace = Workspace::new(sequencer.copy.dataset.clone(), time);
-        workspace.is_monitored = sequencer.engine.monitor().is_on();
-        workspace.hits = sequencer.evictor.has_cache().then(Vec::new);
+    fn new(view: View<'s, 'a, B>, time: CheckedTime, scope: Scope<'s>) -> Self {
+        let View { env, copy, evictor, .. } = view;
+        let mut workspace = Workspace::new(copy.dataset().clone(), time);
+        workspace.is_monitored = env.engine.monitor().is_on();
+        workspace.hits = evictor.has_cache().then(Vec::new);
+
+        // The room is calculated from the reported sizes.
+        view.report_usage();
         Builder {
-            sequencer,
+            view,
             scope,
             workspace: Rc::new(RefCell::new(workspace)),
             results: Results::default(),
-            room: sequencer.room(),
-            next_hold: HoldId { position: sequencer.copy.position(), number: sequencer.runtime().random_fraction().to_bits() },
-            is_upgraded: sequencer.journal.backend.cluster_protocol() >= Some(PROTOCOL_JOURNAL_2),
+            room: env.usage().room_of(env.database()),
+            next_hold: HoldId { position: copy.position(), number: env.runtime().random_fraction().to_bits() },
+            is_upgraded: env.has_protocol(PROTOCOL_JOURNAL_2),
             observed_effects: 0,
             fetched: Fetched::default(),
             last_db: None,
             new_entries: NewEntries::default(),
             reply_bytes: 0,
-            deadline: sequencer.clock.now().unwrap_or_default() + TIME_MAX,
+            deadline: env.clock.now().unwrap_or_default() + TIME_MAX,
         }
     }
 
-    fn run_upkeep(&mut self) {
+    fn run_upkeep(&mut self, queue: &Queue) {
         let mut workspace = self.workspace.borrow_mut();
         workspace.sweep();
-        self.results.returned_pops = self.sequencer.holds.settle(&mut workspace);
+        self.results.returned_pops = self.view.holds.settle(&mut workspace);
         self.results.has_upkeep_left = workspace.effect_bytes() >= RETURNED_BYTES_MAX;
-        self.sequencer.evict_for_waiting(&mut workspace, &mut self.results.eviction);
+        self.view.evictor.evict_for_waiting(self.view.env, queue, &mut workspace, &mut self.results.eviction);
         // The sweep belongs to no request.
         workspace.take_outputs();
     }
 
+    fn record_use(&self) {
+        self.view.evictor.record_use(&self.workspace.borrow(), self.view.env.runtime());
+    }
+
     fn is_full(&self) -> bool {
-        self.workspace.borrow().effect_bytes() >= self.sequencer.journal.settings.fragment_bytes / 4 * 3
+        self.workspace.borrow().effect_bytes() >= self.view.env.journal.settings.fragment_bytes / 4 * 3
             || self.reply_bytes >= SERIAL_REPLY_BYTES_MAX
-            || self.sequencer.clock.now().is_none_or(|now| now >= self.deadline)
+            || self.view.env.clock.now().is_none_or(|now| now >= self.deadline)
     }
 
     /// Releases a hold that does not exist, and whose id is random. Two peers that run INCR in the same millisecond would otherwise
@@ -268,7 +272,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
 
     /// Runs each blocked XREAD on the first committed state that had entries for it.
     async fn serve_satisfied_reads(&mut self, time: CheckedTime) {
-        for (id, request, dataset) in self.sequencer.waiters.satisfied_reads() {
+        for (id, request, dataset) in self.view.waiters.satisfied_reads() {
             let current = self.workspace.replace(Workspace::new(dataset.clone(), time.at_most(dataset.time_ms)));
             let outcome = self.run_blocked(id, request).await;
             self.workspace.replace(current);
@@ -303,7 +307,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let mut workspace = self.workspace.borrow_mut();
 
         if let Some(Refusal { excess, unrecorded }) = outcome.refusal.as_deref() {
-            if excess.fits_at.is_some() && self.sequencer.may_await_eviction() {
+            if excess.fits_at.is_some() && self.view.evictor.may_await_eviction(self.view.env) {
                 self.results.eviction.awaited_total = excess.fits_at;
                 return None;
             }
@@ -333,7 +337,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         }
 
         while let Some(name) = self.next_changed_key() {
-            for (awaited, queue) in self.sequencer.waiters.queues_of(&name) {
+            for (awaited, queue) in self.view.waiters.queues_of(&name) {
                 for (id, request) in queue {
                     if self.results.served.contains_key(&id) || self.results.postponed.contains_key(&id) {
                         continue;
@@ -360,7 +364,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     fn next_changed_key(&mut self) -> Option<Bytes> {
         let workspace = self.workspace.borrow();
         for effect in &workspace.effects()[self.observed_effects..] {
-            self.results.unserved_keys.extend(self.sequencer.waiters.affected_by(effect));
+            self.results.unserved_keys.extend(self.view.waiters.affected_by(effect));
         }
         self.observed_effects = workspace.effects().len();
         self.results.unserved_keys.pop_first()
@@ -481,7 +485,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let holds = workspace.dataset().holds();
         let follows_own_pop = !holds.is_empty() && request.sender.last_hold().is_some_and(|id| holds.contains(&id));
         let is_compound = request.is_compound();
-        let expects_record = || self.sequencer.runtime().monotonic() < self.sequencer.holds.expects_record_until.get();
+        let expects_record = || self.view.holds.expects_record(self.view.env.runtime().monotonic());
         let may_record_job = is_compound && (!holds.is_empty() || expects_record());
         let purpose = Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, may_record_job);
 
@@ -491,8 +495,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
 
     /// Notes that a request has taken a job, so that the record of that job gets the memory of the workers.
     fn expect_record(&self, request: &Request, hold: Option<HoldId>) {
-        let until = self.sequencer.runtime().monotonic() + self.sequencer.databases.settings.hold_timeout;
-        self.sequencer.holds.expects_record_until.set(until);
+        let until = self.view.env.runtime().monotonic() + self.view.env.databases.settings.hold_timeout;
+        self.view.holds.expect_record(until);
         if hold.is_some() {
             *request.sender.last_hold() = hold;
         }
@@ -512,7 +516,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         workspace.tracks_reads = request.tracking.as_ref().is_some_and(Tracking::tracks_reads);
         // A client that has left makes no reservation.
         let reserved = if request.discards_reply() { None } else { request.reply_room.reserved_bytes() };
-        let mut free_bytes = self.sequencer.engine.usage().working_bytes().unwrap_or(usize::MAX);
+        let mut free_bytes = self.view.env.engine.usage().working_bytes().unwrap_or(usize::MAX);
         if request.may_write {
             // Every peer decodes the elements that a pop or a removal names.
             free_bytes = free_bytes.min(self.room.free_at_smallest_peer(workspace.dataset().memory_bytes()));
@@ -520,7 +524,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         workspace.scratch = Scratch::new(free_bytes, reserved);
         drop(workspace);
 
-        let Sequencer { engine, clock, .. } = self.sequencer;
+        let Env { engine, clock, .. } = self.view.env;
         let runner = Runner { engine, clock, workspace: &self.workspace, db };
         (runner.run(&request.program), runner.db.backend.uncounted.take())
     }
@@ -535,8 +539,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             return db.clone();
         }
 
-        let Sequencer { journal, engine, .. } = self.sequencer;
-        let seed = self.sequencer.runtime().random_fraction();
+        let Env { journal, engine, .. } = self.view.env;
+        let seed = self.view.env.runtime().random_fraction();
         let protocol = journal.backend.cluster_protocol();
         let backend = Detached::new(request.authorizer.clone(), seed, time_ms, protocol, self.fetched.clone());
         let mode = Mode::Serial(self.workspace.clone());
@@ -547,7 +551,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     /// Returns true if any of the channels has a receiver.
     async fn count_receivers(&mut self, channels: Vec<Bytes>) -> bool {
         let call = ChannelCall::CountReceivers(channels.clone());
-        let counts = self.sequencer.journal.backend.call_channels(call).await.unwrap_or_default().counts;
+        let counts = self.view.env.journal.backend.call_channels(call).await.unwrap_or_default().counts;
 
         self.last_db = None;
         self.fetched.receivers.extend(channels.into_iter().zip(counts.iter().copied()));

@@ -1,0 +1,68 @@
+//! Decides when a sequencer gives way to other writers. The guard on the head keeps appends correct, so this only saves work.
+
+use super::env::Env;
+use super::waiters::Waiters;
+use crate::broken::mutant;
+use crate::message::RequestError;
+use crate::message::journal_key::JournalKey;
+use crate::message::lock::LockMode;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::lock::Locked;
+use crate::serial::{Head, Replay};
+use std::time::Duration;
+
+/// Rounds take the lock for this long after one has lost a race, or would have lost it without the lock.
+const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Contention {
+    /// Until this monotonic time, other peers are expected to write too.
+    until: Duration,
+    /// Where the writer of an unfinished record was last found to have stalled. On full disks, the journal stays there.
+    stalled_head: Option<Head>,
+}
+
+impl Contention {
+    /// True if a round that may write should begin by taking the lock.
+    pub fn is_expected(&self, now: Duration) -> bool {
+        mutant!(ContentionForgotten, return false);
+        mutant!(UncontendedRoundLocks, return true);
+        now < self.until
+    }
+
+    /// Notes that another peer has moved the head.
+    pub fn on_rival(&mut self, now: Duration) {
+        self.until = now + CONTENTION_PERIOD;
+    }
+
+    /// Waits while another writer advances the record that is unfinished in the copy. Returns true if the head has moved.
+    pub async fn yield_to_writer(
+        &mut self,
+        env: &Env<'_, impl RedisBackend>,
+        copy: &Replay,
+        waiters: &mut Waiters,
+    ) -> Result<bool, RequestError> {
+        if !copy.is_inside_record() || self.stalled_head == Some(copy.head) {
+            return Ok(false);
+        }
+
+        let has_moved = waiters.time_out_during(env.runtime(), env.journal.yield_to_writer(copy.head)).await?;
+        if !has_moved {
+            self.stalled_head = Some(copy.head);
+        }
+        Ok(has_moved)
+    }
+}
+
+/// Waits for the exclusive lock of the head, which also holds off the peers that append without it.
+pub(super) fn lock_head<B: RedisBackend>(env: &Env<'_, B>) -> impl Future<Output = Locked<B>> + use<B> {
+    let db = Database::new(env.backend().clone(), env.engine.listener.clone());
+    let key = JournalKey::Head.of(env.database());
+    async move {
+        // The limits of blocks and scripts bound a batch, and one that lost its turn would only run again.
+        let mut lock = db.lock_for_work([key], LockMode::Exclusive, u32::MAX).await;
+        lock.count_commands(0);
+        lock
+    }
+}
