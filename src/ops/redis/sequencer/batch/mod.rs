@@ -1,11 +1,12 @@
 //! Runs the waiting requests on a clone of a sequencer's copy. Nothing of the result is visible before it has been committed.
 
+mod conclude;
+
 use super::env::Env;
 use super::holds::{self, RETURNED_BYTES_MAX};
 use super::memory::eviction::EvictionResult;
-use super::memory::job_records::recorded_holds;
 use super::memory::reply_room::NoRoom;
-use super::memory::room::{Excess, Purpose, Room};
+use super::memory::room::{Excess, Room};
 use super::new_entries::NewEntries;
 use super::program::Runner;
 use super::queue::Queue;
@@ -21,13 +22,12 @@ use crate::message::channel::{ChannelCall, Published};
 use crate::message::journal_key::PROTOCOL_JOURNAL_2;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::scratch::Scratch;
 use crate::ops::redis::execution::wait::Wait;
-use crate::ops::redis::execution::workspace::{Lookups, Outputs, Savepoint, Workspace};
+use crate::ops::redis::execution::workspace::{Lookups, Savepoint, Workspace};
 use crate::ops::redis::monitor::ScriptCalls;
-use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::script::{Detached, Fetched};
 use crate::serial::{Dataset, Effect, HoldId, Record};
 use crate::vclock::CheckedTime;
@@ -35,15 +35,12 @@ use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A batch takes no further request after this much processor time, since the other peers wait for its lock.
 const TIME_MAX: Duration = Duration::from_millis(20);
 /// A batch may be full long before the end of its queue, so it reserves room for only this many results.
 const RESERVED_RESULTS_MAX: usize = 1_024;
-const NEEDS_UPGRADE: &str = "TTLs of hash fields need a newer cluster: upgrade every peer, and run `henge cluster upgrade`";
 
 /// The work that a batch may do.
 #[derive(Clone, Copy)]
@@ -111,21 +108,6 @@ impl RequestResult {
     /// True if the request has effects that stay even if its client gets no reply, unlike a held pop.
     pub fn is_irrevocable(&self) -> bool {
         self.has_effects && self.hold.is_none()
-    }
-
-    /// The result of a request that has been undone.
-    fn undone(response: Response) -> RequestResult {
-        RequestResult {
-            reply: response.into(),
-            messages: Vec::new(),
-            wait: None,
-            hold: None,
-            has_effects: false,
-            lookups: Lookups::default(),
-            tracked: None,
-            script_calls: ScriptCalls::default(),
-            refusal: None,
-        }
     }
 }
 
@@ -385,121 +367,6 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let mut workspace = self.workspace.borrow_mut();
         workspace.roll_back(start);
         workspace.take_outputs();
-    }
-
-    /// Checks the result of a request that has run since `start`, and takes the memory of its reply.
-    fn conclude(&mut self, request: &Request, start: Savepoint, mut result: CommandResult) -> Result<RequestResult, NoRoom> {
-        let mut workspace = self.workspace.borrow_mut();
-        let Outputs { messages, message_bytes, hold, wait, lookups, reads, has_expired_data, script_calls } =
-            workspace.take_outputs();
-        if let Some(bytes) = workspace.scratch.wanted_reservation() {
-            workspace.roll_back(start);
-            return Err(NoRoom(bytes));
-        }
-
-        let has_effects = workspace.effects().len() > start.effects;
-        if has_effects && let Scope::ReadsOnly(refusal) = self.scope {
-            result = Err(refusal.clone().into());
-        }
-        if !self.is_upgraded && workspace.effects()[start.effects..].iter().any(Effect::needs_format_2) {
-            result = Err(Response::error(NEEDS_UPGRADE));
-        }
-
-        let response = match result {
-            // The elements would only return, through the journal.
-            Ok(_) if request.discards_reply() && hold.is_some() => {
-                workspace.roll_back(start);
-                return Ok(RequestResult::undone(Response::Null));
-            }
-            Ok(_) if request.discards_reply() => Response::Null,
-            Ok(response) => response,
-            Err(refusal) => {
-                workspace.roll_back(start);
-                return Ok(RequestResult::undone(refusal));
-            }
-        };
-
-        let purpose = self.purpose_of(request, &workspace, start);
-        if let Err(refusal) = self.check_room(request, purpose, &workspace, start) {
-            workspace.roll_back(start);
-            let error = ErrorCode::OutOfMemory.reply(self.room.limit.shortage.advice());
-            return Ok(RequestResult { refusal: Some(Box::new(refusal)), ..RequestResult::undone(error) });
-        }
-
-        let charge = request.reply_room.take(response.memory_bytes()).inspect_err(|_| workspace.roll_back(start))?;
-        if purpose == Purpose::TakesJob {
-            self.expect_record(request, hold);
-        }
-
-        let reply = Reply { response, message_bytes, charge };
-        self.reply_bytes += reply.bytes();
-        // The requests of a pipeline are neighbours.
-        if has_effects
-            && let Some(writer) = &request.requester
-            && self.results.writers.last().is_none_or(|last| !Arc::ptr_eq(last, writer))
-        {
-            self.results.writers.push(writer.clone());
-        }
-
-        let wait = wait.filter(|_| matches!(request.program, Program::Command(_)));
-        if wait.is_some() {
-            request.reply_room.give_back();
-        }
-        self.next_hold.number += u64::from(hold.is_some());
-
-        let effects = start.effects..workspace.effects().len();
-        let tracker = request.tracking.as_ref().map(|tracking| tracking.tracker.clone());
-        let tracked = tracker.map(|tracker| Box::new(TrackedRequest { tracker, effects, has_expired_data, reads }));
-        Ok(RequestResult { reply, messages, wait, hold, has_effects, lookups, tracked, script_calls, refusal: None })
-    }
-
-    /// Checks the memory of a request that has run since `start`.
-    fn check_room(&self, request: &Request, purpose: Purpose, workspace: &Workspace, start: Savepoint) -> Result<(), Refusal> {
-        let effects = &workspace.effects()[start.effects..];
-        let room = Room { held: workspace.dataset().held_bytes(), ..self.room };
-        let size = workspace.dataset().size();
-        let check = |purpose| {
-            // TTLs and removals may lengthen a small hash, whose expiries are inside the record of its key.
-            if effects.iter().any(Effect::may_add_data) {
-                room.check(purpose, start.size, size)?;
-            }
-            if effects.iter().any(Effect::sets_field_expiry) {
-                room.check_field_expiries(purpose, start.size, size)?;
-            }
-            Ok(())
-        };
-        let Err(excess) = check(purpose) else { return Ok(()) };
-
-        // A single command with a job's id usually stores its result.
-        let mut recorded = recorded_holds(workspace.dataset(), effects, request.is_compound());
-        // No client knows the pops of this batch yet.
-        recorded.retain(|id| id.position < request.refused_at.unwrap_or(self.next_hold.position));
-
-        // A push may also come from a producer that sends one job to several queues.
-        let as_record = if effects.iter().any(Effect::enqueues) { Purpose::BesideHeldJobs } else { Purpose::TakesJob };
-        if !recorded.is_empty() && check(as_record).is_ok() { Ok(()) } else { Err(Refusal { excess, unrecorded: recorded }) }
-    }
-
-    /// The purpose of a request that has run since `start`.
-    fn purpose_of(&self, request: &Request, workspace: &Workspace, start: Savepoint) -> Purpose {
-        let holds = workspace.dataset().holds();
-        let follows_own_pop = !holds.is_empty() && request.sender.last_hold().is_some_and(|id| holds.contains(&id));
-        let is_compound = request.is_compound();
-        let expects_record = || self.view.holds.expects_record(self.view.env.runtime().monotonic());
-        let may_record_job = is_compound && (!holds.is_empty() || expects_record());
-        let purpose = Purpose::of(&workspace.effects()[start.effects..], follows_own_pop, may_record_job);
-
-        let is_pop_unsent = follows_own_pop && !request.sender.has_received_pop.load(Ordering::Relaxed);
-        if purpose == Purpose::FollowsJob && is_pop_unsent { Purpose::BesideHeldJobs } else { purpose }
-    }
-
-    /// Notes that a request has taken a job, so that the record of that job gets the memory of the workers.
-    fn expect_record(&self, request: &Request, hold: Option<HoldId>) {
-        let until = self.view.env.runtime().monotonic() + self.view.env.databases.settings.hold_timeout;
-        self.view.holds.expect_record(until);
-        if hold.is_some() {
-            *request.sender.last_hold() = hold;
-        }
     }
 
     /// A pop inside a block or script is not held.
