@@ -86,12 +86,15 @@ mod enabled {
     const DETECTING_SEEDS: u64 = 16;
     /// Exit code after a panic on the main thread.
     const PANICKED: i32 = 101;
+    /// Set in the environment of the process that runs one mutant.
+    const CHILD_VARIABLE: &str = "HENGE_SIM_MUTANT_CHILD";
     /// Violation messages are truncated to this many characters.
     const MESSAGE_MAX: usize = 110;
 
     pub fn mutants(options: &MutantOptions) -> ExitCode {
+        let is_child = std::env::var_os(CHILD_VARIABLE).is_some();
         match &options.only[..] {
-            [name] if !options.json => run_one(name, options.seeds),
+            [name] if !options.json && (is_child || name == "none") => run_one(name, options.seeds),
             _ => run_each(options),
         }
     }
@@ -140,6 +143,10 @@ mod enabled {
             eprintln!("cannot locate the current executable");
             return ExitCode::FAILURE;
         };
+        if let Some(name) = options.only.iter().find(|name| parse_rule(name).is_err()) {
+            return unknown(name);
+        }
+
         let started = Instant::now();
         let chosen: Vec<&str> = match (&options.only[..], options.is_quick) {
             ([], false) => Rule::ALL.iter().map(|(name, ..)| *name).collect(),
@@ -149,13 +156,16 @@ mod enabled {
         let seeds = if options.is_quick { MUTANT_SEEDS } else { options.seeds }.to_string();
         let first = options.first.checked_rem(chosen.len()).unwrap_or_default();
         let order = chosen[first..].iter().chain(&chosen[..first]).copied();
+        // The control takes far longer than one mutant.
+        let control = if options.only.len() == 1 && !options.json { None } else { Some("none") };
         let mut line = Tally::default();
         println!("| mutant | module | found by | seeds | seconds | violation |\n|---|---|---|---|---|---|");
-        for name in std::iter::once("none").chain(order) {
+        for name in control.into_iter().chain(order) {
             if options.seconds.is_some_and(|seconds| started.elapsed().as_secs() >= seconds) {
                 break;
             }
-            let output = Command::new(&program).args(["mutants", "--only", name, "--seeds", &seeds]).output();
+            let output =
+                Command::new(&program).env(CHILD_VARIABLE, "1").args(["mutants", "--only", name, "--seeds", &seeds]).output();
             let Ok(output) = output else {
                 line.add_violations([format!("cannot start a process for {name}")]);
                 break;
@@ -191,9 +201,11 @@ mod enabled {
     fn panic_row(name: &str, stderr: &str) -> String {
         let seed = stderr.lines().find_map(|line| line.strip_prefix("seed ")?.split(' ').next()?.parse::<u64>().ok());
         let module = module_of(name);
+        // The panic hook prints the location, and then the message.
+        let message = stderr.lines().skip_while(|line| !line.contains("panicked at")).nth(1).map(truncate).unwrap_or_default();
         match seed {
-            Some(seed) => format!("| {name} | {module} | seed {seed} | {} | | an assertion fails |", seed + 1),
-            None => format!("| {name} | {module} | an assertion | | | |"),
+            Some(seed) => format!("| {name} | {module} | seed {seed} | {} | | assertion: {message} |", seed + 1),
+            None => format!("| {name} | {module} | an assertion | | | {message} |"),
         }
     }
 
