@@ -133,6 +133,7 @@ impl Proposer {
     /// Proposes writes that were computed from a quorum read, begun while ready.
     pub fn propose(&mut self, fencing_token: u64, deltas: Vec<Delta>) {
         assert_eq!(self.stage, Stage::Ready);
+        debug_assert!(self.batch.deltas.is_empty(), "a batch may replace only writes that are committed or repeated");
         self.batch = self.batch.followed_by(self.ballot, fencing_token, deltas);
         self.enter(Stage::Accepting);
     }

@@ -78,6 +78,7 @@ impl Iterator for Fragments {
                 self.pieces.pop_front();
             }
         }
+        debug_assert_eq!(last == LAST, self.pieces.is_empty(), "a record must end with the last of its data");
         Some(fragment.into())
     }
 }

@@ -82,6 +82,8 @@ impl Compactor {
             return Ok(());
         }
 
+        debug_assert!(copy.position() >= catalog.snapshot.head.position, "a snapshot must not replace a later one");
+        debug_assert!(!copy.is_inside_record(), "a snapshot must not end inside a record");
         mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
         let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, on_part).await? else { return Ok(()) };
         let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None, ..catalog };
@@ -140,6 +142,7 @@ impl<B: Backend> Journal<'_, B> {
     ) -> Result<Option<Snapshot>, RequestError> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
+        debug_assert!(first >= catalog.snapshot.parts.end, "an upload must not overwrite the adopted snapshot");
         let mut snapshot = Snapshot { parts: first..first, ..Snapshot::default() };
 
         let mut parts = dataset.into_parts(self.settings.fragment_bytes);

@@ -93,6 +93,7 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// The transaction that moves the head from `base` to `next` with this entry.
     pub(crate) fn append_transaction(&self, base: Head, next: Head, entry: Bytes) -> TransactionRequest {
+        debug_assert_eq!(next, base.then(&entry), "a head must have the hash of all entries up to it");
         let mut steps = [self.swap(JournalKey::Head, &base, &next), self.put(JournalKey::Entry(next.position), entry)];
         mutant!(JournalGuardsEntry, {
             steps[0].conditions.clear();
@@ -184,6 +185,7 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// A compare-and-swap. Requires: `new` is not the default value.
     fn swap<T: Serialize + Default + PartialEq>(&self, key: JournalKey, old: &T, new: &T) -> KeyStep {
+        debug_assert!(*new != T::default(), "the default value stands for a missing key, and so could never be swapped again");
         let condition = if *old == T::default() { Condition::Absent } else { Condition::Equals(serial::encode(old)) };
         self.put(key, serial::encode(new)).when(condition)
     }

@@ -40,12 +40,14 @@ pub(super) fn vote(
 
     let partition = id.0;
     let is_voter = is_voter(replica.store(), id);
+    let promised_before = replica.store().register(id).promised();
     let vote = replica.store_mut().update_register(id, |register| match batch {
         None => {
             register.prepare(ballot).map(|()| ConsensusMessage::Promise { partition, votes: register.votes().clone(), is_voter })
         }
         Some(batch) => register.accept(ballot, batch).map(|()| ConsensusMessage::Accepted { partition, ballot, is_voter }),
     });
+    debug_assert!(replica.store().register(id).promised() >= promised_before, "a vote must not take back a promise");
 
     let is_granted = vote.is_ok();
     let response = vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised });

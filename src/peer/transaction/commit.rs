@@ -37,6 +37,7 @@ impl Commit {
 
     /// Sends each delta to the replicas that have not acknowledged it.
     pub fn send(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, route: &Route, batch: &Batch) {
+        debug_assert!(self.len() <= batch.deltas().len(), "a batch must repeat the deltas that are still being committed");
         let me = cx.cluster.me();
         let mut results = std::mem::take(&mut self.results).into_iter();
         for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {

@@ -51,6 +51,7 @@ impl Tickets {
 
     pub fn close(&mut self, partition: PartitionId, ticket: &Ticket, now_ms: u64) {
         let series = &mut self.series[usize::from(partition.0)];
+        debug_assert!(!series.closed.contains(ticket.number), "a ticket must be answered only once");
         series.closed.insert(ticket.number);
         series.is_unreported = true;
         self.due_ms.get_or_insert(now_ms + CHECK_MS);

@@ -111,6 +111,7 @@ impl LocalCopy {
 
     /// Adopts the result of a batch that this peer has committed, and whose record ends at `head`.
     pub fn adopt(&mut self, head: Head, batch: &Batch, now: Duration) {
+        debug_assert_eq!(self.head(), batch.base, "the copy must stay at the base of a batch while that commits");
         self.replay = Replay::at(head, batch.dataset.clone());
         self.own_position = head.position;
         self.confirmed_at = now;

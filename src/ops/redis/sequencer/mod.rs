@@ -1,7 +1,7 @@
 //! Runs the commands of the serial port. `src/serial/README.md` has the design.
 //!
-//! A connection's `client` puts a `request` into the `inbox` of its database. That database's sequencer runs the waiting requests as a
-//! `batch` on its copy, and appends their effects to the journal. `reads` are answered beside those rounds.
+//! A connection's `client` puts a `request` into the `inbox` of its database. That database's sequencer runs the waiting requests
+//! as a `batch` on its copy, and appends their effects to the journal. `reads` are answered beside those rounds.
 //!
 //! `task` drives the sequencer. Its parts keep their own state, and do not know the sequencer:
 //!

@@ -67,6 +67,12 @@ pub(super) fn admit(requests: Vec<Request>, peeks: &mut Peeks<'_>, queue: &mut Q
             peeks.unsent().reads.push(request);
         }
     }
+    debug_assert!(!shares_connection(peeks, queue), "a connection's open requests must all wait for peeks, or all for rounds");
+}
+
+fn shares_connection(peeks: &Peeks<'_>, queue: &Queue) -> bool {
+    let in_rounds = Senders::from_iter(queue.all());
+    peeks.reads().any(|read| in_rounds.contains(read))
 }
 
 fn defer_reads_of(senders: &Senders, peeks: &mut Peeks<'_>, queue: &mut Queue) {

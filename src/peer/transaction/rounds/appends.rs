@@ -66,6 +66,7 @@ impl Rounds {
         let Some(keys) = self.keys_of_appends(replica.store()) else { return false };
         let Some(time) = cx.checked_time() else { return false };
 
+        debug_assert!(self.batch_bytes() <= REPEATED_BYTES_MAX, "large deltas must be committed instead of repeated");
         let uncommitted = self.proposer.batch().deltas().len();
         self.calls.begin_read();
         self.calls.end_abandoned(cx, in_flight);
@@ -146,6 +147,10 @@ impl Rounds {
         }
         let cluster = cx.cluster;
         let Some(epoch) = cluster.epoch() else { return };
+        debug_assert!(
+            store.register(self.partition).has_just_accepted(self.proposer.ballot()),
+            "a tentative reply stands for the proposer's own vote"
+        );
 
         for (sender, id, outcome) in self.calls.forwarded_outcomes() {
             let mut is_quorum = Votes::from_iter([cluster.me(), sender]).is_quorum(cluster.route(self.partition));

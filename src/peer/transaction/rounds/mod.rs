@@ -291,6 +291,7 @@ impl Rounds {
         };
 
         if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
+            debug_assert!(ballot.next() <= self.proposer.ballot(), "writes may leave the registers only after their commit");
             self.receipts = None;
             let settle = ConsensusMessage::Settle { partition: self.partition.0, ballot };
             cx.send_consensus(cx.cluster.route(self.partition).all(), settle);
@@ -301,6 +302,7 @@ impl Rounds {
 
     /// `has_route` is true if an earlier step of this poll has checked the route.
     fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, has_route: bool) -> Flow {
+        debug_assert!(self.read.is_none() || self.proposer.stage() == Stage::Ready, "a read must end with its ballot");
         let has_work = self.has_work();
         match self.proposer.stage() {
             // The responses so far would be outdated by the next call.
@@ -437,6 +439,7 @@ impl Rounds {
     }
 
     fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, time: CheckedTime) -> Flow {
+        debug_assert!(self.commit.is_none(), "an ordinary round may read only after the last commit has ended");
         if self.read.is_none() {
             let id = cx.next_operation_id();
             let calls = self.calls.begin_read();
@@ -496,6 +499,7 @@ impl Rounds {
         time: CheckedTime,
         kind: RoundKind,
     ) {
+        debug_assert!(self.undecided.is_none(), "the last batch must be decided before the next is evaluated");
         let encoded = &self.proposer.batch().receipts;
         let kept = self.receipts.take().filter(|(own, _)| own == encoded).map(|(_, receipts)| receipts);
         let Some(mut receipts) = kept.or_else(|| Receipts::decode(encoded)) else {

@@ -29,7 +29,7 @@ use crate::ops::redis::execution::workspace::{Lookups, Savepoint, Workspace};
 use crate::ops::redis::monitor::ScriptCalls;
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::script::{Detached, Fetched};
-use crate::serial::{Dataset, Effect, HoldId, Record};
+use crate::serial::{Dataset, Effect, Head, HoldId, Record};
 use crate::vclock::CheckedTime;
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -53,6 +53,8 @@ pub(super) enum Scope<'a> {
 }
 
 pub(super) struct Batch {
+    /// The head of the copy on which it has run.
+    pub base: Head,
     pub record: Record,
     /// The state after the record.
     pub dataset: Dataset,
@@ -163,7 +165,7 @@ pub(super) async fn run(view: View<'_, '_, impl RedisBackend>, queue: &Queue, ti
     builder.make_record_unique();
     builder.results.expired_keys = builder.workspace.borrow().expired_keys();
     let (record, dataset) = builder.workspace.borrow_mut().finish();
-    Batch { record, dataset, results: builder.results }
+    Batch { base: view.copy.head(), record, dataset, results: builder.results }
 }
 
 /// Runs keyed reads on the copy, outside a round.
@@ -192,6 +194,7 @@ impl<'s, 'a, B: RedisBackend> Reader<'s, 'a, B> {
     }
 
     pub fn finish(self) {
+        debug_assert!(self.0.workspace.borrow().effects().is_empty(), "a read with effects needs a round");
         self.0.record_use();
     }
 }

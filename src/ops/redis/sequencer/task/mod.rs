@@ -1,6 +1,6 @@
 //! The task that serves one database at one peer. It keeps its copy up to date, and runs a `round` whenever there is work.
 //!
-//! This module only decides what happens next. Each rule is in the part that has the state for it.
+//! This module decides what happens next, and passes events between the parts of the sequencer.
 
 mod round;
 
@@ -247,7 +247,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             notices,
             renewed,
             undelivered,
-            reads,
+            reads: announced_reads,
             wants_eviction,
             wants_refresh,
             refreshes,
@@ -269,7 +269,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.drive_peeks(None);
         self.queue.enqueue_deferred();
 
-        for hashes in reads {
+        for hashes in announced_reads {
             self.evictor.on_announced_reads(&hashes, self.env.runtime().monotonic());
         }
         if wants_eviction {

@@ -80,6 +80,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
             let scope = if attempt > 0 || self.may_write() { Scope::WithUpkeep } else { Scope::Requests };
             let batch = self.run_current_batch(scope, is_current, &mut lock).await?;
+            debug_assert_eq!(batch.base, self.copy.head(), "a batch must run again once the copy has advanced");
             if batch.record.effects.is_empty() {
                 self.finish(batch);
                 return Ok(());
@@ -125,9 +126,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         lock: &mut Option<Locked<B>>,
     ) -> Result<Batch, RequestError> {
         if self.copy.is_behind() || (!is_current && matches!(scope, Scope::Requests)) {
+            let closed_len = self.queue.ready().len();
             self.synchronize(lock).await?;
             is_current = true;
             mutant!(BatchClosedAfterRead, self.read_mail());
+            debug_assert_eq!(self.queue.ready().len(), closed_len, "no request may join a batch after its peek has left");
         }
 
         loop {
@@ -146,13 +149,12 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 return Ok(batch);
             }
 
-            let base = self.copy.head();
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
             let result = self.synchronize(lock).await;
             self.waiters.resume_timeouts();
             result?;
 
-            if self.copy.head() == base {
+            if self.copy.head() == batch.base {
                 return Ok(batch);
             }
             is_current = true;
@@ -303,6 +305,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         self.catch_up().await?;
 
         let batch = batch::run(self.view(), &self.queue, self.batch_time()?, Scope::ReadsOnly(refusal)).await;
+        debug_assert!(batch.record.effects.is_empty(), "a batch that replies without a commit must have no effects");
         if self.queue.ready().iter().any(|request| request.may_write) {
             self.env.inbox().void_receipts();
         }
