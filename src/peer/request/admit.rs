@@ -8,6 +8,7 @@ use super::prior_read::PriorRead;
 use super::quorum::{read_quorum, write_quorum};
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
+use super::route::{Arrival, Assignment};
 use super::type_check::needs_type_check;
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
@@ -20,7 +21,6 @@ use crate::message::{
 };
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
-use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
@@ -96,119 +96,65 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
-        mut write: PlainWrite,
+        write: PlainWrite,
         lookup: LookupHint,
         locked: Option<&Locked>,
     ) -> Result<(), RequestError> {
         let partition = self.admit_key(cx.cluster, replica, &write.key, lookup)?;
-        let is_expiry = matches!(write.change, Change::Expire);
-        let is_increment = matches!(write.change, Change::Increment { .. });
+        check_requested_expiry(cx, &write)?;
 
-        // A counter's TTL hides only earlier amounts, so the increment would outlive a time in the past.
-        if is_increment && matches!(write.expiry, WriteExpiry::At(_) | WriteExpiry::Inherited(_)) {
-            return Err(RequestError::new(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL"));
-        }
-
-        // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
-        // send no retries, which cannot be refused here because they may have been applied.
-        if is_expiry && write.expiry.is_set() && write.retry.is_none() {
-            check_clock(cx, "set an expiry")?;
-        }
-
-        let mut target = locked.and_then(Locked::target);
-        if target.is_none() {
-            // A change of expiry reads a majority, whatever its W.
-            let purpose = Purpose::of(cx.cluster, partition, if is_expiry { Quorum::Default } else { write.w }, true);
-            target = self.forward_to(cx, replica, to, partition, purpose, Some(&write))?.map(|owner| (owner, None));
-        }
-        if let Some((owner, lock)) = target {
+        // A lock may name the coordinator. Otherwise the ring and the health of the owners decide.
+        if let Some((owner, lock)) = locked.and_then(Locked::target) {
             self.forward(cx, replica, to, owner, PlainRequest::Write(write), lock);
             return Ok(());
         }
-
-        let counts = cx.stats.counts_mut();
-        match write.change {
-            Change::Put(_) => counts.puts += 1,
-            Change::Delete { .. } => counts.removes += 1,
-            _ => counts.updates += 1,
+        let arrival = Arrival::of_write(cx.cluster, to, partition, &write);
+        if let Assignment::Forward(owner) = self.choose_coordinator(cx, replica, arrival)? {
+            self.forward(cx, replica, to, owner, PlainRequest::Write(write), None);
+            return Ok(());
         }
 
+        // This peer coordinates. A rejection below leaves nothing to undo, since only `start_write` issues dots.
+        count_write(cx, &write.change);
         let id = write.retry.map(|retry| WriteId::new(retry, write.digest()));
         let needs_type_check = needs_type_check(&write);
+        let has_context = !write.context.is_empty();
         let intent = Intent::of(write.change, write.expiry).map_err(PrepareError::from)?;
 
-        // Replicas reclaim a value unless one of a majority of the owners has its extension.
-        let mut needs_majority = is_expiry;
-        mutant!(DeadlineOnMinority, needs_majority = false);
-        if needs_majority {
-            write.strict = true;
-            if write_quorum(cx.cluster.route(partition), write.w)? <= cx.cluster.owners_of(partition).len() / 2 {
-                write.w = Quorum::Default;
-            }
-        }
-
-        let w = write_quorum(cx.cluster.route(partition), write.w)?;
-        let needs_owners = write.context.is_empty() && intent.removes();
-        let concern = WriteConcern { w, strict: write.strict, needs_owners };
-        let route = cx.cluster.route(partition);
-        check_write_quorum(cx, partition, route.owners(), concern)?;
-        if let Some(owners) = route.joint_owners() {
-            let concern = WriteConcern { w: write.w.capped_size(owners.len()), ..concern };
-            check_write_quorum(cx, partition, owners, concern)?;
-        }
-
-        if !cx.cluster.is_holder(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
-            let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
-                 current value: try again when an owner is up, or write the whole key";
-            return Err(RequestError::new(FailureKind::Unavailable, message));
-        }
-
+        let (quorum, concern) = write_concern(cx.cluster, partition, write.w, write.strict, &intent, has_context)?;
+        check_replicas(cx, partition, quorum, concern)?;
+        check_current_value(cx.cluster, partition, &intent, has_context)?;
         let signed = optional_context(cx.cluster, &write.key, &write.context)?;
+
+        // A retry is never refused for lack of room: it issues no new dots, and its first attempt may already have taken effect.
         let first_attempt = match write.retry.zip(id) {
             Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id)?,
             None => None,
         };
-        // A retry issues no new dots, and its first attempt may already have taken effect.
         if first_attempt.is_none() {
             check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;
-            if self.defers_chunks && is_chunk_key(&write.key) && !intent.only_removes() {
-                return Err(awaits_lease(cx.cluster));
-            }
+            self.check_room_for_chunk(cx.cluster, &write.key, &intent)?;
         }
 
-        let mut expires_at = resolve_expiry(cx, requested_expiry(cx, write.expiry, is_increment))?;
-        mutant!(
-            AbsoluteExpiryLate,
-            if !is_expiry && matches!(write.expiry, WriteExpiry::At(_)) {
-                expires_at = ExpiresAt::at(expires_at.to_stored() + 1);
-            }
-        );
+        // The coordinator's clock turns a TTL into a time, so that the value expires at the same time on every replica.
+        let expires_at = expiry_time(cx, write.expiry, &intent)?;
 
-        let caller = Caller {
-            resumed: None,
-            to,
-            deadline_ms: deadline(cx.now, write.deadline_ms),
-            // No Redis command uses the context of a receipt.
-            wants_context: write.wants_context && locked.is_none(),
-        };
-
-        // The grant of its lock can replace the read that precedes a change of expiry.
-        let majority = route.owners().len() / 2 + 1;
-        let mut has_read = needs_majority
-            && signed.is_none()
-            && locked.is_some_and(|locked| locked.confirms(cx, replica, partition, &write.key, majority, lookup));
-        mutant!(ExpiryTrustsLock, has_read = needs_majority && locked.is_some());
+        // The grant of its lock can replace the read of a majority that precedes a change of expiry.
+        let mut has_read = needs_majority(&intent)
+            && !has_context
+            && locked.is_some_and(|locked| confirms_majority(cx, replica, locked, partition, &write.key, lookup));
+        mutant!(ExpiryTrustsLock, has_read = needs_majority(&intent) && locked.is_some());
 
         let pending = PendingWrite {
             partition,
             key: write.key,
             intent,
             signed,
-            quorum: write.w,
+            quorum,
             concern,
             expires_at,
             kept: write.expiry.kept(),
-            last_writer_wins: write.last_writer_wins && write.context.is_empty(),
+            last_writer_wins: write.last_writer_wins && !has_context,
             needs_type_check,
             id,
             caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
@@ -216,8 +162,17 @@ impl Requests {
             first_attempt,
         };
 
+        // No Redis command uses the context of a receipt.
+        let wants_context = write.wants_context && locked.is_none();
+        let caller = Caller { to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context, resumed: None };
         self.start_write(cx, replica, caller, pending, lookup);
         Ok(())
+    }
+
+    /// Rejects a new chunk of a large value while uploads wait for the chunks of evicted objects to be deleted.
+    #[inline]
+    fn check_room_for_chunk(&self, cluster: &Cluster, key: &[u8], intent: &Intent) -> Result<(), RequestError> {
+        if self.defers_chunks && is_chunk_key(key) && !intent.only_removes() { Err(awaits_lease(cluster)) } else { Ok(()) }
     }
 
     /// Forwards a read, or starts it here. The caller must report a rejection.
@@ -234,14 +189,16 @@ impl Requests {
         let partition = self.admit_key(cx.cluster, replica, &read.key, lookup)?;
         let is_local = cx.cluster.is_owner(partition) && cx.cluster.is_fit_to_coordinate();
 
-        let mut target = locked.and_then(Locked::target);
-        if target.is_none() && !is_local {
-            let purpose = Purpose::of(cx.cluster, partition, read.r, false);
-            target = self.forward_to(cx, replica, to, partition, purpose, None)?.map(|owner| (owner, None));
-        }
-        if let Some((owner, lock)) = target {
+        if let Some((owner, lock)) = locked.and_then(Locked::target) {
             self.forward(cx, replica, to, owner, PlainRequest::Read(read), lock);
             return Ok(());
+        }
+        if !is_local {
+            let arrival = Arrival::of_read(cx.cluster, to, partition, read.r);
+            if let Assignment::Forward(owner) = self.choose_coordinator(cx, replica, arrival)? {
+                self.forward(cx, replica, to, owner, PlainRequest::Read(read), None);
+                return Ok(());
+            }
         }
 
         // The sender is hedging, or has yet to hear of this clock. It then asks another owner, or coordinates the read itself.
@@ -303,6 +260,98 @@ pub(super) fn read_params(
     })
 }
 
+/// Rejects an expiry that no coordinator should get, or that this peer's clock may have made wrong.
+#[inline]
+fn check_requested_expiry(cx: &Cx<'_>, write: &PlainWrite) -> Result<(), RequestError> {
+    // A counter's TTL hides only earlier amounts, so the increment would outlive a time in the past.
+    if matches!(write.change, Change::Increment { .. }) && matches!(write.expiry, WriteExpiry::At(_) | WriteExpiry::Inherited(_)) {
+        return Err(RequestError::new(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL"));
+    }
+
+    // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
+    // send no retries, which cannot be refused here because they may have been applied.
+    if matches!(write.change, Change::Expire) && write.expiry.is_set() && write.retry.is_none() {
+        check_clock(cx, "set an expiry")?;
+    }
+    Ok(())
+}
+
+#[inline]
+fn count_write(cx: &mut Cx<'_>, change: &Change) {
+    let counts = cx.stats.counts_mut();
+    match change {
+        Change::Put(_) => counts.puts += 1,
+        Change::Delete { .. } => counts.removes += 1,
+        _ => counts.updates += 1,
+    }
+}
+
+/// True for a change of expiry: replicas reclaim a value unless one of a majority of the owners has its extension.
+#[inline]
+fn needs_majority(intent: &Intent) -> bool {
+    mutant!(DeadlineOnMinority, return false);
+    matches!(intent, Intent::Expire { .. })
+}
+
+/// The W that applies to a write, which may exceed the requested one, and the acks that it therefore needs.
+#[inline(always)]
+fn write_concern(
+    cluster: &Cluster,
+    partition: PartitionId,
+    mut quorum: Quorum,
+    mut strict: bool,
+    intent: &Intent,
+    has_context: bool,
+) -> Result<(Quorum, WriteConcern), RequestError> {
+    let route = cluster.route(partition);
+    if needs_majority(intent) {
+        strict = true;
+        if write_quorum(route, quorum)? <= cluster.owners_of(partition).len() / 2 {
+            quorum = Quorum::Default;
+        }
+    }
+
+    // Only owners hold the versions that a delete without a context must supersede.
+    let needs_owners = !has_context && intent.removes();
+    Ok((quorum, WriteConcern { w: write_quorum(route, quorum)?, strict, needs_owners }))
+}
+
+/// Rejects a write that lacks a quorum. During a ring change it needs one among both the old and the new owners.
+#[inline(always)]
+fn check_replicas(cx: &Cx<'_>, partition: PartitionId, quorum: Quorum, concern: WriteConcern) -> Result<(), RequestError> {
+    let route = cx.cluster.route(partition);
+    check_write_quorum(cx, partition, route.owners(), concern)?;
+    if let Some(owners) = route.joint_owners() {
+        check_write_quorum(cx, partition, owners, WriteConcern { w: quorum.capped_size(owners.len()), ..concern })?;
+    }
+    Ok(())
+}
+
+/// Rejects a write that depends on the key's current value, if this peer is a fallback node and so has no replica of it.
+#[inline]
+fn check_current_value(cluster: &Cluster, partition: PartitionId, intent: &Intent, has_context: bool) -> Result<(), RequestError> {
+    let is_expiry = matches!(intent, Intent::Expire { .. });
+    if !cluster.is_holder(partition) && (!has_context || is_expiry) && intent.needs_view() {
+        let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
+             current value: try again when an owner is up, or write the whole key";
+        return Err(RequestError::new(FailureKind::Unavailable, message));
+    }
+    Ok(())
+}
+
+/// True if the grant of a lock shows that this peer has the same state of the key as a majority of its owners.
+fn confirms_majority(
+    cx: &Cx<'_>,
+    replica: &mut Replica,
+    locked: &Locked,
+    partition: PartitionId,
+    key: &Bytes,
+    lookup: LookupHint,
+) -> bool {
+    let majority = cx.cluster.route(partition).owners().len() / 2 + 1;
+    locked.confirms(cx, replica, partition, key, majority, lookup)
+}
+
 #[cold]
 fn awaits_lease(cluster: &Cluster) -> RequestError {
     let name = &cluster.config().name;
@@ -343,6 +392,20 @@ fn check_memory(
     Err(RequestError::new(FailureKind::OutOfMemory, message))
 }
 
+/// The time at which the values of a write expire.
+#[inline(always)]
+fn expiry_time(cx: &Cx<'_>, expiry: WriteExpiry, intent: &Intent) -> Result<ExpiresAt, RequestError> {
+    let is_increment = matches!(intent, Intent::Increment { .. });
+    let expires_at = resolve_expiry(cx, requested_expiry(cx, expiry, is_increment))?;
+    mutant!(
+        AbsoluteExpiryLate,
+        if !matches!(intent, Intent::Expire { .. }) && matches!(expiry, WriteExpiry::At(_)) {
+            return Ok(ExpiresAt::at(expires_at.to_stored() + 1));
+        }
+    );
+    Ok(expires_at)
+}
+
 /// An expiry that is kept may have been set to the longest TTL by a faster clock, which is no reason to refuse the write.
 #[inline]
 fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> WriteExpiry {
@@ -354,7 +417,7 @@ fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> Wri
     }
 }
 
-/// A write's expiry time. Rejects one that is too far away.
+/// Converts an expiry to a time. Rejects one that is too far away.
 #[inline]
 fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, RequestError> {
     let expires_at = match expiry {
