@@ -69,15 +69,36 @@ impl RecordedWrite {
 #[derive(Debug, Default)]
 pub struct DedupTable {
     sessions: BTreeMap<u64, Session>,
-    /// Eviction queue of (monotonic time, session, request number), oldest first.
-    order: VecDeque<(u64, u64, u64)>,
-    /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
-    /// The flag is set once a retry has followed, after which the entry must not change.
-    forwarded: BTreeMap<(u64, u64), (Attempt, bool)>,
-    /// Eviction queue for `forwarded`, laid out like `order`.
-    forward_order: VecDeque<(u64, u64, u64)>,
+    /// Eviction queue for `sessions`, oldest first.
+    order: VecDeque<Began>,
+    /// A retry must reach the same coordinator as the first attempt.
+    forwarded: BTreeMap<RetryKey, ForwardedWrite>,
+    /// Eviction queue for `forwarded`, oldest first.
+    forward_order: VecDeque<Began>,
     /// When the most recently evicted write began (monotonic milliseconds).
     evicted_ms: Option<u64>,
+}
+
+/// Identifies a write across its attempts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct RetryKey {
+    session: u64,
+    number: u64,
+}
+
+/// A write in an eviction queue.
+#[derive(Debug)]
+struct Began {
+    monotonic_ms: u64,
+    write: RetryKey,
+}
+
+/// A write that this peer has passed to another coordinator.
+#[derive(Debug)]
+struct ForwardedWrite {
+    to: Attempt,
+    /// Set once a retry has followed. The entry must not change after that.
+    is_pinned: bool,
 }
 
 #[derive(Debug)]
@@ -131,10 +152,8 @@ impl DedupTable {
             }
         }
 
-        self.order.push_back((monotonic_ms, session, number));
-        while self.order.len() > DEDUP_ENTRIES_MAX
-            || self.order.front().is_some_and(|(began_ms, ..)| began_ms.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
-        {
+        self.order.push_back(Began { monotonic_ms, write: RetryKey { session, number } });
+        while must_evict(&self.order, monotonic_ms) {
             self.evict_oldest();
         }
     }
@@ -150,49 +169,52 @@ impl DedupTable {
 
     /// Records that a write was forwarded to another owner to coordinate.
     pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
-        self.forwarded.insert((retry.session, retry.number), (to, false));
-        self.forward_order.push_back((monotonic_ms, retry.session, retry.number));
+        let write = RetryKey { session: retry.session, number: retry.number };
+        self.forwarded.insert(write, ForwardedWrite { to, is_pinned: false });
+        self.forward_order.push_back(Began { monotonic_ms, write });
 
-        while self.forward_order.len() > DEDUP_ENTRIES_MAX
-            || self.forward_order.front().is_some_and(|(began_ms, ..)| began_ms.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
-        {
-            let Some((began_ms, session, number)) = self.forward_order.pop_front() else { break };
-            self.evicted_ms = self.evicted_ms.max(Some(began_ms));
-            self.forwarded.remove(&(session, number));
+        while must_evict(&self.forward_order, monotonic_ms) {
+            let Some(oldest) = self.forward_order.pop_front() else { break };
+            self.evicted_ms = self.evicted_ms.max(Some(oldest.monotonic_ms));
+            self.forwarded.remove(&oldest.write);
         }
     }
 
     /// Removes a forwarded write that the other owner rejected without applying it.
     pub fn cancel_forward(&mut self, session: u64, number: u64) {
         // A pinned entry stays, because the retry may still take effect at that owner.
-        if matches!(self.forwarded.get(&(session, number)), Some((_, false))) {
-            self.forwarded.remove(&(session, number));
+        let write = RetryKey { session, number };
+        if self.forwarded.get(&write).is_some_and(|forwarded| !forwarded.is_pinned) {
+            self.forwarded.remove(&write);
         }
     }
 
     /// Records that a retry has followed a forwarded write. The retry may take effect there even if the first attempt is rejected.
     pub(crate) fn pin_forward(&mut self, session: u64, number: u64) {
-        if let Some((_, is_pinned)) = self.forwarded.get_mut(&(session, number)) {
-            *is_pinned = true;
+        if let Some(forwarded) = self.forwarded.get_mut(&RetryKey { session, number }) {
+            forwarded.is_pinned = true;
         }
     }
 
     /// Moves a rejected write to another owner. Returns false if that is no longer safe.
     pub(crate) fn redirect_forward(&mut self, session: u64, number: u64, to: Attempt) -> bool {
-        let Some((target, false)) = self.forwarded.get_mut(&(session, number)) else { return false };
-        *target = to;
+        let Some(forwarded) = self.forwarded.get_mut(&RetryKey { session, number }) else { return false };
+        if forwarded.is_pinned {
+            return false;
+        }
+        forwarded.to = to;
         true
     }
 
     /// The owner to which a write was forwarded.
     pub fn forwarded_to(&self, session: u64, number: u64) -> Option<Attempt> {
         mutant!(HandedOnForgotten, return None);
-        self.forwarded.get(&(session, number)).map(|(to, _)| *to)
+        self.forwarded.get(&RetryKey { session, number }).map(|forwarded| forwarded.to)
     }
 
     fn evict_oldest(&mut self) {
-        let Some((began_ms, session, number)) = self.order.pop_front() else { return };
-        self.evicted_ms = self.evicted_ms.max(Some(began_ms));
+        let Some(Began { monotonic_ms, write: RetryKey { session, number } }) = self.order.pop_front() else { return };
+        self.evicted_ms = self.evicted_ms.max(Some(monotonic_ms));
 
         let Some(known) = self.sessions.get_mut(&session) else { return };
         if let Ok(index) = index_of(&known.writes, number) {
@@ -205,8 +227,8 @@ impl DedupTable {
 
     /// Approximate memory use (bytes), assuming 50% spare capacity in the queues.
     pub fn bytes(&self) -> usize {
-        let per_write = size_of::<(u64, RecordedWrite)>() + size_of::<(u64, u64, u64)>();
-        let per_forward = size_of::<((u64, u64), Attempt)>() + size_of::<(u64, u64, u64)>();
+        let per_write = size_of::<(u64, RecordedWrite)>() + size_of::<Began>();
+        let per_forward = size_of::<(RetryKey, Attempt)>() + size_of::<Began>();
         (self.order.len() * per_write + self.forward_order.len() * per_forward) * 3 / 2
     }
 
@@ -219,6 +241,11 @@ impl DedupTable {
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
+}
+
+/// True if a queue is too long, or its oldest write is too old to be retried.
+fn must_evict(queue: &VecDeque<Began>, now_ms: u64) -> bool {
+    queue.len() > DEDUP_ENTRIES_MAX || queue.front().is_some_and(|oldest| oldest.monotonic_ms.saturating_add(DEDUP_TTL_MS) < now_ms)
 }
 
 /// Binary search by request number, with shortcuts for the common cases: a new highest number, and the oldest entry.
