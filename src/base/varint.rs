@@ -29,6 +29,26 @@ fn put_long(out: &mut Vec<u8>, value: u64) {
     out.truncate(end);
 }
 
+/// Like [`put`], at the start of a slice that has room for the varint. Returns its length.
+#[inline(always)]
+pub(crate) fn write(out: &mut [u8], value: u64) -> usize {
+    if value < 0x80 {
+        out[0] = value as u8;
+        1
+    } else if value < 0x4000 {
+        out[..2].copy_from_slice(&[value as u8 | 0x80, (value >> 7) as u8]);
+        2
+    } else {
+        write_long(out, value)
+    }
+}
+
+fn write_long(out: &mut [u8], value: u64) -> usize {
+    let (encoded, bytes) = encode(value);
+    out[..bytes].copy_from_slice(&encoded[..bytes]);
+    bytes
+}
+
 /// Returns the encoding and its length. Dot counters take nine bytes, so the bits are spread in parallel rather than in a loop.
 #[inline]
 pub(crate) fn encode(value: u64) -> ([u8; 10], usize) {
@@ -75,6 +95,25 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Result<u64, VarintError> {
             Ok(value)
         }
     }
+}
+
+/// Like [`take`], but also accepts a varint that is padded with zeros, up to ten bytes.
+#[inline]
+pub(crate) fn take_any_form(bytes: &mut &[u8]) -> Option<u64> {
+    take(bytes).ok().or_else(|| take_padded(bytes))
+}
+
+#[cold]
+fn take_padded(bytes: &mut &[u8]) -> Option<u64> {
+    let mut minimal = [0; 10];
+    let last = bytes.iter().take(minimal.len()).position(|byte| *byte < 0x80)?;
+    let highest = bytes[..=last].iter().rposition(|byte| byte & 0x7f != 0).unwrap_or(0);
+    minimal[..=highest].copy_from_slice(&bytes[..=highest]);
+    minimal[highest] &= 0x7f;
+
+    let (value, _) = decode(&minimal)?;
+    *bytes = &bytes[last + 1..];
+    Some(value)
 }
 
 /// Like [`decode`], for input of any length. It is not inlined, but its result fits two registers.

@@ -15,7 +15,7 @@
 
 use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError};
-use crate::storage::io::varint::Reader;
+use crate::storage::io::fields::Reader;
 use crate::storage::io::window::Window;
 use crate::storage::log::frame::{self, FRAME_BYTES};
 use crate::vclock::{Actor, Generation};

@@ -15,7 +15,7 @@ use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::Change;
 use crate::storage::index::registers::Registers;
-use crate::storage::io::varint::{Reader, put_slice};
+use crate::storage::io::fields::{Reader, put_slice};
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::BadRecord;
 use crate::storage::log::format::Format;

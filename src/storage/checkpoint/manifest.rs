@@ -14,7 +14,7 @@ use super::file::{BadFile, FileKind, Header, Writer, block, corrupt, read_file};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
 use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, Mode, Reason};
-use crate::storage::io::varint::{Reader, put_varint};
+use crate::storage::io::fields::{Reader, put_varint};
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeMap;
 

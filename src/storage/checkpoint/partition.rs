@@ -23,7 +23,7 @@ use crate::storage::index::partition::Partition;
 use crate::storage::index::usage::Usage;
 use crate::storage::index::walk::KeyWalk;
 use crate::storage::index::{Index, PLAIN, location_of};
-use crate::storage::io::varint::{Reader, put_slice, put_varint};
+use crate::storage::io::fields::{Reader, put_slice, put_varint};
 use crate::storage::log::fields::{decode_targets, encode_dots, encode_targets};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::PARTNER_BYTES;

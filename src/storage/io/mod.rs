@@ -1,6 +1,6 @@
 //! The disk interface and byte-level helpers.
 
 pub(super) mod disk;
+pub(super) mod fields;
 pub(super) mod quarantine;
-pub(super) mod varint;
 pub(super) mod window;

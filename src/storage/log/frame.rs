@@ -15,7 +15,7 @@
 use super::record::{Record, encode_entry_head, kind};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Lsn;
-use crate::storage::io::varint::StackBuffer;
+use crate::storage::io::fields::StackBuffer;
 use bytes::BytesMut;
 
 /// Record alignment in bytes.

@@ -2,7 +2,7 @@
 
 use super::location::Location;
 use crate::ring::PartitionId;
-use crate::storage::io::varint::{Reader, put_slice, put_varint};
+use crate::storage::io::fields::{Reader, put_slice, put_varint};
 use bytes::{BufMut, BytesMut};
 
 /// An encoded list of records moved from one segment to another, validated on construction.

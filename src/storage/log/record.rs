@@ -9,7 +9,7 @@ use super::moves::Moves;
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::io::varint::{Reader, StackBuffer, put_slice, put_varint};
+use crate::storage::io::fields::{Reader, StackBuffer, put_slice, put_varint};
 use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, BytesMut};
 

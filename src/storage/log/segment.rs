@@ -20,7 +20,7 @@
 
 use super::frame::UNIT;
 use crate::storage::io::disk::{Disk, DiskError, Reason};
-use crate::storage::io::varint::Reader;
+use crate::storage::io::fields::Reader;
 use std::ops::RangeInclusive;
 
 /// Offset of the first record.

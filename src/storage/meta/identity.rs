@@ -17,7 +17,7 @@ use crate::broken::mutant;
 use crate::message::Lsn;
 use crate::ring::{ClusterId, MemberId};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
-use crate::storage::io::varint::Reader;
+use crate::storage::io::fields::Reader;
 use crate::vclock::{Actor, Generation};
 
 /// A store's identity and generation history.

@@ -12,7 +12,7 @@ use super::handle::{CHUNKS_MAX, Handle, Kind};
 use super::slab::{ChunkHeader, Slabs, u32_at};
 use super::{Slot, Summary, Trie, label, leaf, node};
 use crate::limits::KEY_BYTES_MAX;
-use crate::storage::io::varint::Reader;
+use crate::storage::io::fields::Reader;
 use bytes::{BufMut, BytesMut};
 use std::hint::black_box;
 

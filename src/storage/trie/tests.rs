@@ -534,7 +534,7 @@ fn round_trip(trie: &Trie) -> Trie {
         copy.put_snapshot_chunk(&mut out);
     }
     let mut decoder = super::TrieDecoder::new();
-    let mut reader = crate::storage::io::varint::Reader::new(&out);
+    let mut reader = crate::storage::io::fields::Reader::new(&out);
     while !reader.is_empty() {
         decoder.decode_chunk(&mut reader).unwrap();
     }

@@ -1,5 +1,6 @@
-//! Varints (LEB128: seven bits per byte, least significant first) and a bounds-checked byte reader.
+//! Writes and reads the fields of log records and checkpoint files.
 
+use crate::base::varint;
 use bytes::{BufMut, BytesMut};
 
 /// Appends a number in as few bytes as it needs: 1 up to 127, 2 up to 16,383, at most 10.
@@ -38,12 +39,8 @@ impl StackBuffer {
 
     /// Appends a varint; see [`put_varint`].
     #[inline]
-    pub fn push_varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.push(value as u8);
+    pub fn push_varint(&mut self, value: u64) {
+        self.used += varint::write(&mut self.bytes[self.used..], value);
     }
 
     /// The contents, which must not exceed 32 bytes.
@@ -102,21 +99,9 @@ impl<'a> Reader<'a> {
         Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
     }
 
-    /// An LEB128 integer.
+    /// A varint. The storage format does not require its shortest form.
     pub(in crate::storage) fn varint(&mut self) -> Option<u64> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return None;
-            }
-            value |= bits << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
+        varint::take_any_form(&mut self.rest)
     }
 
     /// A length-prefixed slice.
@@ -139,6 +124,23 @@ mod tests {
             assert_eq!(reader.varint(), Some(value));
             assert!(reader.is_empty());
             assert_eq!(Reader::new(&out[..out.len() - 1]).varint(), None, "{value} truncated");
+        }
+    }
+
+    #[test]
+    fn a_varint_may_be_padded_to_ten_bytes() {
+        for value in (0..64).flat_map(|bit| [(1u64 << bit) - 1, 1 << bit]) {
+            let mut padded = Vec::new();
+            varint::put(&mut padded, value);
+            while padded.len() <= 10 {
+                let followed = [&padded[..], b"next"].concat();
+                let mut reader = Reader::new(&followed);
+                assert_eq!((reader.varint(), reader.rest()), (Some(value), &b"next"[..]), "{padded:?}");
+
+                *padded.last_mut().unwrap() |= 0x80;
+                padded.push(0);
+            }
+            assert_eq!(Reader::new(&padded).varint(), None, "{padded:?}");
         }
     }
 
