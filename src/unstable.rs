@@ -5,9 +5,9 @@ pub use crate::auth::text_file::normalize as normalize_text_file;
 #[cfg(feature = "cli")]
 pub use crate::cli::allocator::shorten_purge_delay;
 #[cfg(feature = "cli")]
-pub use crate::cli::load::redis::{
-    notifications::parse_notified_key, reply::count_replies, slots::parse_cluster_nodes, url::parse_redis_url,
-};
+pub use crate::cli::load::redis::{notifications::parse_notified_key, slots::parse_cluster_nodes, url::parse_redis_url};
+#[cfg(feature = "cli")]
+pub use crate::cli::redis_reply::count_replies;
 pub use crate::consensus::receipts::reencode_receipts;
 pub use crate::message::browse::{BrowseQuery, BrowseRequest};
 pub use crate::message::channel::{

@@ -1,7 +1,7 @@
 //! `henge bench`: one load generator for both henge clusters and Redis servers.
 
+mod command;
 mod keys;
-mod resp;
 mod schedule;
 mod stats;
 mod transport;

@@ -46,6 +46,7 @@ mod private_file;
 mod put;
 mod query;
 mod receipt;
+pub(crate) mod redis_reply;
 mod reexec;
 mod reload;
 mod replace;

@@ -1,7 +1,8 @@
 //! Benchmark connections over the native protocol or RESP.
 
-use super::resp::{self, Response};
+use super::command::push_command;
 use crate::cli::output;
+use crate::cli::redis_reply::{Header, skim};
 use crate::client::{Client, ClientError, Connection, Connector};
 use crate::message::{Body, FailureKind, Quorum, Reply, Request};
 use crate::ops::{Change, Read, Write, WriteOptions};
@@ -177,7 +178,7 @@ impl Transport {
             }
             Transport::Client(transport) => Ok(transport.put(key)),
             Transport::Redis(transport) => {
-                resp::push_command(&mut transport.out, &[b"SET", &key, value]);
+                push_command(&mut transport.out, &[b"SET", &key, value]);
                 transport.needs_wait = true;
                 Ok(transport.expect(Expected::Set))
             }
@@ -195,7 +196,7 @@ impl Transport {
             }
             Transport::Client(transport) => Ok(transport.get(key)),
             Transport::Redis(transport) => {
-                resp::push_command(&mut transport.out, &[b"GET", &key]);
+                push_command(&mut transport.out, &[b"GET", &key]);
                 Ok(transport.expect(Expected::Get))
             }
         }
@@ -280,7 +281,7 @@ impl RedisTransport {
         if let Some(wait) = self.wait
             && self.needs_wait
         {
-            resp::push_command(&mut self.out, &[b"WAIT", wait.replicas.to_string().as_bytes(), b"0"]);
+            push_command(&mut self.out, &[b"WAIT", wait.replicas.to_string().as_bytes(), b"0"]);
             self.expected.push_back(Expected::Wait);
         }
         self.needs_wait = false;
@@ -301,12 +302,12 @@ impl RedisTransport {
             Ok(_) => {}
         }
 
-        while let Some((response, length)) = resp::parse(&self.read_buffer)? {
-            self.read_buffer.advance(length);
-            let outcome = match response {
-                Response::Failed => Outcome::Failed(None),
-                Response::Null => Outcome::Missing,
-                Response::Done | Response::Number(_) => Outcome::Done,
+        let unreadable = |error| format!("cannot read from the Redis server: {error}");
+        while let Some((header, length)) = skim(&self.read_buffer).map_err(unreadable)? {
+            let outcome = match header {
+                Header::Error(_) => Outcome::Failed(None),
+                Header::Null => Outcome::Missing,
+                _ => Outcome::Done,
             };
 
             match self.expected.pop_front().ok_or("unsolicited response from the Redis server")? {
@@ -314,11 +315,12 @@ impl RedisTransport {
                 Expected::Set(id) if self.wait.is_some() => self.unconfirmed.push((id, outcome)),
                 Expected::Set(id) => done.push((id, outcome)),
                 Expected::Wait => {
-                    let enough = matches!((response, self.wait), (Response::Number(n), Some(wait)) if n >= wait.replicas);
+                    let enough = matches!((header, self.wait), (Header::Integer(n), Some(wait)) if n >= wait.replicas);
                     let confirmed = |outcome| if enough { outcome } else { Outcome::Failed(None) };
                     done.extend(self.unconfirmed.drain(..).map(|(id, outcome)| (id, confirmed(outcome))));
                 }
             }
+            self.read_buffer.advance(length);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::Exit;
 use super::connection::Connection;
-use super::reply::Reply;
+use crate::cli::redis_reply::Reply;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

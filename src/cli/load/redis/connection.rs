@@ -4,8 +4,8 @@
 
 use super::Exit;
 use super::endpoint::{Endpoint, describe_tls};
-use super::reply::{Reply, ReplyReader};
 use super::url::Transport;
+use crate::cli::redis_reply::{Reply, ReplyReader};
 use crate::gateway::resp::encode_command;
 use crate::transport::{self, Socket, TlsError, host_of};
 use bytes::Bytes;

@@ -6,7 +6,7 @@ use super::Exit;
 use super::connection::{Command, Connection, Info, command, number_in};
 use super::continuity::disrupted;
 use super::endpoint::Endpoint;
-use super::reply::Reply;
+use crate::cli::redis_reply::Reply;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

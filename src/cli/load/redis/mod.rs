@@ -27,7 +27,6 @@ pub(crate) mod notifications;
 mod pipelines;
 mod record;
 mod replication;
-pub(crate) mod reply;
 mod selection;
 mod serial;
 mod served;

@@ -4,8 +4,8 @@
 
 use super::backlog::{Author, Backlog};
 use super::connection::{Connection, Writer, command, send, with_advice};
-use super::reply::Reply;
 use super::{Exit, KeyName};
+use crate::cli::redis_reply::Reply;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 

@@ -6,7 +6,7 @@
 use super::Exit;
 use super::connection::{Info, number_in};
 use super::link::Link;
-use super::reply::Reply;
+use crate::cli::redis_reply::Reply;
 use bytes::Bytes;
 
 const PIPELINE_BYTES_MAX: usize = 1 << 20;

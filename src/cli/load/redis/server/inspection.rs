@@ -1,10 +1,10 @@
 //! Tells whether a server is fit to be loaded, and what its user should know.
 
 use super::super::connection::number_in;
-use super::super::reply::Reply;
 use super::super::snapshot::Sources;
 use super::super::{Exit, notifications};
 use super::Server;
+use crate::cli::redis_reply::Reply;
 use crate::rdb::payload;
 use std::collections::BTreeSet;
 

@@ -3,9 +3,9 @@
 use super::super::Exit;
 use super::super::connection::{command, number_in};
 use super::super::link::{Link, parse_info};
-use super::super::reply::Reply;
 use super::Server;
 use crate::cli::clock::RemoteClock;
+use crate::cli::redis_reply::Reply;
 use std::time::Instant;
 
 /// If the clocks of the server and the cluster differ by no more, expiries are copied exactly.
