@@ -255,17 +255,22 @@ fn redis_commands_do_not_ask_which_port_they_serve() {
 }
 
 #[test]
-fn only_the_clock_check_issues_the_time_by_which_data_is_deleted() {
-    let issuers = ["gossip/clock_skew.rs", "peer/cluster/liveness.rs"];
-    // These work on a block's private copy, or serve released functions whose callers pass the time.
-    let others = ["transaction/dry_run.rs", "draft/life.rs", "hinted_handoff/compat.rs"];
-
+fn only_measured_offsets_reach_the_clock_check() {
+    // The types ensure that a `CheckedTime` has passed the check, but not that the offset given to the check was measured.
+    let callers = ["gossip/clock_skew.rs", "peer/cluster/liveness.rs"];
     for (file, code) in production_sources(Path::new("src")) {
-        let makes_time = |line: &&str| line.contains("CheckedTime::check") || line.contains("CheckedTime::of_only_clock");
-        if code.lines().filter(makes_time).any(|line| !line.contains("mutant!")) {
-            let is_allowed = issuers.iter().chain(&others).any(|allowed| file.ends_with(allowed));
-            assert!(is_allowed, "{} must ask its peer or backend for the `checked_time`", file.display());
-        }
+        let is_allowed = !code.contains("CheckedClock::check") || callers.iter().any(|caller| file.ends_with(caller));
+        assert!(is_allowed, "{} must ask its peer or backend for the `checked_time`", file.display());
+    }
+}
+
+#[test]
+fn no_real_write_has_an_unchecked_cutoff() {
+    // These work on a block's private copy, or serve released functions whose callers pass the time.
+    let callers = ["coordinator/cutoff.rs", "draft/life.rs", "transaction/dry_run.rs"];
+    for (file, code) in production_sources(Path::new("src/coordinator")) {
+        let is_allowed = !code.contains("Cutoff::unchecked") || callers.iter().any(|caller| file.ends_with(caller));
+        assert!(is_allowed, "{} must take its cutoff from a `CheckedTime`", file.display());
     }
 }
 

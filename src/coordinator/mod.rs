@@ -7,6 +7,7 @@
 
 mod compat;
 mod counter_compaction;
+mod cutoff;
 mod dedup;
 mod draft;
 mod fallback;
@@ -24,6 +25,7 @@ mod write;
 
 pub use compat::*;
 pub use counter_compaction::CounterCompaction;
+pub(crate) use cutoff::{Cutoff, released_without_expired};
 pub use dedup::{Acknowledged, DedupTable, FirstAttempt, RecordedWrite};
 pub use draft::{Draft, DraftError, Intent, View};
 pub(crate) use draft::{FoldScope, Lifetime};

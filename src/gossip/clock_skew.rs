@@ -3,7 +3,7 @@
 use super::swim::ClockReading;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::MemberId;
-use crate::vclock::CheckedTime;
+use crate::vclock::CheckedClock;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -50,8 +50,8 @@ impl ClockSkew {
     }
 
     /// The reading's wall time, if it is close to the median of all measured clocks. `None` if none has been measured.
-    pub(super) fn check(&self, now: ClockReading) -> Option<CheckedTime> {
-        CheckedTime::check(now.wall_ms, self.median(now, |_| true)?)
+    pub(super) fn check(&self, now: ClockReading) -> Option<CheckedClock> {
+        CheckedClock::check(now.wall_ms, self.median(now, |_| true)?)
     }
 
     /// A warning if the local wall clock is too far from the median.

@@ -11,7 +11,7 @@ use crate::broken::mutant;
 use crate::limits::{BROADCAST_BYTES_MAX, CATCH_UP_BYTES_MAX, ENDED_ACTORS_MAX};
 use crate::message::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Rank, RetiredActor};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, CheckedTime, Generation};
+use crate::vclock::{Actor, CheckedClock, Generation};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,7 +233,7 @@ impl Swim {
     }
 
     /// The reading's wall time, if the clock is in sync and the live members do not contradict it.
-    pub(crate) fn checked_time(&self, now: ClockReading) -> Option<CheckedTime> {
+    pub(crate) fn checked_clock(&self, now: ClockReading) -> Option<CheckedClock> {
         if self.clock_skew_warning(now).is_some() {
             return None;
         }

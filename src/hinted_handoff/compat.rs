@@ -1,10 +1,9 @@
 //! Deprecated aliases of renamed items.
 
 use super::*;
-use crate::limits::CLOCK_AHEAD_MS_MAX;
+use crate::coordinator::released_without_expired;
 use crate::message::{Lsn, OperationId};
 use crate::ring::MemberId;
-use crate::vclock::{CheckedTime, pack, unpack};
 use bytes::Bytes;
 
 #[doc(hidden)]
@@ -34,9 +33,5 @@ impl Handoff {
 #[doc(hidden)]
 #[deprecated = "hints keep their expired versions, which a deadline may have extended"]
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
-    let mut entry = unpack(packed).ok()?;
-    let mut expired = entry.expired_dots(CheckedTime::of_only_clock(wall_ms.checked_sub(CLOCK_AHEAD_MS_MAX)?));
-    let counters = entry.live().iter().filter(|version| version.kind.is_counter()).map(|version| version.dot);
-    expired.subtract(&counters.chain(entry.marked_dots()).collect());
-    (!entry.supersede(&expired).is_empty()).then(|| pack(&entry))
+    released_without_expired(packed, wall_ms)
 }

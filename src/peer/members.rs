@@ -88,6 +88,12 @@ impl Peer {
         self.env.cluster.checked_time(now)
     }
 
+    /// Like [`Peer::checked_time`], for a driver that must tell the time between steps.
+    #[cfg(feature = "server")]
+    pub(crate) fn checked_clock(&self, now: Now) -> Option<crate::vclock::CheckedClock> {
+        self.env.cluster.checked_clock(now)
+    }
+
     /// The protocol that the cluster requires of its members; `None` outside a cluster. It may change in any release.
     #[doc(hidden)]
     pub fn cluster_protocol(&self) -> Option<u16> {

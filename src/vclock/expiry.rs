@@ -2,7 +2,7 @@
 
 use super::inherited::Marks;
 use super::version::Version;
-use super::{CheckedTime, Deadline, DotSet, EXPIRY_PATH, Entry, ExpiresAt, Kind, Newest, Path};
+use super::{Deadline, EXPIRY_PATH, Entry, ExpiresAt, Kind, Newest, Path};
 use crate::broken::mutant;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -124,26 +124,6 @@ impl Entry {
     #[inline]
     pub(crate) fn expiries(&self) -> Expiries {
         Expiries::new(self.live())
-    }
-
-    /// The values that are obsolete at `time`, with their markers. Deadlines and counter TTLs are left out: they also hide
-    /// values that this entry lacks.
-    pub(crate) fn expired_dots(&self, time: CheckedTime) -> DotSet {
-        let wall_ms = time.unix_ms();
-        let expiries = self.expiries();
-        if !self.live().iter().any(|version| expiries.has_expired(version, wall_ms)) {
-            return DotSet::new();
-        }
-
-        let marked: DotSet = self.marked_dots().collect();
-        let mut expired = Vec::new();
-        for version in self.live() {
-            let is_marker = (version.is_key_expiry() && !version.is_deadline()) || marked.contains(version.dot);
-            if (version.kind != Kind::Term || is_marker) && expiries.obsolete_at(self.live(), version).has_passed(wall_ms) {
-                expired.push(version.dot);
-            }
-        }
-        expired.into_iter().collect()
     }
 
     /// True if a last-writer-wins read finds a value.

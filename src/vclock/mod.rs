@@ -35,7 +35,7 @@ mod typed;
 mod varint;
 pub(crate) mod version;
 
-pub(crate) use checked_time::CheckedTime;
+pub(crate) use checked_time::{CheckedClock, CheckedTime};
 pub use compat::*;
 pub use counter::counter_add;
 pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES};

@@ -2,10 +2,9 @@
 
 use super::{Draft, DraftError, Lifetime, View, check_seen};
 use crate::broken::mutant;
+use crate::coordinator::Cutoff;
 use crate::vclock::version::Version;
-use crate::vclock::{
-    CheckedTime, Deadline, DotSet, Dots, EXPIRY_PATH, Entry, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp,
-};
+use crate::vclock::{Deadline, DotSet, Dots, EXPIRY_PATH, Entry, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp};
 use smallvec::smallvec;
 
 /// Requires: the view has the versions of a majority.
@@ -54,8 +53,8 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     Ok(draft)
 }
 
-fn expired_values(entry: &Entry, expiries: &Expiries, time: CheckedTime) -> DotSet {
-    let mut expired = entry.expired_dots(time);
+fn expired_values(entry: &Entry, expiries: &Expiries, time: Cutoff) -> DotSet {
+    let mut expired = time.expired_dots(entry);
     let winners = entry.live().iter().filter(|version| version.is_plain() && expiries.has_expired(version, time.unix_ms()));
     expired.extend(winners.map(|version| version.dot));
     expired

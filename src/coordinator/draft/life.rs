@@ -4,10 +4,10 @@ use super::amount::{FoldScope, draft_amount};
 use super::deadline::draft_deadline;
 use super::{Draft, Intent, View};
 use crate::broken::mutant;
-use crate::coordinator::PrepareError;
+use crate::coordinator::{Cutoff, PrepareError};
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{CheckedTime, Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, SignedContext, Size};
+use crate::vclock::{Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, SignedContext, Size};
 use std::cmp::Reverse;
 
 /// The inputs of a write besides its [`View`].
@@ -23,7 +23,7 @@ pub(crate) struct Lifetime {
     /// If a deadline is replicated alone: a bound on the values that the view omits, and the digest of the collection.
     pub collection: Option<(Newest, u64)>,
     /// The time by which a change of expiry deletes the values that have expired.
-    pub time: CheckedTime,
+    pub time: Cutoff,
 }
 
 impl Lifetime {
@@ -31,7 +31,7 @@ impl Lifetime {
     /// so the deadline governs all that it has found, and shortens nothing that is written later.
     pub(super) fn before_plan(expires: bool, view: View<'_>) -> Lifetime {
         let expires_at = if expires { ExpiresAt::at(view.wall_ms.saturating_add(1)) } else { ExpiresAt::NEVER };
-        let time = CheckedTime::of_only_clock(view.wall_ms);
+        let time = Cutoff::unchecked(view.wall_ms);
         Lifetime { expires_at, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None, time }
     }
 }

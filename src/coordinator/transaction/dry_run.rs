@@ -1,10 +1,10 @@
 //! Evaluates transactions on a private copy of some values, to learn their results before anything is written.
 
 use super::{Environment, Evaluator, MergedKey, MergedKeys};
-use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::selection::select_step;
+use crate::coordinator::{Cutoff, PrepareError};
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::expiry_limit::ExpiryLimit;
@@ -12,8 +12,8 @@ use crate::message::operation::{Action, Operation, OperationError};
 use crate::message::{Attempt, Found, PlainReply, RequestError, TransactionRequest, TransactionResult};
 use crate::ring::MemberId;
 use crate::vclock::{
-    Actor, CheckedTime, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Newest,
-    Outline, Path, Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
+    Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Newest, Outline, Path,
+    Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
 };
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -130,7 +130,7 @@ impl DryRun {
 
     fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let environment = Environment {
-            time: CheckedTime::of_only_clock(self.wall_ms),
+            time: Cutoff::unchecked(self.wall_ms),
             expiry_limit: ExpiryLimit::Millennia,
             first_dot: self.take_dots(0),
             clock: &mut self.clock,

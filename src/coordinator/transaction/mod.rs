@@ -9,13 +9,14 @@ mod step;
 
 use crate::broken::mutant;
 use crate::consensus::Delta;
+use crate::coordinator::Cutoff;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
 use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::writes::{MergeResult, MergedWrite};
 use crate::message::{
     Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
 };
-use crate::vclock::{CheckedTime, Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
+use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
 pub(crate) use dry_run::DryRun;
 pub(crate) use keys::{MergedKey, MergedKeys};
@@ -26,7 +27,7 @@ const TOKENS_PER_MS: u64 = 1_000;
 
 /// The proposer's inputs to an evaluation.
 pub(crate) struct Environment<'a> {
-    pub time: CheckedTime,
+    pub time: Cutoff,
     pub expiry_limit: ExpiryLimit,
     pub clock: &'a mut HybridClock,
     pub signing_keys: SigningKeys,
@@ -226,7 +227,7 @@ impl<'a> Evaluator<'a> {
         }
 
         // Delete the expired versions, or a later proposer with a slower clock would treat them as live.
-        let mut expired = entry.expired_dots(self.env.time);
+        let mut expired = self.env.time.expired_dots(&entry);
         mutant!(ExpiredKept, expired = DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {

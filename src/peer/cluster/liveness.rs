@@ -8,7 +8,7 @@ use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank,
 use crate::peer::{Effect, Now, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
-use crate::vclock::{CheckedTime, Generation};
+use crate::vclock::{CheckedClock, CheckedTime, Generation};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
@@ -136,10 +136,16 @@ impl Cluster {
     ///
     /// Their clocks are remembered relative to the monotonic one, so the first reading after a jump already fails.
     pub fn checked_time(&self, now: Now) -> Option<CheckedTime> {
+        self.checked_clock(now).map(CheckedClock::time)
+    }
+
+    /// The clock reading behind [`Cluster::checked_time`].
+    pub fn checked_clock(&self, now: Now) -> Option<CheckedClock> {
+        // A lone member's clock is the median of the cluster's clocks.
         if self.members().len() <= 1 {
-            return Some(CheckedTime::of_only_clock(now.wall_ms));
+            return CheckedClock::check(now.wall_ms, 0);
         }
-        self.gossip.swim.checked_time(clock_reading(now))
+        self.gossip.swim.checked_clock(clock_reading(now))
     }
 
     /// Records whether most members' clocks contradict this one. This peer would then take live keys for expired, or the reverse.

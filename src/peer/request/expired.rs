@@ -3,7 +3,7 @@
 
 use super::operation::PendingWrite;
 use crate::broken::mutant;
-use crate::coordinator::Intent;
+use crate::coordinator::{Cutoff, Intent};
 use crate::message::{KeyRead, RequestError};
 use crate::peer::env::Cx;
 use crate::storage::{Part, Store};
@@ -33,7 +33,7 @@ pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry
         && has_expired_versions(cx, store, write)
         && let Some(time) = cx.checked_time()
     {
-        entry.expired_dots(time)
+        Cutoff::from(time).expired_dots(entry)
     } else {
         DotSet::new()
     }

@@ -319,7 +319,7 @@ impl Requests {
             }
             let folding = folding(cx, pending, view)?;
             let is_cut_off = !cx.health().has_majority(*partition);
-            let time = expired::time_of_expiry_change(cx, pending, entry)?;
+            let time = expired::time_of_expiry_change(cx, pending, entry)?.into();
             let lifetime = Lifetime { expires_at: pending.expires_at, kept: pending.kept, folding, is_cut_off, collection, time };
             if pending.last_writer_wins {
                 intent.prepare_on_winners(view, lifetime)

@@ -246,12 +246,12 @@ impl Driver {
         }
 
         // The instant is rounded up, so that a time derived from it is never ahead of the wall clock.
-        let checked_time = self.peer.checked_time(now).map(|time| (time, self.clock.instant(now_ms + 1)));
+        let checked_clock = self.peer.checked_clock(now).map(|reading| (reading, self.clock.instant(now_ms + 1)));
 
         // Before the completions, so that the next holder of a lock sees the time that came with its grant.
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
-            port.set_checked_time(checked_time);
+            port.set_checked_clock(checked_clock);
             port.set_cluster_protocol(self.peer.cluster_protocol());
             port.set_forwards_reads(self.peer.forwards_reads());
         }

@@ -20,7 +20,7 @@ use super::requester::{BatchRequesters, current_requester};
 use crate::abandonment::SharedRequester;
 use crate::message::channel::SubscriberId;
 use crate::message::lock::LockId;
-use crate::vclock::CheckedTime;
+use crate::vclock::{CheckedClock, CheckedTime};
 use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
@@ -67,7 +67,7 @@ pub(super) struct Port {
     /// See `Peer::hybrid_ms`. `u64::MAX` stands for `None`.
     hybrid_ms: AtomicU64,
     /// The result of the latest `Peer::checked_time`, and when that time was reached.
-    checked_time: Mutex<Option<(CheckedTime, Instant)>>,
+    checked_clock: Mutex<Option<(CheckedClock, Instant)>>,
     /// See `Peer::cluster_protocol`. 0 stands for `None`.
     cluster_protocol: AtomicU16,
     /// See `Peer::forwards_reads`.
@@ -156,7 +156,7 @@ impl Default for Port {
             taken_requesters: Mutex::default(),
             window_factor: AtomicUsize::new(1),
             hybrid_ms: AtomicU64::new(0),
-            checked_time: Mutex::default(),
+            checked_clock: Mutex::default(),
             cluster_protocol: AtomicU16::new(0),
             forwards_reads: AtomicBool::new(false),
         }
@@ -183,8 +183,8 @@ impl Port {
     }
 
     pub(super) fn checked_time(&self) -> Option<CheckedTime> {
-        let (time, reached_at) = (*self.checked_time.lock().unwrap_or_else(PoisonError::into_inner))?;
-        Some(time.after(reached_at.elapsed()))
+        let (reading, reached_at) = (*self.checked_clock.lock().unwrap_or_else(PoisonError::into_inner))?;
+        Some(reading.time_after(reached_at.elapsed()))
     }
 
     pub(super) fn cluster_protocol(&self) -> Option<u16> {
@@ -316,8 +316,8 @@ impl Port {
         self.hybrid_ms.store(hybrid_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    pub(super) fn set_checked_time(&self, checked: Option<(CheckedTime, Instant)>) {
-        *self.checked_time.lock().unwrap_or_else(PoisonError::into_inner) = checked;
+    pub(super) fn set_checked_clock(&self, checked: Option<(CheckedClock, Instant)>) {
+        *self.checked_clock.lock().unwrap_or_else(PoisonError::into_inner) = checked;
     }
 
     pub(super) fn set_cluster_protocol(&self, protocol: Option<u16>) {

@@ -16,7 +16,10 @@ const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time for a batch that starts now. It does not go back from one batch to the next, unless the last was far ahead.
 pub(super) fn batch_time(backend: &impl RedisBackend, dataset: &Dataset) -> Result<CheckedTime, RequestError> {
     let wall_ms = backend.runtime().wall_ms();
-    mutant!(BatchTimeUnchecked, return Ok(CheckedTime::of_only_clock(wall_ms)));
+    mutant!(BatchTimeUnchecked, {
+        #[cfg(henge_broken)]
+        return Ok(CheckedTime::of_only_clock(wall_ms));
+    });
     let time = backend.checked_time().ok_or_else(RequestError::unchecked_clock)?;
 
     // The hybrid clock keeps the time running after a batch of a peer whose clock is a little ahead.

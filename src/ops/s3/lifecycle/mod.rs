@@ -119,7 +119,10 @@ fn day_of(wall_ms: u64) -> u64 {
 
 /// The only time by which objects may be deleted.
 fn checked_time(backend: &impl S3Backend) -> Result<CheckedTime, Error> {
-    mutant!(LifecycleTrustsOwnClock, return Ok(CheckedTime::of_only_clock(crate::ops::Runtime::wall_ms(backend.runtime()))));
+    mutant!(LifecycleTrustsOwnClock, {
+        #[cfg(henge_broken)]
+        return Ok(CheckedTime::of_only_clock(crate::ops::Runtime::wall_ms(backend.runtime())));
+    });
     let unconfirmed = || Code::ServiceUnavailable.because("the other members' clocks do not confirm this one; see `henge status`");
     backend.checked_time().ok_or_else(unconfirmed)
 }

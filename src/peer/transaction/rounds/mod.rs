@@ -514,7 +514,7 @@ impl Rounds {
         let store = replica.store();
         let now_ms = cx.now.monotonic_ms;
         let env = Environment {
-            time,
+            time: time.into(),
             expiry_limit: cx.cluster.expiry_limit(),
             clock: cx.clock,
             signing_keys: cx.cluster.signing_keys(),
