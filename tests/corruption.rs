@@ -226,8 +226,10 @@ async fn a_corrupt_record_is_repaired_online() {
     until("the repair to be logged", async || cluster.peers[0].stderr().contains("repaired a corrupt").then_some(())).await;
     assert_eq!(cluster.peers[0].status().await.expect("the peer responds").member.alarms, Vec::<String>::new());
 
-    // All later startups skip the repaired range.
-    until("the repair marker", async || cluster.peers[0].stderr().contains("the next startup will skip it").then_some(())).await;
+    // Once the peer can be stopped, all startups skip the repaired range.
+    let address = &cluster.peers[0].address;
+    let verdict = henge(&["--peer", address, "cluster", "can-stop", address, "--wait"]).await;
+    assert_eq!(verdict.code, Some(0), "{}", verdict.stderr);
     for is_clean in [true, false] {
         match is_clean {
             true => assert!(cluster.peers[0].stop().await.success()),

@@ -155,6 +155,9 @@ pub(crate) struct Impairments {
     pub cannot_catch_up: bool,
     /// The peer has yet to load its serial databases.
     pub is_loading: bool,
+    /// The peer is repairing corrupt records, and might refuse to start again. The frame has this after the other impairments.
+    #[serde(skip)]
+    pub is_repairing_log: bool,
 }
 
 #[cfg(feature = "server")]

@@ -152,6 +152,7 @@ impl Peer {
             is_out_of_memory: store.is_short_of_memory(),
             cannot_catch_up: store.lacks_memory_to_catch_up(),
             is_loading: false,
+            is_repairing_log: !self.repair.records.is_empty() || store.is_repairing_log(),
         }
     }
 

@@ -213,6 +213,10 @@ fn a_peer_cannot_be_stopped_while_another_owner_is_not_dependable() {
     assert_eq!(first_obstacle(|reports| reports[0].impairments.is_out_of_memory = true), "p-1 has no memory left for new keys");
     assert_eq!(first_obstacle(|reports| reports.iter_mut().for_each(|report| report.impairments.is_out_of_memory = true)), "");
 
+    let unfinished = "p-5 is repairing its log from the other owners, and might not start again before it has finished";
+    assert_eq!(first_obstacle(|reports| reports[4].impairments.is_repairing_log = true), unfinished);
+    assert_eq!(first_obstacle(|reports| reports[0].impairments.is_repairing_log = true), "");
+
     let hold_a_hint = |reports: &mut [Report]| {
         let backlog =
             DebtStatus { member: MemberId(2), name: "p-2".into(), hints: 1, bytes: 1, oldest_ms: 0, paid: 0, in_flight: 0 };

@@ -6,6 +6,7 @@ use crate::cli::layout::plural;
 use crate::cli::request_flags::parse_ttl;
 use crate::cli::{Exit, GlobalArgs, output};
 use crate::ring::MemberId;
+use crate::server::Ability;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -93,7 +94,7 @@ fn answer(problems: Vec<String>, yes: &str, no: &str, is_json: bool) -> Result<(
     if problems.is_empty() { Ok(()) } else { Err(Exit::new(Exit::UNAVAILABLE, format!("{no}: {}", problems.join("; ")))) }
 }
 
-/// Empty if every partition keeps a majority of dependable owners without the member.
+/// Empty if the member is not repairing its log, and every partition keeps a majority of dependable owners without it.
 pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<Vec<String>, Exit> {
     let Some(topology) = &ring.topology else { return Ok(vec!["no member of a cluster responds".into()]) };
     let stopped = resolve(&ring.members, name)?;
@@ -102,8 +103,14 @@ pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<V
         return Err(Exit::new(Exit::REFUSED, format!("{name} can never be stopped without an outage: {reason}")));
     }
 
-    // A minority may be the side that is cut off, while the member serves on the other.
     let peers = readiness_of(reports, ring);
+    if let Some(peer) = peers.get(&stopped)
+        && let Err(obstacle) = peer.can(Ability::Restart)
+    {
+        return Ok(vec![format!("{name} {obstacle}")]);
+    }
+
+    // A minority may be the side that is cut off, while the member serves on the other.
     let is_down = 2 * peers.len() > reports.len() && peers.values().all(|peer| !peer.reachable().contains(&stopped));
     if is_down {
         return Ok(Vec::new());

@@ -36,6 +36,8 @@ pub(crate) enum Ability {
     StandIn,
     /// Store a replica of a new key.
     TakeNewKeys,
+    /// Be stopped without interrupting a repair of its log.
+    Restart,
 }
 
 /// Why a peer lacks an ability. The text follows the peer's name.
@@ -71,6 +73,8 @@ pub(crate) enum Obstacle {
     OutOfMemory,
     #[error("lacks the memory to catch up on missed writes")]
     CannotCatchUp,
+    #[error("is repairing its log from the other owners, and might not start again before it has finished")]
+    RepairingLog,
 }
 
 impl Ability {
@@ -82,10 +86,10 @@ impl Ability {
         let serves_clients = match self {
             ServeAll | ServeKeys(_) | ServeS3 | ServeMostKeys | ServeMostObjects => true,
             ServeSharded(_) | ServeShardedInPart(_) | ServeSerial => true,
-            StandIn | TakeNewKeys => false,
+            StandIn | TakeNewKeys | Restart => false,
         };
         match obstacle {
-            Stopping | NoCluster => true,
+            Stopping | NoCluster => self != Restart,
             // Such a peer forwards most plain commands.
             WrongClock(_) => serves_clients && !matches!(self, ServeShardedInPart(_)),
             Leaving | CutOff | LacksQuorums { .. } | SkewedOwners => serves_clients,
@@ -94,6 +98,7 @@ impl Ability {
             DoubtfulClock => matches!(self, ServeSerial | StandIn),
             Repairing | FullDisk | StalledDisk | CannotCatchUp => self == StandIn,
             OutOfMemory => self == TakeNewKeys,
+            RepairingLog => self == Restart,
         }
     }
 }
@@ -117,7 +122,8 @@ impl Readiness {
     /// Judges a peer by its own reports. `topology` is `None` if no cluster is known.
     pub(crate) fn new(status: &Status, impairments: Impairments, topology: Option<&Topology>) -> Readiness {
         let Status { member, gossip, .. } = status;
-        let Impairments { is_disk_full, is_disk_stalled, is_out_of_memory, cannot_catch_up, is_loading } = impairments;
+        let Impairments { is_disk_full, is_disk_stalled, is_out_of_memory, cannot_catch_up, is_loading, is_repairing_log } =
+            impairments;
         let conditions = [
             (topology.is_some_and(|topology| is_departing(topology.config(), member.member)), Obstacle::Leaving),
             (member.cluster.is_none(), Obstacle::NoCluster),
@@ -129,6 +135,7 @@ impl Readiness {
             (is_out_of_memory, Obstacle::OutOfMemory),
             (cannot_catch_up, Obstacle::CannotCatchUp),
             (is_loading, Obstacle::Loading),
+            (is_repairing_log, Obstacle::RepairingLog),
         ];
 
         Readiness {
@@ -227,7 +234,7 @@ impl Readiness {
             }
             Ability::ServeMostObjects => self.check_side(Quorums::default()).and_then(|()| self.check_clocks_of_most_owners()),
             Ability::ServeSerial | Ability::ServeMostKeys => self.check_side(Quorums::default()),
-            Ability::StandIn | Ability::TakeNewKeys => Ok(()),
+            Ability::StandIn | Ability::TakeNewKeys | Ability::Restart => Ok(()),
         }
     }
 

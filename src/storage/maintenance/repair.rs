@@ -64,6 +64,13 @@ impl Repair {
         self.due.is_empty() && !self.is_scanning && self.open.is_empty() && self.last_marker_lsn <= reflected
     }
 
+    /// True until every corrupt range that can be repaired has a repair record at or before `durable`.
+    pub fn is_under_way(&self, durable: Lsn) -> bool {
+        let is_searching = !self.due.is_empty() || self.is_scanning || self.current_scan.is_some();
+        let is_repairable = |range: &CorruptRange| !self.unrepairable.iter().any(|location| range.contains(*location));
+        is_searching || self.open.iter().any(is_repairable) || self.last_marker_lsn > durable
+    }
+
     /// Discards the state of a dropped segment.
     pub fn forget(&mut self, segment: u32) {
         self.due.remove(&segment);

@@ -75,6 +75,11 @@ impl Store {
         self.repair.mark_unrepairable(lost);
     }
 
+    /// True while a startup could reject the log for corruption that this store is still repairing.
+    pub(crate) fn is_repairing_log(&self) -> bool {
+        self.repair.is_under_way(self.durable())
+    }
+
     /// The next repair scan job.
     pub(super) fn take_repair_scan(&mut self) -> Option<ScanSegment> {
         if self.repair.is_scanning() || self.scrub.is_in_flight() {

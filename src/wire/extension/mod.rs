@@ -255,6 +255,10 @@ pub fn decode_admin_request(frame: &Frame) -> Result<AdminRequest, ExtensionErro
 pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Result<(), WireError> {
     match reply {
         AdminReply::Report(report) if let Some(impairments) = &report.reported_impairments => {
+            // Only the outermost array may gain a field, and older clients ignore it there.
+            if impairments.is_repairing_log {
+                return encode_body(ExtensionKind::AdminReply, id, &(reply, &report.database_keys, impairments, true), out);
+            }
             encode_body(ExtensionKind::AdminReply, id, &(reply, &report.database_keys, impairments), out)
         }
         AdminReply::Report(report) if !report.database_keys.is_empty() => {
@@ -270,12 +274,12 @@ pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Re
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
     #[derive(serde::Deserialize)]
-    struct Body(AdminReply, #[serde(default)] Vec<(u16, u8, u32)>, #[serde(default)] Option<Impairments>);
+    struct Body(AdminReply, #[serde(default)] Vec<(u16, u8, u32)>, #[serde(default)] Option<Impairments>, #[serde(default)] bool);
 
-    let Body(mut reply, database_keys, impairments) = decode_body(ExtensionKind::AdminReply, frame)?;
+    let Body(mut reply, database_keys, impairments, is_repairing_log) = decode_body(ExtensionKind::AdminReply, frame)?;
     if let AdminReply::Report(report) = &mut reply {
         report.database_keys = database_keys;
-        report.reported_impairments = impairments;
+        report.reported_impairments = impairments.map(|others| Impairments { is_repairing_log, ..others });
     }
     Ok(reply)
 }

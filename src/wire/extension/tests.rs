@@ -139,6 +139,8 @@ fn admin_replies_match_the_golden_file() {
     let with_databases = AdminReply::Report(Box::new(RingReport { database_keys: vec![(3, 1, 5)], ..report.clone() }));
     let impairments = Impairments { is_disk_stalled: true, is_loading: true, ..Impairments::default() };
     let impaired = AdminReply::Report(Box::new(RingReport { reported_impairments: Some(impairments), ..report.clone() }));
+    let repairing = Some(Impairments { is_repairing_log: true, ..impairments });
+    let repairing = AdminReply::Report(Box::new(RingReport { reported_impairments: repairing, ..report.clone() }));
     let samples = [
         AdminReply::Report(Box::new(report)),
         AdminReply::Snapshot(Some(snapshot())),
@@ -164,6 +166,8 @@ fn admin_replies_match_the_golden_file() {
         AdminReply::JournalTail(Some(Ballot { round: 2, actor: Actor(6) }), [(5, "e".into())].into()),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
+
+    assert_eq!(decode_admin_reply(&frame(|out| encode_admin_reply(7, &repairing, out))), Ok(repairing));
 
     // Release 0.4.0 reads only the first element of the body.
     let newer = frame(|out| encode_admin_reply(7, &with_databases, out));

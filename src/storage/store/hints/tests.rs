@@ -126,6 +126,33 @@ fn the_repair_of_a_record_keeps_its_deltas() {
 }
 
 #[test]
+fn the_log_is_under_repair_until_the_repair_record_is_durable() {
+    let mut harness = with_deltas();
+    assert!(!harness.store.is_repairing_log());
+    harness.corrupt_in_log(&pack(&change([600], [0])));
+    harness.scrub(2);
+    assert!(harness.store.is_repairing_log());
+
+    assert!(harness.store.log_repaired_ranges());
+    assert!(harness.store.is_repairing_log());
+    harness.run_until_idle();
+    assert!(!harness.store.is_repairing_log());
+}
+
+#[test]
+fn nobody_waits_for_a_repair_that_cannot_succeed() {
+    let mut harness = with_deltas();
+    let lost = harness.store.lost_hint(PARTITION, &KEY).unwrap();
+    harness.disk.flip(&segment_path(lost.location.segment), lost.location.byte() as usize + 60);
+    harness.scrub(2);
+    harness.run_until_idle();
+    assert!(harness.store.is_repairing_log());
+
+    harness.store.mark_unrepairable(lost.location);
+    assert!(!harness.store.is_repairing_log());
+}
+
+#[test]
 fn deltas_survive_a_corrupt_checkpoint_and_quarantine() {
     for is_quarantined in [false, true] {
         let mut harness = with_deltas();
