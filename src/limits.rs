@@ -1,4 +1,5 @@
-//! All limits and defaults, each with its rationale. Any module may import this one; it has no dependencies.
+//! The limits and defaults that modules share or that users meet, each with its reason. One that concerns a single module is
+//! defined there. Any module may import this one; it has no dependencies.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -18,7 +19,7 @@ pub use server::*;
 pub const KEY_BYTES_MAX: usize = 4_096;
 /// Maximum value size (bytes). Values are not streamed, so one must fit in a frame and in a WAL batch.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// Maximum packed document size (bytes). A patch rewrites the whole document.
+/// Maximum packed document size (bytes). Whole documents are read, repaired and logged, so one must fit in a frame and a WAL batch.
 pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// Maximum leaves per document. Each costs a dot and a few bytes of version metadata.
 pub const DOCUMENT_LEAVES_MAX: usize = 65_536;
