@@ -104,9 +104,9 @@ impl StallWatch {
 }
 
 impl Pause {
-    /// True if the machine's part is half of the pause, or a stall in itself.
+    /// True if the machine's part is at least half of the pause.
     pub fn is_caused_by_machine(&self) -> bool {
-        self.withheld >= STALL.min(self.length / 2)
+        self.withheld >= self.length / 2
     }
 }
 

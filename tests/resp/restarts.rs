@@ -95,7 +95,7 @@ async fn a_frozen_peer_is_measured_as_paused() {
 #[test]
 fn only_a_pause_that_the_machine_caused_is_an_excuse() {
     for (length_ms, withheld_ms, is_excuse) in
-        [(400, 0, false), (400, 90, false), (120, 30, false), (120, 80, true), (400, 150, true)]
+        [(400, 0, false), (120, 30, false), (120, 80, true), (400, 150, false), (400, 200, true)]
     {
         let pause = Pause { length: Duration::from_millis(length_ms), withheld: Duration::from_millis(withheld_ms) };
         assert_eq!(pause.is_caused_by_machine(), is_excuse, "{pause:?}");
