@@ -9,6 +9,10 @@ use futures_util::future::join_all;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// An invalidation waits 100 ms for earlier replies before a copy of it overtakes them. The margin is for rounding.
+const OVERTAKING_DELAY: Duration = Duration::from_millis(99);
 
 /// Each command follows the letter of its connection. `a` and `b` speak RESP 3, and `c` and `d` RESP 2. `$c` is the id of `c`.
 const SCRIPTS: &[&str] = &[
@@ -44,18 +48,52 @@ async fn tracking(cluster: &Cluster, peer: usize, options: &str) -> Redis {
     redis
 }
 
+fn is_invalidation(frame: &str) -> bool {
+    frame.starts_with(">[invalidate") || frame.starts_with("[message __redis__:invalidate")
+}
+
 /// All that a connection has been sent so far. An invalidation may follow the reply to the first PING.
-async fn received(redis: &mut Redis) -> Vec<String> {
-    let mut frames = Vec::new();
+///
+/// The copy of an invalidation that has overtaken a slow reply is left out, once the original has followed that reply. Any other
+/// repeat is kept. `since` precedes the commands that are still unanswered.
+async fn received(redis: &mut Redis, since: Instant) -> Vec<String> {
+    let mut frames: Vec<String> = Vec::new();
+    // The invalidations that came late enough to be copies: those since the last reply, and those before it.
+    let mut late: Vec<String> = Vec::new();
+    let mut overtakers: Vec<String> = Vec::new();
     for _ in 0..2 {
         redis.send(b"PING end\r\n").await;
         while let Some(frame) = redis.next().await.filter(|frame| frame != "end" && frame != "[pong end]") {
-            // On a busy machine, a copy of an invalidation may have overtaken a reply.
-            frames.retain(|earlier| *earlier != frame || !frame.starts_with(">[invalidate"));
+            if is_invalidation(&frame) {
+                if let Some(at) = overtakers.iter().position(|copy| *copy == frame) {
+                    overtakers.swap_remove(at);
+                    let copy = frames.iter().rposition(|earlier| *earlier == frame).expect("the copy was recorded");
+                    frames.remove(copy);
+                }
+                if since.elapsed() >= OVERTAKING_DELAY {
+                    late.push(frame.clone());
+                }
+            } else {
+                overtakers.append(&mut late);
+            }
             frames.push(frame);
         }
+        overtakers.append(&mut late);
     }
     frames
+}
+
+/// Sends a command, and returns its reply and the frame after that. Invalidations may precede only a slow reply.
+async fn reply_and_push(redis: &mut Redis, command: &[u8]) -> (String, String) {
+    let sent = Instant::now();
+    redis.send(command).await;
+    loop {
+        let frame = redis.next().await.expect("the connection stays open");
+        if !is_invalidation(&frame) {
+            return (frame, redis.next().await.expect("the connection stays open"));
+        }
+        assert!(sent.elapsed() >= OVERTAKING_DELAY, "{frame} has not waited for the reply");
+    }
 }
 
 /// The frames of each connection, by command.
@@ -71,11 +109,12 @@ async fn transcript(address: &str, script: &str) -> Vec<String> {
     let mut lines = Vec::new();
     // A PING would be queued or go unanswered, and would use up the choice of CLIENT CACHING.
     let mut is_pingable = true;
+    let mut since = Instant::now();
     for step in script.split("; ") {
         let (sender, command) = step.split_once(' ').unwrap();
         let command = ids.iter().fold(command.to_string(), |command, (name, id)| command.replace(name, &id[1..]));
         if sender != "a" && !is_pingable {
-            lines.extend(received(&mut clients.iter_mut().find(|(name, ..)| *name == "a").unwrap().2).await);
+            lines.extend(received(&mut clients.iter_mut().find(|(name, ..)| *name == "a").unwrap().2, since).await);
         }
         clients.sort_by_key(|(name, ..)| (*name != sender, *name));
         clients[0].2.send(&encoded(&Vec::from_iter(command.split(' ')))).await;
@@ -83,11 +122,14 @@ async fn transcript(address: &str, script: &str) -> Vec<String> {
         is_pingable &= !["MULTI", "CLIENT REPLY OFF", "CLIENT CACHING"].iter().any(|start| command.starts_with(start));
         is_pingable |= ["EXEC", "CLIENT REPLY ON"].contains(&&command[..]) || sender != "a";
         for (name, _, redis) in clients.iter_mut().filter(|_| is_pingable || script.ends_with(step)) {
-            for frame in received(redis).await {
+            for frame in received(redis, since).await {
                 lines.push(ids.iter().fold(format!("{step}: {name} {frame}"), |line, (name, id)| {
                     if command.contains("GETREDIR") { line.replace(id, name) } else { line }
                 }));
             }
+        }
+        if is_pingable {
+            since = Instant::now();
         }
     }
     lines
@@ -105,7 +147,7 @@ async fn replies_and_pushes_are_those_of_valkey() {
     // At the sharded port, the two GETs would form one run.
     let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
     sharded.send(b"SET k 1\r\nCLIENT REPLY SKIP\r\nGET missing\r\nGET k\r\n").await;
-    assert_eq!(received(&mut sharded).await, ["+OK", "1"]);
+    assert_eq!(received(&mut sharded, Instant::now()).await, ["+OK", "1"]);
     assert_contains(&sharded.call("CLIENT TRACKING ON").await, &["-ERR", "serial port"]);
 }
 
@@ -229,8 +271,9 @@ async fn tracking_and_unblocking_stay_within_a_token_and_a_full_table_invalidate
     assert_eq!(listener.call(&auth).await, "+OK");
     assert_contains(&listener.call("SUBSCRIBE __redis__:invalidate").await, &["subscribe"]);
     assert_eq!(app.call(&redirect).await, "+OK");
+    let since = Instant::now();
     assert_eq!(admin.call("MSET secret 1 app:k 1").await, "+OK");
-    let mut messages = received(&mut listener).await;
+    let mut messages = received(&mut listener, since).await;
     messages.retain(|message| !message.ends_with("nil]"));
     assert_eq!(messages, ["[message __redis__:invalidate [app:k]]"]);
 
@@ -243,13 +286,16 @@ async fn tracking_and_unblocking_stay_within_a_token_and_a_full_table_invalidate
 
     // The table has 32 KiB.
     let mut reader = tracking(&cluster, 0, "ON").await;
-    reader.send(format!("EXISTS{}\r\n", String::from_iter((0..1_000).map(|number| format!(" key:{number}")))).as_bytes()).await;
-    assert_contains(&received(&mut reader).await.join("\n"), &[":0", ">[invalidate"]);
+    let read = format!("EXISTS{}\r\n", String::from_iter((0..1_000).map(|number| format!(" key:{number}"))));
+    let (reply, push) = reply_and_push(&mut reader, read.as_bytes()).await;
+    assert_eq!(reply, ":0");
+    assert_contains(&push, &[">[invalidate"]);
 
     let mut reader = tracking(&cluster, 0, "ON").await;
     let script = "for i = 1, 1000 do redis.call('EXISTS', KEYS[1], KEYS[2]) end";
-    reader.send(&encoded(&["EVAL", script, "2", &"a".repeat(1_000), &"b".repeat(1_000)])).await;
-    assert_contains(&received(&mut reader).await.join("\n"), &[">[invalidate null]"]);
+    let eval = encoded(&["EVAL", script, "2", &"a".repeat(1_000), &"b".repeat(1_000)]);
+    let (reply, push) = reply_and_push(&mut reader, &eval).await;
+    assert_eq!([reply, push], ["null", ">[invalidate null]"]);
 }
 
 #[tokio::test]
