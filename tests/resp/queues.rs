@@ -1,7 +1,7 @@
 //! Real job queues on the serial port. `queues/run.py` has the scenarios.
 
 use crate::harness::process::{self, PROGRAM};
-use crate::harness::{Folder, free_ports, tools};
+use crate::harness::{Folder, tools};
 use std::process::Command;
 use std::time::Duration;
 
@@ -18,11 +18,7 @@ async fn run_workers(mode: &str) {
 
     let folder = Folder::new(&format!("serial-workers-{mode}"));
     let mut driver = Command::new("python3");
-    driver
-        .arg(format!("{ROOT}/tests/resp/queues/run.py"))
-        .arg(PROGRAM)
-        .arg(folder.path())
-        .args([&free_ports(12).to_string(), mode]);
+    driver.arg(format!("{ROOT}/tests/resp/queues/run.py")).arg(PROGRAM).arg(folder.path()).arg(mode);
     let output = process::run_within(&mut driver, WORKERS_TIMEOUT).await;
     assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{}", output.stderr);
 }

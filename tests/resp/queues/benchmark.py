@@ -22,12 +22,12 @@ STEADY_SECONDS = 10
 RECOVERY_SECONDS = 25
 
 
-def start_henge(binary, directory, first_port):
+def start_henge(binary, directory, _first_port):
     """Returns the ports of the sentinels, and the server that the first of them names."""
-    peers = Cluster(binary, directory, first_port).peers
+    peers = Cluster(binary, directory).peers
     reply = peers[0].ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").split()
     master = next(peer for peer in peers if str(peer.serial_port) in reply)
-    return [peer.serial_port for peer in peers], master.process
+    return [peer.serial_port for peer in peers], master
 
 
 def start_redis(_binary, directory, first_port):

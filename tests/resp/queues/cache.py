@@ -37,7 +37,7 @@ class Cache:
 
         # SELECT and QUIT reply too.
         if replies != ["+OK"] * (PIPELINE + 2):
-            raise Failure(f"{peer.name} did not take all keys of the cache: {len(replies)} replies, {set(replies)}", [peer.process])
+            raise Failure(f"{peer.name} did not take all keys of the cache: {len(replies)} replies, {set(replies)}", [peer])
 
 
 # By the driver's mode.

@@ -1,29 +1,65 @@
-"""Peers with a serial port."""
+"""Peers with a serial port. `benches/ring/peers.py` starts them."""
 
 import re
 import socket
 import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
 
-from processes import DEADLINE_SECONDS, Process, until
+from processes import DEADLINE_SECONDS, Failure, log_tail, running, until
+
+sys.path.append(str(Path(__file__).resolve().parents[3] / "benches/ring"))
+
+import peers
+
+peers.TIMEOUT_S = DEADLINE_SECONDS
+
+# Continues when standard input ends, so that even a killed driver leaves no frozen peer behind.
+FREEZE = 'kill -STOP "$0"; echo; read -r _; kill -CONT "$0"'
 
 
 class Peer:
-    def __init__(self, binary, directory, first_port, index, flags):
+    """A started peer. Like a `Process`, it fails the test if it exits by itself."""
+
+    def __init__(self, binary: Path, server: peers.Peer) -> None:
         self.binary = binary
-        self.directory = directory
-        self.flags = flags
-        self.name = f"peer-{index + 1}"
-        self.address = f"127.0.0.1:{first_port + 2 * index}"
-        self.serial_port = first_port + 2 * index + 1
-        self.start()
+        self.server = server
+        self.name = server.name
+        self.address = server.address
+        self.serial_port = int(server.frontend("resp-serial").rpartition(":")[2])
+        self.watch()
 
-    def start(self):
-        listeners = ["--listen", self.address, "--resp-serial", f"127.0.0.1:{self.serial_port}"]
-        self.process = Process(self.name, [self.binary, "serve", "--dir", self.name, *listeners, *self.flags], self.directory)
-        until(f"a response from {self.name}", lambda: self.ask("PING"), [self.process])
+    def watch(self) -> None:
+        running.append(self)
+        until(f"a response from {self.name}", lambda: self.ask("PING"), [self])
 
-    def signal(self, number):
-        self.process.child.send_signal(number)
+    def start(self) -> None:
+        self.server.start(self.binary)
+        self.watch()
+
+    def stop(self) -> None:
+        self.server.stop()
+        running.remove(self)
+
+    def kill(self) -> None:
+        self.server.kill()
+        running.remove(self)
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        command = ["sh", "-c", FREEZE, str(self.server.process.pid)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as freezer:
+            freezer.stdout.readline()
+            yield
+
+    def check(self) -> None:
+        if self.server.has_exited():
+            raise Failure(f"{self.name} exited with status {self.server.process.returncode}", [self])
+
+    def log_tail(self) -> str:
+        return log_tail(self.server.log)
 
     def ask(self, command):
         """The unparsed reply, which is empty if the peer refuses or closes the connection."""
@@ -51,25 +87,21 @@ class Peer:
 
 
 class Cluster:
-    def __init__(self, binary, directory, first_port, flags=()):
-        self.binary = binary
+    def __init__(self, binary: Path, directory: Path, flags: Sequence[str] = ()) -> None:
         self.directory = directory
-        self.first_port = first_port
-        self.flags = flags
-        self.peers = [Peer(binary, directory, first_port, index, flags) for index in range(3)]
+        self.servers = peers.Cluster(binary, directory, flags, frontends=["resp-serial"])
+        self.peers = [Peer(binary, server) for server in self.servers.start_peers(3)]
 
         # With few partitions, a join is cheap in a debug build.
-        self.administer("form", "--partitions", "16", *(peer.address for peer in self.peers))
+        self.servers.form_from(self.servers.started, "--partitions", "16")
+        self.wait_until_ready()
 
-    def join(self):
-        peer = Peer(self.binary, self.directory, self.first_port, len(self.peers), self.flags)
+    def join(self) -> None:
+        peer = Peer(self.servers.program, self.servers.start_peer())
         self.peers.append(peer)
-        self.administer("cluster", "join", peer.address, "--yes", "--wait", "--peer", self.peers[0].address)
-
-    def administer(self, *arguments):
-        Process(f"henge-{arguments[0]}", [self.binary, *arguments], self.directory).finish()
+        self.servers.join([peer.server])
         self.wait_until_ready()
 
     def wait_until_ready(self):
         for peer in self.peers:
-            until(f"{peer.name} to be ready", peer.is_ready, [peer.process])
+            until(f"{peer.name} to be ready", peer.is_ready, [peer])

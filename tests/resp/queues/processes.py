@@ -4,11 +4,12 @@ import os
 import signal
 import subprocess
 import time
+from pathlib import Path
 
 IS_LONG = "HENGE_LONG" in os.environ
 DEADLINE_SECONDS = 1800 if IS_LONG else 120
 
-# Kills the process group when standard input ends, so that even a killed driver leaves no forked worker or frozen peer behind.
+# Kills the process group when standard input ends, so that even a killed driver leaves no forked worker behind.
 GUARD = 'exec 3<&0; (read -r _ <&3; kill -KILL 0) & exec "$@" 3<&- </dev/null'
 
 running = []
@@ -19,6 +20,11 @@ class Failure(Exception):
 
     def __init__(self, message, processes=()):
         super().__init__("\n".join([message, *(process.log_tail() for process in processes)]))
+
+
+def log_tail(log: Path) -> str:
+    lines = log.read_text(errors="replace").splitlines()
+    return "\n".join([f"--- the end of {log}", *(line[:300] for line in lines[-15:])])
 
 
 class Process:
@@ -40,8 +46,7 @@ class Process:
         running.append(self)
 
     def log_tail(self):
-        lines = self.log.read_text(errors="replace").splitlines()
-        return "\n".join([f"--- the end of {self.log}", *(line[:300] for line in lines[-15:])])
+        return log_tail(self.log)
 
     def check(self):
         status = self.child.poll()
@@ -50,12 +55,6 @@ class Process:
 
     def has_succeeded(self):
         return self.child.poll() == 0
-
-    def finish(self):
-        """Waits for a successful exit."""
-        self.may_finish = True
-        until(f"the exit of {self.name}", self.has_succeeded, [self])
-        self.kill()
 
     def kill(self):
         # The guard keeps the group's id in use, also after the process has exited.

@@ -1,8 +1,8 @@
 """Runs real job queues on the serial port of a new cluster, with producers and workers at different peers.
 
-    python3 run.py HENGE_BINARY SCRATCH_DIR FIRST_PORT MODE [LIBRARY...]
+    python3 run.py HENGE_BINARY SCRATCH_DIR MODE [LIBRARY...]
 
-It prints `ok`, or explains the failure on standard error. It needs the packages of .ci/install, and eight ports.
+It prints `ok`, or explains the failure on standard error. It needs the packages of .ci/install.
 
 Each library has a directory, a database (QUEUE_DATABASE), a worker and a producer. QUEUE_MODE tells them what to do:
 
@@ -22,7 +22,6 @@ The producer appends each job that its library has accepted to the file `acknowl
 `performed`, so the verdict does not depend on henge.
 """
 
-import signal
 import sys
 import tempfile
 import time
@@ -176,7 +175,7 @@ class Test:
         self.step("kill the majority")
         majority = self.cluster.peers[1:]
         for peer in majority:
-            peer.process.kill()
+            peer.kill()
         time.sleep(OUTAGE_SECONDS)
 
         self.step("start the majority")
@@ -212,8 +211,7 @@ class Test:
         for peer in self.cluster.peers:
             self.wait_for_progress()
             self.step(f"restart {peer.name}")
-            peer.signal(signal.SIGTERM)
-            peer.process.finish()
+            peer.stop()
             peer.start()
             self.cluster.wait_until_ready()
         jobs_of_restarts = self.acknowledged()
@@ -228,16 +226,15 @@ class Test:
 
         for peer in self.peers_in_use():
             self.step(f"kill {peer.name}")
-            peer.process.kill()
+            peer.kill()
             self.wait_for_progress()
             peer.start()
             self.cluster.wait_until_ready()
 
         for peer in self.peers_in_use():
             self.step(f"freeze {peer.name}")
-            peer.signal(signal.SIGSTOP)
-            self.wait_for_progress()
-            peer.signal(signal.SIGCONT)
+            with peer.frozen():
+                self.wait_for_progress()
             self.cluster.wait_until_ready()
 
         self.step("drain")
@@ -260,7 +257,7 @@ MODES = {
 }
 
 
-def main(binary, scratch, first_port, mode, *chosen):
+def main(binary, scratch, mode, *chosen):
     scenario, names = MODES[mode]
     cache = CACHES.get(mode)
     Path(scratch).mkdir(parents=True, exist_ok=True)
@@ -269,15 +266,15 @@ def main(binary, scratch, first_port, mode, *chosen):
     steps.touch()
 
     try:
-        cluster = Cluster(Path(binary).resolve(), directory, int(first_port), cache.flags if cache else [])
+        cluster = Cluster(Path(binary).resolve(), directory, cache.flags if cache else [])
         applications = [
             Application(name, cache.database if cache else number, mode, cluster) for number, name in enumerate(chosen or names, 1)
         ]
         scenario(Test(cluster, applications))
 
         for peer in cluster.peers:
-            if "panicked" in peer.process.log.read_text():
-                raise Failure(f"{peer.name} has panicked", [peer.process])
+            if "panicked" in peer.server.log.read_text():
+                raise Failure(f"{peer.name} has panicked", [peer])
     except Failure as failure:
         sys.exit(f"{failure}\n{steps.read_text()}")
     finally:
@@ -286,6 +283,6 @@ def main(binary, scratch, first_port, mode, *chosen):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 5 or sys.argv[4] not in MODES:
+    if len(sys.argv) < 4 or sys.argv[3] not in MODES:
         sys.exit(__doc__)
     main(*sys.argv[1:])
