@@ -20,6 +20,8 @@ pub(super) struct MemoryGuard {
     /// The memory besides the keys.
     others: RecentMinimum,
     buffers: RecentMinimum,
+    /// An estimate of `others` without the buffers.
+    unbuffered: usize,
     period_end_ms: u64,
 }
 
@@ -65,6 +67,7 @@ impl MemoryGuard {
             sample: Sample::default(),
             others: RecentMinimum::default(),
             buffers: RecentMinimum::default(),
+            unbuffered: 0,
             period_end_ms: 0,
         }
     }
@@ -78,6 +81,10 @@ impl MemoryGuard {
         self.others.observe(sample.pinned.saturating_sub(sample.index + sample.serial_keys));
         self.buffers.observe(sample.buffers);
         self.sample = sample;
+
+        // Any part of a reservation may be resident, so the estimate moves only as far as it must.
+        let others = self.others.get();
+        self.unbuffered = self.unbuffered.clamp(others.saturating_sub(self.buffers.get()), others);
     }
 
     /// The resident size without cached records and bursts.
@@ -102,7 +109,7 @@ impl MemoryGuard {
         let by_accounts = free_bytes.saturating_add(margin);
 
         // The replies of slow clients are no reason to refuse a request, which waits for them.
-        let used = self.measured_bytes().saturating_sub(self.buffers.get());
+        let used = self.unbuffered + self.sample.index + self.sample.serial_keys;
         let by_measure = self.bytes_max.saturating_sub(used + 2 * margin);
 
         // The accounts of a full peer leave nothing, but it must still serve reads and workers.
@@ -183,7 +190,7 @@ mod tests {
     #[test]
     fn a_request_gets_the_memory_that_is_free_by_both_the_accounts_and_the_measure() {
         let mut peer = Watched::new();
-        for (pinned_mib, buffers_mib, working_mib) in [(74, 0, 150), (140, 0, 84), (140, 60, 144), (200, 0, 42), (250, 0, 16)] {
+        for (pinned_mib, buffers_mib, working_mib) in [(74, 0, 150), (140, 60, 144), (140, 0, 84), (200, 0, 42), (250, 0, 16)] {
             peer.buffers = buffers_mib * MIB;
             peer.hold(1_000, pinned_mib, 50);
             assert_eq!(peer.guard.working_bytes(134 * MIB), working_mib * MIB);
@@ -195,7 +202,9 @@ mod tests {
         let mut peer = Watched::new();
         peer.hold(1_000, 140, 50);
         peer.buffers = 60 * MIB;
-        peer.hold(100, 140, 50);
-        assert_eq!(peer.guard.working_bytes(134 * MIB), 84 * MIB);
+        for ms in [100, 1_000] {
+            peer.hold(ms, 140, 50);
+            assert_eq!(peer.guard.working_bytes(134 * MIB), 84 * MIB);
+        }
     }
 }
