@@ -63,6 +63,7 @@ async fn a_script_gets_no_more_memory_than_a_full_peer_has() {
 #[tokio::test]
 async fn clients_that_all_list_each_other_stay_within_the_memory() {
     const CLIENTS: usize = 500;
+    machine::reserve_a_core();
     let cluster = start("resident-lists", 2, &["--memory", "128MiB", "--sync", "never"]).await;
     let name = "n".repeat(256);
     let introduction = ["SETNAME", "SETINFO LIB-NAME", "SETINFO LIB-VER"].map(|field| format!("CLIENT {field} {name}"));

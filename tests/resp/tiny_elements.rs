@@ -94,14 +94,10 @@ async fn no_command_on_a_database_full_of_tiny_elements_exceeds_the_memory_at_sc
                     refused.insert(name.to_string());
                 }
             }
-            println!(
-                "{} {name}: {:?}",
-                shape.name,
-                cluster.peers[0].process_status().lines().find(|line| line.starts_with("VmHWM"))
-            );
+            println!("after {name} on the {}", shape.name);
+            cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
         }
 
-        cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
         assert!(!refused.contains("object"), "it copies nothing");
         assert!(shape.refused.iter().all(|name| refused.contains(*name)), "{}: {refused:?}", shape.name);
     }
@@ -131,7 +127,10 @@ async fn the_restore_of_a_large_hash_stays_within_the_memory_at_scale() {
     let (mebibytes, fields) = sized((128, 380_000), (160, 500_000));
     machine::reserve_a_core();
     let source = start("tiny-dump", 1, &["--sync", "never"]).await;
-    assert!(add_elements(&mut connect(&source, 0).await, "'HSET', 'k', 'f' .. i, 'v' .. i", 1, fields).await);
+    let mut writer = connect(&source, 0).await;
+    for first in (1..=fields).step_by(20_000) {
+        assert!(add_elements(&mut writer, "'HSET', 'k', 'f' .. i, 'v' .. i", first, 20_000).await);
+    }
 
     let address = source.peers[0].address_of(Frontend::Serial);
     let mut dump = BufReader::new(TcpStream::connect(address).await.unwrap());
