@@ -185,7 +185,7 @@ async fn the_refusal_of_other_data_repeats_no_job() {
 async fn blocks_that_remove_a_member_and_store_data_leave_the_workers_their_memory() {
     for (index, block) in [
         "SADD set a; SREM set a; SETRANGE KEY 20000 x",
-        "SADD set a; SREM set a; HSET KEY field VALUE",
+        "SADD set a; SREM set a; HSET KEY data VALUE",
         "SADD set a; SREM set a; RPUSH KEY VALUE",
         "HSET hash a 1; HDEL hash a; SETRANGE KEY 20000 x",
         "LPUSH feed a b; LTRIM feed 0 0; SETRANGE KEY 20000 x",

@@ -64,7 +64,7 @@ fn wraps(value: &[u8], job: &[u8]) -> bool {
     (job.len()..=job.len() + ENVELOPE_BYTES_MAX).contains(&value.len()) && memchr::memmem::find(value, job).is_some()
 }
 
-fn has_id(text: &[u8], id: &[u8]) -> bool {
+pub(super) fn has_id(text: &[u8], id: &[u8]) -> bool {
     ID_BYTES.contains(&id.len()) && memchr::memmem::find(text, id).is_some()
 }
 

@@ -1,12 +1,11 @@
 //! The memory limit of the serial databases. Every write passes [`Room::check`]: those of clients in their batch, and those of a
 //! restore or a load as an `import`.
 
-use super::job_records::added_names;
+use super::job_records::{added_names, has_id};
 use crate::base::btree::Size;
 use crate::ops::redis::sequencer::bytes_to_reserve;
 use crate::serial::{Effect, KeyChange};
 use bytes::Bytes;
-use memchr::memmem;
 
 /// Only this many removals of a write are compared with its additions, which bounds the work.
 const REMOVALS_MAX: usize = 8;
@@ -139,12 +138,16 @@ fn moves_job(effects: &[Effect]) -> bool {
     });
     let is_moved = |(source, removed): (&Bytes, &Bytes)| {
         let elsewhere = effects.iter().filter(|effect| effect.keys().all(|key| key != source));
-        // One of the two may be the job's id, and the other its whole message or the id of its execution.
-        elsewhere.flat_map(added_members).any(|added| removed.starts_with(added) || memmem::find(added, removed).is_some())
+        elsewhere.flat_map(added_members).any(|added| is_same_job(removed, added))
     };
     let stores_string = |effect: &Effect| matches!(effect, Effect::Key(_, KeyChange::Put(_) | KeyChange::Patch { .. }));
 
     removals.take(REMOVALS_MAX).any(is_moved) && !effects.iter().any(stores_string)
+}
+
+/// A job may be removed as `ID:EXECUTION` and added as its id, or removed as its id and added as its whole message.
+fn is_same_job(removed: &[u8], added: &[u8]) -> bool {
+    matches!(removed.strip_prefix(added), Some([] | [b':', ..])) || has_id(added, removed)
 }
 
 /// The members, field names and list elements that an effect adds.
