@@ -21,6 +21,16 @@ macro_rules! mutant {
 }
 pub(crate) use mutant;
 
+/// A `debug_assert!` that is skipped under the named mutants, so that those still test the simulator's oracles.
+#[cfg(feature = "server")]
+macro_rules! invariant {
+    ($condition:expr, $message:literal, unless $($rule:ident)|+) => {
+        debug_assert!($($crate::broken::is_broken($crate::broken::Rule::$rule))||+ || $condition, $message)
+    };
+}
+#[cfg(feature = "server")]
+pub(crate) use invariant;
+
 /// True if this mutant is enabled.
 #[cfg(not(henge_broken))]
 #[inline(always)]

@@ -1,7 +1,7 @@
 //! Bounds a journal: writes snapshots, and deletes the entries and parts before them. Any peer may do either.
 
 use super::Journal;
-use crate::broken::mutant;
+use crate::broken::{invariant, mutant};
 use crate::limits::{REQUEST_DEADLINE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::journal_key::JournalKey;
 use crate::message::operation::Edit;
@@ -82,7 +82,11 @@ impl Compactor {
             return Ok(());
         }
 
-        debug_assert!(copy.position() >= catalog.snapshot.head.position, "a snapshot must not replace a later one");
+        invariant!(
+            copy.position() >= catalog.snapshot.head.position,
+            "a snapshot must not replace a later one",
+            unless OlderSnapshotAdopted
+        );
         debug_assert!(!copy.is_inside_record(), "a snapshot must not end inside a record");
         mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
         let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, on_part).await? else { return Ok(()) };

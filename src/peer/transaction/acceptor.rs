@@ -1,6 +1,6 @@
 //! The replica's side of a round: votes and reads. Every response waits until the state behind it is synced, in every sync mode.
 
-use crate::broken::mutant;
+use crate::broken::{invariant, mutant};
 use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadResponse, TentativeReply};
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
@@ -47,7 +47,11 @@ pub(super) fn vote(
         }
         Some(batch) => register.accept(ballot, batch).map(|()| ConsensusMessage::Accepted { partition, ballot, is_voter }),
     });
-    debug_assert!(replica.store().register(id).promised() >= promised_before, "a vote must not take back a promise");
+    invariant!(
+        replica.store().register(id).promised() >= promised_before,
+        "a vote must not take back a promise",
+        unless StaleBatchAccepted
+    );
 
     let is_granted = vote.is_ok();
     let response = vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised });

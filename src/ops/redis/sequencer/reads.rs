@@ -9,7 +9,7 @@ use super::peeks::{PeekState, Peeks};
 use super::queue::Queue;
 use super::request::{Request, Senders};
 use super::view::View;
-use crate::broken::mutant;
+use crate::broken::{invariant, mutant};
 use crate::message::RequestError;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -67,7 +67,11 @@ pub(super) fn admit(requests: Vec<Request>, peeks: &mut Peeks<'_>, queue: &mut Q
             peeks.unsent().reads.push(request);
         }
     }
-    debug_assert!(!shares_connection(peeks, queue), "a connection's open requests must all wait for peeks, or all for rounds");
+    invariant!(
+        !shares_connection(peeks, queue),
+        "a connection's open requests must all wait for peeks, or all for rounds",
+        unless WritePassesRead
+    );
 }
 
 fn shares_connection(peeks: &Peeks<'_>, queue: &Queue) -> bool {

@@ -4,7 +4,7 @@
 //! plain writes, and its plain reads follow an ordinary round. The commit of an append leaves with the next accept, and shares its sync.
 
 use super::{Barrier, Flow, RoundKind, Rounds};
-use crate::broken::mutant;
+use crate::broken::{invariant, mutant};
 use crate::consensus::{ConsensusMessage, Heads, PROTOCOL_APPENDS, Stage, TentativeReply, Votes};
 use crate::coordinator::{MergedKey, MergedKeys};
 use crate::message::Acks;
@@ -66,7 +66,11 @@ impl Rounds {
         let Some(keys) = self.keys_of_appends(replica.store()) else { return false };
         let Some(time) = cx.checked_time() else { return false };
 
-        debug_assert!(self.batch_bytes() <= REPEATED_BYTES_MAX, "large deltas must be committed instead of repeated");
+        invariant!(
+            self.batch_bytes() <= REPEATED_BYTES_MAX,
+            "large deltas must be committed instead of repeated",
+            unless RepeatsUnbounded
+        );
         let uncommitted = self.proposer.batch().deltas().len();
         self.calls.begin_read();
         self.calls.end_abandoned(cx, in_flight);

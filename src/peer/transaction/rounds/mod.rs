@@ -8,7 +8,7 @@ use super::commit::Commit;
 use super::in_flight::InFlight;
 use super::queue::CallQueue;
 use super::read::{QuorumRead, TOO_FEW_VOTERS};
-use crate::broken::mutant;
+use crate::broken::{invariant, mutant};
 use crate::consensus::receipts::Receipts;
 use crate::consensus::{ConsensusMessage, Proposer, Stage, Ticket};
 use crate::coordinator::{Changes, Environment, Evaluator, MergedKeys};
@@ -291,7 +291,11 @@ impl Rounds {
         };
 
         if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
-            debug_assert!(ballot.next() <= self.proposer.ballot(), "writes may leave the registers only after their commit");
+            invariant!(
+                ballot.next() <= self.proposer.ballot(),
+                "writes may leave the registers only after their commit",
+                unless SettledBeforeCommit
+            );
             self.receipts = None;
             let settle = ConsensusMessage::Settle { partition: self.partition.0, ballot };
             cx.send_consensus(cx.cluster.route(self.partition).all(), settle);

@@ -5,7 +5,7 @@
 
 use super::Sequencer;
 use crate::abandonment::{Requester, SharedRequester};
-use crate::broken::mutant;
+use crate::broken::{invariant, mutant};
 use crate::limits::{LOCK_HOLD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::message::lock::LockNeed;
 use crate::message::{FailureKind, RequestError};
@@ -130,7 +130,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.synchronize(lock).await?;
             is_current = true;
             mutant!(BatchClosedAfterRead, self.read_mail());
-            debug_assert_eq!(self.queue.ready().len(), closed_len, "no request may join a batch after its peek has left");
+            invariant!(
+                self.queue.ready().len() == closed_len,
+                "no request may join a batch after its peek has left",
+                unless BatchClosedAfterRead
+            );
         }
 
         loop {
