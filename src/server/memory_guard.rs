@@ -112,9 +112,13 @@ impl MemoryGuard {
         let used = self.unbuffered + self.sample.index + self.sample.serial_keys;
         let by_measure = self.bytes_max.saturating_sub(used + 2 * margin);
 
+        // A burst takes memory too, such as the replaced values that a snapshot has yet to write.
+        let headroom = self.bytes_max.saturating_sub(self.sample.pinned);
+        let by_sample = (headroom + self.sample.buffers).saturating_sub(margin);
+
         // The accounts of a full peer leave nothing, but it must still serve reads and workers.
-        let when_full = (self.bytes_max.saturating_sub(self.sample.pinned) / 4 * 3).clamp(margin, 3 * margin);
-        by_accounts.min(by_measure).max(when_full)
+        let when_full = (headroom / 4 * 3).clamp(margin / 4, 3 * margin);
+        by_accounts.min(by_measure).min(by_sample).max(when_full)
     }
 }
 
@@ -190,11 +194,19 @@ mod tests {
     #[test]
     fn a_request_gets_the_memory_that_is_free_by_both_the_accounts_and_the_measure() {
         let mut peer = Watched::new();
-        for (pinned_mib, buffers_mib, working_mib) in [(74, 0, 150), (140, 60, 144), (140, 0, 84), (200, 0, 42), (250, 0, 16)] {
+        for (pinned_mib, buffers_mib, working_mib) in [(74, 0, 150), (140, 60, 144), (140, 0, 84), (200, 0, 42), (254, 0, 4)] {
             peer.buffers = buffers_mib * MIB;
             peer.hold(1_000, pinned_mib, 50);
             assert_eq!(peer.guard.working_bytes(134 * MIB), working_mib * MIB);
         }
+    }
+
+    #[test]
+    fn a_request_does_not_get_the_memory_of_a_burst() {
+        let mut peer = Watched::new();
+        peer.hold(1_000, 74, 50);
+        peer.hold(20, 180, 50);
+        assert_eq!(peer.guard.working_bytes(134 * MIB), 60 * MIB);
     }
 
     #[test]

@@ -14,8 +14,8 @@ use bytes::Bytes;
 /// A request may claim this much without a reservation. Requests run one at a time, and the record cache always leaves more.
 const UNRESERVED_BYTES_MAX: usize = 16 << 20;
 
-/// However full its peer is, a request may read or write the longest string.
-const BYTES_MIN: usize = RESP_COMMAND_BYTES_MAX + (1 << 20);
+/// However full its peer is, a request may read or write the longest string. That memory exists already, and needs no claim.
+pub(crate) const STRING_BYTES_MIN: usize = RESP_COMMAND_BYTES_MAX + (1 << 20);
 
 /// The memory of one string or number in a reply, besides its text.
 pub(crate) const REPLY_ELEMENT_BYTES: usize = size_of::<Response>();
@@ -47,8 +47,7 @@ pub(crate) const fn copied_bytes<V>(members: usize) -> usize {
 
 impl Scratch {
     /// `reserved` is `None` for a request that cannot make a reservation.
-    pub fn new(free_bytes: usize, reserved: Option<usize>) -> Scratch {
-        let bytes_max = free_bytes.max(BYTES_MIN);
+    pub fn new(bytes_max: usize, reserved: Option<usize>) -> Scratch {
         let granted = reserved.map_or(bytes_max, |reserved| reserved.max(UNRESERVED_BYTES_MAX).min(bytes_max));
         Scratch { bytes_max, granted, kept: 0, claimed: 0, shortfall: None }
     }
@@ -91,7 +90,8 @@ impl Scratch {
     /// Fails if a claim has, or unless memory that exists already fits beside the replies so far. That needs no reservation.
     #[inline]
     pub fn check(&self, bytes: usize) -> Result<(), ErrorReply> {
-        if self.shortfall.is_none() && self.kept.saturating_add(bytes) <= self.bytes_max { Ok(()) } else { Err(self.refusal()) }
+        let fits = self.kept.saturating_add(bytes) <= self.bytes_max.max(STRING_BYTES_MIN);
+        if fits && self.shortfall.is_none() { Ok(()) } else { Err(self.refusal()) }
     }
 
     /// Like [`Scratch::check`], for a reply that stays until the request ends.
@@ -160,6 +160,13 @@ mod tests {
             assert_eq!(scratch.check(0).is_ok(), fits);
             assert_eq!(scratch.wanted_reservation(), wanted_mib.map(|mib| mib * MIB));
         }
+    }
+
+    #[test]
+    fn a_full_peer_returns_the_longest_string_but_decodes_only_what_is_free() {
+        let mut scratch = Scratch::new(2 * MIB, None);
+        scratch.check(RESP_COMMAND_BYTES_MAX).unwrap();
+        assert!(scratch.claim(3 * MIB).is_err());
     }
 
     #[test]

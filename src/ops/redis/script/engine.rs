@@ -11,6 +11,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+/// However full its peer is, a worker's script has this much with which to take a job.
+const FREE_BYTES_MIN: usize = 8 << 20;
+
 /// The state in which one thread runs scripts, and commands on a copy of their keys.
 pub struct Engine {
     pub(in crate::ops::redis) listener: Rc<Listener>,
@@ -50,7 +53,7 @@ impl Engine {
         let mut allowance = self.listener.policy.allowance;
         let Some(free_bytes) = self.usage().working_bytes() else { return allowance };
 
-        allowance.free_bytes = free_bytes;
+        allowance.free_bytes = free_bytes.max(FREE_BYTES_MIN);
         if self.listener.policy.is_serial {
             allowance.memory_bytes = allowance.memory_bytes.max(free_bytes);
         }

@@ -23,7 +23,7 @@ use crate::message::journal_key::PROTOCOL_JOURNAL_2;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::{Database, Mode};
-use crate::ops::redis::execution::scratch::Scratch;
+use crate::ops::redis::execution::scratch::{STRING_BYTES_MIN, Scratch};
 use crate::ops::redis::execution::wait::Wait;
 use crate::ops::redis::execution::workspace::{Lookups, Savepoint, Workspace};
 use crate::ops::redis::monitor::ScriptCalls;
@@ -389,7 +389,8 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
         let mut free_bytes = self.view.env.engine.usage().working_bytes().unwrap_or(usize::MAX);
         if request.may_write {
             // Every peer decodes the elements that a pop or a removal names.
-            free_bytes = free_bytes.min(self.room.free_at_smallest_peer(workspace.dataset().memory_bytes()));
+            let elsewhere = self.room.free_at_smallest_peer(workspace.dataset().memory_bytes());
+            free_bytes = free_bytes.min(elsewhere.max(STRING_BYTES_MIN));
         }
         workspace.scratch = Scratch::new(free_bytes, reserved);
         drop(workspace);
