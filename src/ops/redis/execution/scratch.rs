@@ -27,8 +27,10 @@ pub(crate) struct Scratch {
     granted: usize,
     /// The replies of the earlier commands of a block.
     kept: usize,
-    /// Those, and the claims of the running command.
+    /// Those, and the claims of the running command, apart from the strings that `spare` has covered.
     claimed: usize,
+    /// What is left of the amount by which `STRING_BYTES_MIN` exceeds `bytes_max`.
+    spare: usize,
     shortfall: Option<Shortfall>,
 }
 
@@ -49,7 +51,7 @@ impl Scratch {
     /// `reserved` is `None` for a request that cannot make a reservation.
     pub fn new(bytes_max: usize, reserved: Option<usize>) -> Scratch {
         let granted = reserved.map_or(bytes_max, |reserved| reserved.max(UNRESERVED_BYTES_MAX).min(bytes_max));
-        Scratch { bytes_max, granted, kept: 0, claimed: 0, shortfall: None }
+        Scratch { bytes_max, granted, kept: 0, claimed: 0, spare: STRING_BYTES_MIN.saturating_sub(bytes_max), shortfall: None }
     }
 
     pub fn unlimited() -> Scratch {
@@ -58,7 +60,15 @@ impl Scratch {
 
     /// Frees the claims of the previous command.
     pub(super) fn begin_command(&mut self) {
-        self.claimed = self.kept;
+        self.spare = STRING_BYTES_MIN.saturating_sub(self.bytes_max);
+        self.claimed = self.beyond_spare(self.kept);
+    }
+
+    /// Takes as many of these bytes as possible from `spare`, and returns the rest.
+    fn beyond_spare(&mut self, bytes: usize) -> usize {
+        let covered = bytes.min(self.spare);
+        self.spare -= covered;
+        bytes - covered
     }
 
     /// Takes memory until the command ends. After an error the request is undone, whatever its command or script then does.
@@ -66,6 +76,12 @@ impl Scratch {
         self.require(bytes)?;
         self.claimed += bytes;
         Ok(())
+    }
+
+    /// Like [`Scratch::claim`], for stored strings that a reply shares.
+    pub fn claim_strings(&mut self, bytes: usize) -> Result<(), Response> {
+        let rest = self.beyond_spare(bytes);
+        self.claim(rest)
     }
 
     /// Fails like [`Scratch::claim`], but takes nothing.
@@ -167,6 +183,16 @@ mod tests {
         let mut scratch = Scratch::new(2 * MIB, None);
         scratch.check(RESP_COMMAND_BYTES_MAX).unwrap();
         assert!(scratch.claim(3 * MIB).is_err());
+    }
+
+    #[test]
+    fn at_a_full_peer_the_strings_of_a_block_leave_room_for_its_claims() {
+        let mut scratch = Scratch::new(2 * MIB, None);
+        scratch.keep(7 * MIB).unwrap();
+        scratch.begin_command();
+        scratch.claim_strings(7 * MIB).unwrap();
+        scratch.claim(MIB).unwrap();
+        assert!(scratch.claim_strings(7 * MIB).is_err());
     }
 
     #[test]

@@ -94,7 +94,10 @@ fn entry_replies(scratch: &mut Scratch, entries: impl Iterator<Item = (StreamId,
 
 /// Claims the memory of one among many replies, in a vector that doubles.
 fn claim_reply(scratch: &mut Scratch, reply: Response) -> Result<Response, Response> {
-    scratch.claim(2 * REPLY_ELEMENT_BYTES + reply.memory_bytes())?;
+    let bytes = reply.memory_bytes();
+    let string_bytes = reply.bytes().min(bytes);
+    scratch.claim(2 * REPLY_ELEMENT_BYTES + bytes - string_bytes)?;
+    scratch.claim_strings(string_bytes)?;
     Ok(reply)
 }
 
