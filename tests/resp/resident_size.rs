@@ -49,14 +49,15 @@ async fn a_script_gets_no_more_memory_than_a_full_peer_has() {
     const LARGE: &str = "local s, t = ('x'):rep(1000):rep(1000), {} for i = 1, 62 do t[i] = s .. i end return #t";
     machine::reserve_a_core();
     let flags = ["--memory", "128MiB", "--script-memory", "128MiB", "--sync", "never", "--resp-allow", "scripts"];
-    let cluster = start("resident-script", 1, &flags).await;
-    let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
-    write_long_keys(&mut sharded, 0..15_000).await;
+    for port in [Frontend::Resp, Frontend::Serial] {
+        let cluster = start("resident-script", 1, &flags).await;
+        let peer = &cluster.peers[0];
+        write_long_keys(&mut Redis::connect(peer.resp()).await, 0..15_000).await;
 
-    for mut redis in [sharded, connect(&cluster, 0).await] {
+        let mut redis = Redis::connect(peer.address_of(port)).await;
         assert_contains(&redis.call_args(&["EVAL", LARGE, "0"]).await, &["--memory if the peer is full"]);
+        peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
     }
-    cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 }
 
 /// At the serial port, each list is in memory while the other peers are asked for their lines.
