@@ -79,7 +79,7 @@ const REWRITTEN_BY_REDIS: Results = &[
     (HASH, r#"bytes {"n":"20","name":"ada"}"#),
 ];
 
-/// What a change does to the expiry of its key.
+/// The effect of a change on the expiry of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Ttl {
     Kept,

@@ -86,7 +86,8 @@ impl Header {
             [(0, _), ..] => {
                 if let Some(widest) = dialects.iter().filter_map(|dialect| data(*dialect).next()).max_by_key(|row| row.names.len())
                 {
-                    let (names, cells) = (plural(width, "name"), plural(widest.names.len(), "cell"));
+                    let names = plural(width, "name");
+                    let cells = plural(widest.names.len(), "cell");
                     let advice = "name every column, or set --delimiter";
                     return Err(InputError::whole(format!("--columns has {names}, but the first row has {cells}; {advice}")));
                 }

@@ -138,7 +138,8 @@ impl<'a> Rows<'a> {
         let text = str::from_utf8(text).expect("it is the source without some ASCII characters");
 
         let mut cells = Vec::with_capacity(ends.len());
-        let (mut source_start, mut text_start) = (0, 0);
+        let mut source_start = 0;
+        let mut text_start = 0;
         for (end, column) in ends.iter().zip(1..) {
             cells.push(match end.state {
                 State::Start | State::Unquoted => {

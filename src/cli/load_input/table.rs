@@ -12,7 +12,7 @@ use super::{Entry, InputError, Malformed, Options, Record, backslashes, quote};
 pub(super) struct TableReader<'a> {
     rows: Rows<'a>,
     columns: Vec<Column>,
-    /// What has named the columns, for messages.
+    /// The source of the column names, as error messages call it.
     names_origin: &'static str,
     key: KeyFields,
     /// The index in `columns` of each part of the key.

@@ -29,7 +29,7 @@ pub(crate) struct Scratch {
     kept: usize,
     /// Those, and the claims of the running command, apart from the strings that `spare` has covered.
     claimed: usize,
-    /// What is left of the amount by which `STRING_BYTES_MIN` exceeds `bytes_max`.
+    /// The unused allowance for stored strings beyond `bytes_max`. It is zero unless the peer is nearly full.
     spare: usize,
     shortfall: Option<Shortfall>,
 }

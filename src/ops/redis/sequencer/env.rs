@@ -1,4 +1,4 @@
-//! What a sequencer and its parts can reach outside themselves.
+//! The dependencies that a sequencer shares with its parts.
 
 use super::inbox::Inbox;
 use super::{SerialDatabases, SerialUsage};
