@@ -3,11 +3,10 @@
 use super::options::EffectiveOptions;
 use super::reexec::Reexec;
 use super::{AnyCommand, Cli, Command};
+use crate::limits::SMALL_MEMORY_BYTES;
 use clap::{CommandFactory, FromArgMatches};
 use std::env;
 
-/// Below this, the headroom of `--memory` does not cover the allocator's defaults.
-const SMALL_MEMORY_BYTES: u64 = 512 << 20;
 /// How long mimalloc keeps freed pages, in milliseconds. It reads this variable only when the process starts.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 /// With the default of a second, a burst of large values leaves 30 MiB or more resident beside the buffers in use. With none, a

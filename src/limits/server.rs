@@ -73,6 +73,9 @@ pub const MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 pub const MEMORY_PERCENT_OF_CGROUP: u64 = 75;
 /// Minimum configurable memory limit (bytes). Fits the process plus a maximum-size frame and record.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
+/// Below this memory limit, the headroom does not cover the allocator's defaults (bytes).
+#[cfg(feature = "server")]
+pub(crate) const SMALL_MEMORY_BYTES: u64 = 512 << 20;
 /// Approximate memory use with no keys or connections (bytes): code, stacks and initial buffers.
 pub const MEMORY_BYTES_BASELINE: usize = 24 << 20;
 /// Further memory that a peer with a cache sets aside (bytes). Such a peer is always full, so it has no cached records to give up for

@@ -122,13 +122,6 @@ impl MemoryGuard {
     }
 }
 
-/// Makes the allocator return the pages that have been free for its purge delay. It does so only when it takes or frees a page,
-/// which a peer that is idle or refuses writes may not do for minutes.
-pub(super) fn release_free_pages() {
-    const OWN_PAGE_BYTES: usize = 1 << 20;
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(OWN_PAGE_BYTES)));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

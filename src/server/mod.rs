@@ -45,6 +45,7 @@ mod reader;
 mod readiness;
 pub(crate) mod refusal;
 mod requester;
+mod resident;
 mod round_trip;
 pub(crate) mod run;
 mod seeds;

@@ -130,7 +130,9 @@ async fn serve_local(
     driver.borrow_mut().shared_options = options.shared_options.clone();
     driver.borrow_mut().data_dir = config.dir.clone();
     driver.borrow_mut().last_backup = LastBackup::load(&config.dir);
-    driver.borrow_mut().owns_process = options.owns_process;
+    if options.owns_process {
+        driver.borrow_mut().guard_resident_size();
+    }
     driver.borrow_mut().zone_delay = options.zone_delay;
     if let Some(delay) = options.zone_delay {
         tracing::warn!(?delay, "--zone-delay slows all messages from other zones; use it only for experiments");

@@ -49,15 +49,19 @@ async fn a_script_gets_no_more_memory_than_a_full_peer_has() {
     const LARGE: &str = "local s, t = ('x'):rep(1000):rep(1000), {} for i = 1, 62 do t[i] = s .. i end return #t";
     machine::reserve_a_core();
     let flags = ["--memory", "128MiB", "--script-memory", "128MiB", "--sync", "never", "--resp-allow", "scripts"];
-    for port in [Frontend::Resp, Frontend::Serial] {
-        let cluster = start("resident-script", 1, &flags).await;
-        let peer = &cluster.peers[0];
-        write_long_keys(&mut Redis::connect(peer.resp()).await, 0..15_000).await;
+    let cluster = start("resident-script", 1, &flags).await;
+    let peer = &cluster.peers[0];
+    write_long_keys(&mut Redis::connect(peer.resp()).await, 0..12_000).await;
 
-        let mut redis = Redis::connect(peer.address_of(port)).await;
+    let exhaust = async |redis: &mut Redis| {
         assert_contains(&redis.call_args(&["EVAL", LARGE, "0"]).await, &["--memory if the peer is full"]);
-        peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
+    };
+    let mut clients = [Redis::connect(peer.resp()).await, connect(&cluster, 0).await];
+    for index in [0, 1, 1, 0, 0] {
+        exhaust(&mut clients[index]).await;
     }
+    join_all(clients.iter_mut().map(exhaust)).await;
+    peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
 }
 
 /// At the serial port, each list is in memory while the other peers are asked for their lines.

@@ -1,10 +1,11 @@
 //! The time and memory that one script or block may take, and the record of those that were aborted.
 
 use super::error::{ErrorCode, ErrorReply};
+use super::grants::Grants;
 use crate::limits::{RESP_SCRIPT_MEMORY_DEFAULT, RESP_SCRIPT_RUN_MS_DEFAULT};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The warning lasts this long after the latest abort. A worker that keeps retrying keeps it up.
@@ -19,7 +20,7 @@ pub struct Allowance {
     pub time: Duration,
     /// On the serial port, a script or block may take the peer's free memory instead, if that is more.
     pub memory_bytes: usize,
-    /// The peer's free memory, which bounds the shares of `memory_bytes`.
+    /// The peer's free memory, which bounds the values outside the interpreter.
     pub(crate) free_bytes: usize,
 }
 
@@ -34,9 +35,9 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    /// The share of the interpreter. The other half is for the result and the changes.
+    /// The share of the interpreter. The other half is for the result and the changes. A full peer [grants](Grants) less.
     pub(crate) fn interpreter_bytes(self) -> usize {
-        (self.memory_bytes / 2).min(self.free_bytes / 8 * 7)
+        self.memory_bytes / 2
     }
 
     /// The share of one value outside the interpreter, such as the result.
@@ -50,8 +51,7 @@ impl Allowance {
 pub(crate) struct ScriptUsage {
     /// The memory that one command or script may use, or zero before the peer has said.
     working_bytes: AtomicUsize,
-    /// The part of it that the running script of the serial port has taken.
-    taken_bytes: AtomicUsize,
+    pub grants: Arc<Grants>,
     aborts: Mutex<Aborts>,
 }
 
@@ -74,14 +74,6 @@ impl ScriptUsage {
 
     pub fn set_working_bytes(&self, bytes: usize) {
         self.working_bytes.store(bytes, Relaxed);
-    }
-
-    pub fn taken_bytes(&self) -> usize {
-        self.taken_bytes.load(Relaxed)
-    }
-
-    pub fn set_taken_bytes(&self, bytes: usize) {
-        self.taken_bytes.store(bytes, Relaxed);
     }
 
     /// Records the reply to an aborted script or block. A token's lack of rights is no trouble of the peer.

@@ -2,8 +2,10 @@
 
 use super::Driver;
 use crate::limits;
-use crate::server::memory_guard::{Sample, release_free_pages};
+use crate::server::memory_guard::Sample;
 use crate::server::metrics;
+use crate::server::resident::ResidentGauge;
+use std::sync::Arc;
 
 /// Serial values can change completely within a second, so the guard needs many samples in that time.
 const SAMPLE_INTERVAL_MS: u64 = 20;
@@ -13,6 +15,15 @@ const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
 const CONNECTION_BYTES: usize = 24 << 10;
 
 impl Driver {
+    /// Call this only if the process holds no application, whose memory would count as the peer's.
+    pub(in crate::server) fn guard_resident_size(&mut self) {
+        let gauge = Arc::new(ResidentGauge::new(self.peer.store().memory().bytes_max));
+        if gauge.sample().is_some() {
+            self.frontends.monitor().scripts.grants.set_gauge(gauge.clone());
+            self.resident = Some(gauge);
+        }
+    }
+
     pub(super) fn review_memory(&mut self, now_ms: u64) {
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
@@ -34,9 +45,7 @@ impl Driver {
             if let Some(usage) = self.frontends.serial_usage() {
                 usage.expect_reports(self.linked_serial_members().count());
             }
-            if self.owns_process {
-                self.sample_memory(now_ms, buffers);
-            }
+            self.sample_memory(now_ms, buffers);
         }
         if now_ms >= self.cache_fitted_ms + CACHE_FIT_INTERVAL_MS {
             self.cache_fitted_ms = now_ms;
@@ -48,11 +57,14 @@ impl Driver {
     }
 
     fn sample_memory(&mut self, now_ms: u64, buffers: usize) {
-        release_free_pages();
-        let Some(resident) = metrics::resident_bytes() else { return };
+        let Some(gauge) = &self.resident else { return };
+        let cached = self.peer.store().memory().cached;
+        gauge.set_cached(cached);
+        let Some(resident) = gauge.sample() else { return };
+
         let serial = self.frontends.serial_usage();
         let sample = Sample {
-            pinned: resident.saturating_sub(self.peer.store().memory().cached),
+            pinned: resident.saturating_sub(cached),
             accounted: self.peer.held_memory_in_use(),
             index: self.peer.store().trie_bytes(),
             serial_keys: serial.map_or(0, |usage| usage.key_bytes()),

@@ -29,6 +29,7 @@ use super::link_input::LinkInput;
 use super::local_client::Usage;
 use super::memory_guard::MemoryGuard;
 use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
+use super::resident::ResidentGauge;
 use super::survey::SurveyRequests;
 use crate::limits;
 use crate::membership::SharedOptions;
@@ -104,8 +105,8 @@ pub(super) struct Driver {
     logged_refusals: BTreeSet<u64>,
     /// A link with more unsent bytes is closed, unless its frames are very large.
     link_queue_bytes_max: usize,
-    /// False if the resident size includes an application, in which case the guard gets no samples.
-    pub(super) owns_process: bool,
+    /// `None` if the resident size includes an application, in which case the guard gets no samples.
+    resident: Option<Arc<ResidentGauge>>,
     memory_guard: MemoryGuard,
     /// When the resident size was last measured, in monotonic milliseconds.
     sampled_ms: u64,
@@ -219,7 +220,7 @@ impl Driver {
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
-            owns_process: false,
+            resident: None,
             memory_guard: MemoryGuard::new(memory_bytes),
             sampled_ms: 0,
             cache_fitted_ms: 0,

@@ -4,6 +4,7 @@ use super::functions::Catalogs;
 use super::{Cache, Vm};
 use crate::ops::redis::allowance::{Allowance, ScriptUsage};
 use crate::ops::redis::execution::listener::{Listener, Policy, Reads};
+use crate::ops::redis::grants::Grant;
 use crate::ops::redis::inquiry::Inquiries;
 use crate::ops::redis::monitor::Feed;
 use crate::ops::redis::response::Response;
@@ -11,7 +12,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// However full its peer is, a worker's script has this much with which to take a job.
+/// However full its peer is, a worker's script has this much for its result and its changes.
 const FREE_BYTES_MIN: usize = 8 << 20;
 
 /// The state in which one thread runs scripts, and commands on a copy of their keys.
@@ -58,6 +59,12 @@ impl Engine {
             allowance.memory_bytes = allowance.memory_bytes.max(free_bytes);
         }
         allowance
+    }
+
+    /// Sets aside at most `wanted` bytes for the interpreter of a script that begins now.
+    pub(super) fn grant(&self, wanted: usize) -> Grant {
+        let accounted_free = self.usage().working_bytes().unwrap_or(usize::MAX);
+        self.usage().grants.grant(wanted, accounted_free, self.listener.policy.is_serial)
     }
 
     pub(super) fn serial_address(&self) -> Option<&Arc<str>> {

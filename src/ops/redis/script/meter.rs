@@ -70,6 +70,10 @@ impl Meter {
         Meter { serial: Some(start), ..Meter::start(Lane::Heavy, allowance, clock) }
     }
 
+    pub(super) fn with_memory_max(&self, memory_max: usize) -> Meter {
+        Meter { memory_max, ..self.clone() }
+    }
+
     pub(super) fn elapsed(&self) -> Duration {
         self.clock.now().map_or(Duration::MAX, |now| now.saturating_sub(self.began))
     }

@@ -114,14 +114,12 @@ fn call(
     is_read_only: bool,
     args: &[Bytes],
 ) -> Result<Result<Response, String>, Abort> {
+    let grant = Rc::new(engine.grant(meter.memory_max));
+    let meter = &meter.with_memory_max(grant.bytes);
+
     let keys = declared_keys(args).unwrap_or_default();
-    let caller = Caller {
-        db: db.clone(),
-        usage: db.is_serial().then(|| engine.usage().clone()),
-        serial_address: engine.serial_address().cloned(),
-        keys: keys.into(),
-        is_read_only,
-    };
+    let caller =
+        Caller { db: db.clone(), grant, serial_address: engine.serial_address().cloned(), keys: keys.into(), is_read_only };
     let attempt = |lists_arguments| {
         with_interpreter(engine, db, |vm| match vm.compile(entry.script, meter)? {
             Ok(chunk) => vm.run(chunk, entry, &caller, meter, &args[3 + keys.len()..], lists_arguments).map(Ok),
@@ -146,8 +144,11 @@ fn call(
 /// Lends out the thread's interpreter, and keeps it unless `work` is aborted.
 fn with_interpreter<T>(engine: &Engine, db: &Database<Detached>, work: impl FnOnce(&Vm) -> Result<T, Abort>) -> Result<T, Abort> {
     let vm = engine.interpreter.take().map_or_else(Vm::new, Ok)?;
+    let initial_bytes = vm.used_memory();
     let outcome = work(&vm)?;
-    engine.interpreter.set(vm.recycle(if db.is_serial() { SERIAL_IDLE_BYTES_MAX } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 }));
+
+    let bytes_max = if db.is_serial() { SERIAL_IDLE_BYTES_MAX } else { RESP_LIGHT_SCRIPT_MEMORY_MAX / 2 };
+    engine.interpreter.set(vm.recycle(initial_bytes, bytes_max));
     Ok(outcome)
 }
 

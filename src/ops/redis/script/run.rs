@@ -5,10 +5,10 @@ use super::values::Converter;
 use super::{Abort, Detached, Meter, Script};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{DatabaseId, key_name};
-use crate::ops::redis::allowance::ScriptUsage;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
 use crate::ops::redis::execution::staging::StagingArea;
+use crate::ops::redis::grants::Grant;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::table::command::{Args, Command, Handler, HandlerFn, Local};
 use crate::ops::redis::table::property::Flag;
@@ -28,8 +28,7 @@ const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
 pub(super) struct Caller {
     /// On a copy of its keys, or of a serial database.
     pub db: Rc<Database<Detached>>,
-    /// Where a script of the serial port reports its memory.
-    pub usage: Option<Arc<ScriptUsage>>,
+    pub grant: Rc<Grant>,
     /// The serial port's address, for the refusals that a script of the sharded port meets.
     pub serial_address: Option<Arc<str>>,
     pub keys: Args,
@@ -50,12 +49,6 @@ pub(super) struct Invocation {
     /// True once the script has met a failure that it would not meet in Redis. It may catch that and go on. If it ends in any error
     /// afterwards, it is undone, since it may have passed the failure on in other words.
     pub has_diverged: Cell<bool>,
-}
-
-impl Drop for Invocation {
-    fn drop(&mut self) {
-        self.report_memory(0);
-    }
 }
 
 impl Invocation {
@@ -79,10 +72,9 @@ impl Invocation {
         converter
     }
 
-    /// Lets the peer's cache make room for the interpreter, and for a result and changes of the same size.
     pub fn report_memory(&self, interpreter_bytes: usize) {
-        if let Some(Caller { usage: Some(usage), .. }) = &self.caller {
-            usage.set_taken_bytes(3 * interpreter_bytes);
+        if let Some(caller) = &self.caller {
+            caller.grant.report_use(interpreter_bytes);
         }
     }
 

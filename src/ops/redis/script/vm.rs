@@ -6,6 +6,7 @@ use super::values::{Converter, FORMAT, line_of};
 use super::{Abort, Lane, Meter, brackets, library};
 use crate::limits::{RESP_LIGHT_SCRIPT_BYTES_MAX, RESP_LIGHT_SCRIPT_RUN_MS_MAX};
 use crate::message::key_name;
+use crate::ops::redis::grants::LARGE_BYTES;
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
@@ -62,10 +63,15 @@ impl Vm {
         Ok(Vm { lua, run, inspect, environment, compiled, _chunk_names })
     }
 
+    pub(super) fn used_memory(&self) -> usize {
+        self.lua.used_memory()
+    }
+
     /// Returns the interpreter if it leaves enough memory for another script. This also bounds its cache of compiled scripts.
-    pub(super) fn recycle(self, bytes_max: usize) -> Option<Vm> {
+    /// `initial_bytes` is its memory before the last script.
+    pub(super) fn recycle(self, initial_bytes: usize, bytes_max: usize) -> Option<Vm> {
         let has_room = || self.lua.used_memory() < bytes_max;
-        if !has_room() {
+        if !has_room() || self.lua.used_memory() > initial_bytes + LARGE_BYTES {
             self.lua.gc_collect().ok()?;
         }
         has_room().then_some(self)
@@ -119,6 +125,7 @@ impl Vm {
     ) -> Result<Response, Abort> {
         let invocation = Invocation::new(entry.script.clone(), meter, Some(caller.clone()));
 
+        invocation.report_memory(self.lua.used_memory());
         let mut converter = Converter::new(&self.lua, meter);
         let keys = converter.list(&caller.keys, |converter, key| converter.string(key_name(key)))?;
         let args = converter.list(args, |converter, arg| converter.string(arg))?;
@@ -155,6 +162,7 @@ impl Vm {
         self.lua.set_app_data(invocation.clone());
         self.lua.set_memory_limit(invocation.meter.memory_max)?;
         let ended = entry.call::<(Value, Option<LuaString>)>(inputs);
+        invocation.report_memory(self.lua.used_memory());
         self.lua.set_memory_limit(0)?;
         self.lua.remove_app_data::<Rc<Invocation>>();
 

@@ -1,0 +1,187 @@
+//! Divides a peer's free memory between the Lua interpreters of all its threads.
+//!
+//! A script can fill its whole limit between two checks, so the limit is set aside before it starts. The pages that it frees stay
+//! resident for a while and serve no other thread, so the next script measures the memory again, and waits for them if it must.
+
+use std::cell::Cell;
+use std::fmt::Debug;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+/// However full its peer is, a worker's script has this much with which to take a job.
+const GRANT_BYTES_MIN: usize = 7 << 20;
+/// The headroom that a script leaves for the allocator's overhead, and for the least grant of another script.
+const RESERVE_BYTES: usize = 12 << 20;
+/// The memory that may stay resident after a large script, such as the buffers of its connection.
+const LEFTOVER_BYTES: usize = 4 << 20;
+/// A script is large if its interpreter grows by this much. Less hardly changes the resident size.
+pub(super) const LARGE_BYTES: usize = 512 << 10;
+
+/// Measures the process.
+pub(crate) trait MemoryGauge: Debug + Send + Sync {
+    /// The bytes by which the process could grow at the latest measurement.
+    fn headroom(&self) -> usize;
+
+    fn measure(&self);
+
+    /// Makes the allocator give up the empty pages that it keeps for the calling thread.
+    fn release_thread_pages(&self);
+
+    /// Blocks the thread until the headroom is this large, or the allocator should have returned the pages that are free now.
+    fn await_headroom(&self, bytes: usize);
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Grants {
+    /// Unset if the process is an application's.
+    gauge: OnceLock<Arc<dyn MemoryGauge>>,
+    /// The sum of the grants of the running scripts.
+    granted_bytes: AtomicUsize,
+    /// The headroom before a large script that has ended, or zero once the next script has measured.
+    headroom_before_large: AtomicUsize,
+    /// The memory in use by the running script of the serial port.
+    serial_bytes: AtomicUsize,
+}
+
+/// The memory of one script's interpreter, which is set aside until this is dropped.
+pub(super) struct Grant {
+    grants: Arc<Grants>,
+    pub bytes: usize,
+    headroom: usize,
+    is_serial: bool,
+    /// The interpreter's memory at the first report.
+    initial_bytes: Cell<Option<usize>>,
+    is_large: Cell<bool>,
+}
+
+impl Grants {
+    pub fn set_gauge(&self, gauge: Arc<dyn MemoryGauge>) {
+        self.gauge.get_or_init(|| gauge);
+    }
+
+    /// The room that the record cache must leave to the serial port's script: its interpreter, its result and its changes.
+    pub fn serial_bytes(&self) -> usize {
+        3 * self.serial_bytes.load(Relaxed)
+    }
+
+    /// Sets aside at most `wanted` bytes. `accounted_free` stands in for the headroom of a process without a gauge.
+    pub(super) fn grant(self: &Arc<Grants>, wanted: usize, accounted_free: usize, is_serial: bool) -> Grant {
+        let headroom = match self.gauge.get() {
+            None => accounted_free,
+            // A light script gets its memory in any case, and is often the first attempt of a heavy one.
+            Some(gauge) if wanted <= GRANT_BYTES_MIN => gauge.headroom(),
+            Some(gauge) => self.current_headroom(gauge.as_ref(), wanted),
+        };
+
+        let mut bytes = 0;
+        self.granted_bytes.update(Relaxed, Relaxed, |granted| {
+            bytes = share_of(headroom.saturating_sub(granted)).max(GRANT_BYTES_MIN).min(wanted);
+            granted + bytes
+        });
+        Grant { grants: self.clone(), bytes, headroom, is_serial, initial_bytes: Cell::new(None), is_large: Cell::new(false) }
+    }
+
+    fn current_headroom(&self, gauge: &dyn MemoryGauge, wanted: usize) -> usize {
+        if self.headroom_before_large.load(Relaxed) > 0 {
+            let earlier = self.headroom_before_large.swap(0, Relaxed);
+            gauge.measure();
+            if share_of(gauge.headroom()) < wanted {
+                gauge.await_headroom(earlier.saturating_sub(LEFTOVER_BYTES).max(RESERVE_BYTES));
+            }
+        }
+        gauge.headroom()
+    }
+}
+
+fn share_of(headroom: usize) -> usize {
+    headroom.saturating_sub(RESERVE_BYTES) / 8 * 7
+}
+
+impl Grant {
+    pub fn report_use(&self, bytes: usize) {
+        let initial_bytes = self.initial_bytes.get().unwrap_or(bytes);
+        self.initial_bytes.set(Some(initial_bytes));
+        if bytes > initial_bytes + LARGE_BYTES {
+            self.is_large.set(true);
+        }
+        if self.is_serial {
+            self.grants.serial_bytes.store(bytes, Relaxed);
+        }
+    }
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        self.report_use(0);
+        if let Some(gauge) = self.grants.gauge.get()
+            && self.is_large.get()
+        {
+            gauge.release_thread_pages();
+            self.grants.headroom_before_large.fetch_max(self.headroom.max(1), Relaxed);
+        }
+        self.grants.granted_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    /// A process with 100 MiB of headroom, less its free pages.
+    #[derive(Default, Debug)]
+    struct Process {
+        free_pages: AtomicUsize,
+        measured: AtomicUsize,
+        waits: AtomicUsize,
+    }
+
+    impl MemoryGauge for Process {
+        fn headroom(&self) -> usize {
+            100 * MIB - self.measured.load(Relaxed)
+        }
+
+        fn measure(&self) {
+            self.measured.store(self.free_pages.load(Relaxed), Relaxed);
+        }
+
+        fn release_thread_pages(&self) {}
+
+        fn await_headroom(&self, _: usize) {
+            self.waits.fetch_add(1, Relaxed);
+            self.free_pages.store(0, Relaxed);
+            self.measure();
+        }
+    }
+
+    #[test]
+    fn scripts_that_run_at_once_share_the_headroom() {
+        let grants = Arc::new(Grants::default());
+        let running = [(); 3].map(|()| grants.grant(64 * MIB, 100 * MIB, false));
+        assert_eq!(running.each_ref().map(|grant| grant.bytes / MIB), [64, 21, 7]);
+
+        drop(running);
+        assert_eq!(grants.grant(usize::MAX, 100 * MIB, true).bytes, 77 * MIB);
+    }
+
+    #[test]
+    fn a_script_waits_for_the_pages_of_a_large_one_only_if_it_may_need_them() {
+        for (used_mib, waits) in [(1, 0), (40, 0), (60, 1)] {
+            let process = Arc::new(Process::default());
+            let grants = Arc::new(Grants::default());
+            grants.set_gauge(process.clone());
+            let grant = grants.grant(60 * MIB, 0, false);
+            grant.report_use(MIB);
+            grant.report_use(used_mib * MIB);
+            drop(grant);
+            process.free_pages.store(used_mib * MIB, Relaxed);
+
+            for _ in 0..2 {
+                assert_eq!(grants.grant(32 * MIB, 0, true).bytes, 32 * MIB);
+            }
+            assert_eq!(process.waits.load(Relaxed), waits);
+        }
+    }
+}
