@@ -101,7 +101,7 @@ impl Frontends {
     /// The memory of the commands, replies, messages and scripts that the frontends hold.
     pub(super) fn buffered_bytes(&self) -> usize {
         let connections: usize = self.registered.iter().map(|client| client.buffered_bytes().load(Relaxed)).sum();
-        connections + self.mailboxes().bytes() + self.monitor().scripts.grants.serial_bytes()
+        connections + self.mailboxes().bytes() + self.monitor().scripts.grants.needed_bytes()
     }
 
     pub(super) fn access(&self) -> &Arc<Access> {

@@ -15,6 +15,8 @@ const GRANT_BYTES_MIN: usize = 7 << 20;
 const RESERVE_BYTES: usize = 12 << 20;
 /// The memory that may stay resident after a large script, such as the buffers of its connection.
 const LEFTOVER_BYTES: usize = 4 << 20;
+/// The headroom that a script waits for at a peer that had none before the previous one either.
+const AWAITED_BYTES_MIN: usize = 1 << 20;
 /// A script is large if its interpreter grows by this much. Less hardly changes the resident size.
 pub(super) const LARGE_BYTES: usize = 512 << 10;
 
@@ -42,6 +44,8 @@ pub(crate) struct Grants {
     headroom_before_large: AtomicUsize,
     /// The memory in use by the running script of the serial port.
     serial_bytes: AtomicUsize,
+    /// That of the large scripts of the sharded port.
+    sharded_bytes: AtomicUsize,
 }
 
 /// The memory of one script's interpreter, which is set aside until this is dropped.
@@ -53,6 +57,8 @@ pub(super) struct Grant {
     /// The interpreter's memory at the first report.
     initial_bytes: Cell<Option<usize>>,
     is_large: Cell<bool>,
+    /// Its part of the port's memory in use.
+    reported_bytes: Cell<usize>,
 }
 
 impl Grants {
@@ -60,9 +66,13 @@ impl Grants {
         self.gauge.get_or_init(|| gauge);
     }
 
-    /// The room that the record cache must leave to the serial port's script: its interpreter, its result and its changes.
-    pub fn serial_bytes(&self) -> usize {
-        3 * self.serial_bytes.load(Relaxed)
+    /// The room that the record cache must leave to scripts. One at the serial port also keeps its result and its changes.
+    pub fn needed_bytes(&self) -> usize {
+        3 * self.serial_bytes.load(Relaxed) + self.sharded_bytes.load(Relaxed)
+    }
+
+    fn used_bytes(&self) -> usize {
+        self.serial_bytes.load(Relaxed) + self.sharded_bytes.load(Relaxed)
     }
 
     /// Sets aside at most `wanted` bytes. `accounted_free` stands in for the headroom of a process without a gauge.
@@ -76,10 +86,20 @@ impl Grants {
 
         let mut bytes = 0;
         self.granted_bytes.update(Relaxed, Relaxed, |granted| {
-            bytes = share_of(headroom.saturating_sub(granted)).max(GRANT_BYTES_MIN).min(wanted);
+            // What the other scripts use is missing from the headroom already.
+            let unused = granted.saturating_sub(self.used_bytes());
+            bytes = share_of(headroom.saturating_sub(unused)).max(GRANT_BYTES_MIN).min(wanted);
             granted + bytes
         });
-        Grant { grants: self.clone(), bytes, headroom, is_serial, initial_bytes: Cell::new(None), is_large: Cell::new(false) }
+        Grant {
+            grants: self.clone(),
+            bytes,
+            headroom,
+            is_serial,
+            initial_bytes: Cell::new(None),
+            is_large: Cell::new(false),
+            reported_bytes: Cell::new(0),
+        }
     }
 
     fn current_headroom(&self, gauge: &dyn MemoryGauge, wanted: usize) -> usize {
@@ -87,8 +107,11 @@ impl Grants {
             let earlier = self.headroom_before_large.swap(0, Relaxed);
             gauge.measure();
             if share_of(gauge.headroom()) < wanted {
-                gauge.await_headroom(earlier.saturating_sub(LEFTOVER_BYTES).max(RESERVE_BYTES));
+                let leftover = (earlier / 8).min(LEFTOVER_BYTES);
+                gauge.await_headroom((earlier - leftover).max(AWAITED_BYTES_MIN));
             }
+        } else if self.used_bytes() > LARGE_BYTES {
+            gauge.measure();
         }
         gauge.headroom()
     }
@@ -105,8 +128,9 @@ impl Grant {
         if bytes > initial_bytes + LARGE_BYTES {
             self.is_large.set(true);
         }
-        if self.is_serial {
-            self.grants.serial_bytes.store(bytes, Relaxed);
+        if self.is_serial || self.is_large.get() {
+            let total = if self.is_serial { &self.grants.serial_bytes } else { &self.grants.sharded_bytes };
+            total.fetch_add(bytes.wrapping_sub(self.reported_bytes.replace(bytes)), Relaxed);
         }
     }
 }
@@ -164,6 +188,22 @@ mod tests {
 
         drop(running);
         assert_eq!(grants.grant(usize::MAX, 100 * MIB, true).bytes, 77 * MIB);
+    }
+
+    #[test]
+    fn the_memory_that_a_running_script_uses_counts_once() {
+        let process = Arc::new(Process::default());
+        let grants = Arc::new(Grants::default());
+        grants.set_gauge(process.clone());
+        let running = grants.grant(40 * MIB, 0, false);
+        running.report_use(MIB);
+        running.report_use(40 * MIB);
+        process.free_pages.store(40 * MIB, Relaxed);
+
+        assert_eq!(grants.grant(usize::MAX, 0, true).bytes, 42 * MIB);
+        assert_eq!(grants.needed_bytes(), 40 * MIB);
+        drop(running);
+        assert_eq!(grants.needed_bytes(), 0);
     }
 
     #[test]
