@@ -58,6 +58,8 @@ pub enum ChannelCall {
     Publish(Vec<Published>),
     /// Like `Publish`, for this peer's subscribers alone.
     PublishLocally(Vec<Published>),
+    /// Like `Publish`, for the other peers' subscribers alone.
+    PublishElsewhere(Vec<Published>),
     /// Disconnects this peer's subscribers that may have missed keyspace notifications of a database. Returns nothing.
     ReportMissedNotifications(super::DatabaseId),
     /// Returns the receivers that a message to each of these channels would have.

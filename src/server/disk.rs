@@ -166,7 +166,11 @@ impl Pool {
 
         let mut state = self.0.lock();
         state.jobs.push_back(QueuedJob { job, buffer });
-        if state.idle > 0 {
+        let has_idle_thread = state.idle > 0;
+
+        // The thread may run at once, and would then sleep again for the lock.
+        drop(state);
+        if has_idle_thread {
             self.0.available.notify_one();
         }
         Arc::strong_count(&self.0) > 1

@@ -337,7 +337,7 @@ impl LocalClient {
     pub(crate) async fn submit_channel_call(&self, call: ChannelCall) -> ChannelReply {
         // The holder of a lock counts receivers, and must not wait behind publishers.
         let lane = if matches!(call, ChannelCall::CountReceivers(_)) { self.lane } else { self.channel_lane };
-        let publishes = matches!(call, ChannelCall::Publish(_) | ChannelCall::PublishLocally(_));
+        let publishes = matches!(call, ChannelCall::Publish(_) | ChannelCall::PublishLocally(_) | ChannelCall::PublishElsewhere(_));
 
         let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Channels(call))));
         let completion = poll_fn(|context| self.poll_ticket(&mut ticket, context)).await;

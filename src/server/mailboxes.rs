@@ -172,9 +172,15 @@ impl Mailboxes {
 
         for (mailbox, selection) in recipients {
             let mut locked = lock(mailbox);
-            locked.push(Entry { charged: charged.clone(), selection });
+            let waiter = locked.push(Entry { charged: charged.clone(), selection });
             if locked.is_lagging() {
                 *lock(&self.lagging) = Arc::downgrade(mailbox);
+            }
+
+            // The task may run at once on another thread.
+            drop(locked);
+            if let Some(Waiter { waker, .. }) = waiter {
+                waker.wake();
             }
         }
     }
@@ -201,16 +207,16 @@ impl Mailbox {
         self.bytes as u64 > CHANNEL_WINDOW_BYTES && self.waiter.is_none()
     }
 
-    fn push(&mut self, entry: Entry) {
+    /// Returns the task that waits for the entry.
+    fn push(&mut self, entry: Entry) -> Option<Waiter> {
         if self.dropped.is_some() || self.bytes > SUBSCRIBER_BACKLOG_BYTES_MAX {
-            return self.close(Dropped::Overflow);
+            self.close(Dropped::Overflow);
+            return None;
         }
 
         self.bytes += entry.charged.message_bytes;
         self.backlog.push_back(entry);
-        if let Some(Waiter { waker, .. }) = self.waiter.take_if(|waiter| waiter.wants_messages) {
-            waker.wake();
-        }
+        self.waiter.take_if(|waiter| waiter.wants_messages)
     }
 
     /// Removes the first entry.

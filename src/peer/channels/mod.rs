@@ -134,6 +134,7 @@ impl Channels {
             }
             ChannelCall::Publish(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Cluster)),
             ChannelCall::PublishLocally(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Peer)),
+            ChannelCall::PublishElsewhere(messages) => self.publishers.push_back(Publisher::new(origin, messages, Reach::Others)),
             ChannelCall::ReportMissedNotifications(database) => {
                 let topics = self.topics.select(|audience| !audience.local.is_empty()).into_iter();
                 let prefixes = keyspace_prefixes(database);

@@ -39,6 +39,7 @@ pub(super) struct Publisher {
 pub(super) enum Reach {
     Cluster,
     Peer,
+    Others,
 }
 
 /// A call that counts the receivers of channels.
@@ -149,7 +150,9 @@ impl Channels {
             }
         }
 
-        receivers += deliveries.add(audiences, message.clone());
+        if reach == Reach::Cluster {
+            receivers += deliveries.add(audiences, message.clone());
+        }
         self.stats.published += u64::from(is_from_client);
         Some(receivers)
     }
