@@ -5,6 +5,7 @@
 
 mod compat;
 mod http;
+mod pace;
 mod resp;
 #[cfg(feature = "server")]
 pub(crate) mod s3;
@@ -12,6 +13,7 @@ mod server;
 
 pub use compat::*;
 pub use http::*;
+pub(crate) use pace::*;
 pub use resp::*;
 pub use server::*;
 

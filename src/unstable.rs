@@ -15,7 +15,7 @@ pub use crate::message::channel::{
 };
 pub use crate::message::folders::FolderAsk;
 pub use crate::message::forwarding::ForwardMessage;
-pub use crate::message::heartbeat::{Faults, Heartbeat, Stage, StageReport};
+pub use crate::message::heartbeat::{Cycles, Faults, Heartbeat, Pace, Stage, StageReport};
 pub use crate::message::key_group::{KeyGroup, ObjectChanges};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockNeed, LockRequest, LockedCall};
 pub use crate::message::operation::{Operation, OperationError, Outcome};
@@ -45,6 +45,7 @@ pub use crate::wire::extension::browse::{decode_browse_reply, decode_browse_requ
 pub use crate::wire::extension::forwarding::{decode_forwarding, encode_forwarding};
 pub use crate::wire::extension::rounds::{decode_rounds, encode_rounds};
 pub use crate::wire::extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};
+pub use crate::wire::extension::{decode_slow, encode_slow};
 
 /// The queue in which a driver holds effects until the WAL is durable up to their LSN.
 pub type DurabilityQueue<T> = crate::peer::DurabilityQueue<T>;
@@ -52,6 +53,16 @@ pub type DurabilityQueue<T> = crate::peer::DurabilityQueue<T>;
 /// The wall time of `now`, if the clocks of the peer's other members confirm it.
 pub fn checked_time(peer: &crate::peer::Peer, now: crate::peer::Now) -> Option<CheckedTime> {
     peer.checked_time(now)
+}
+
+/// The stage of the peer's own locks.
+pub fn stage_of(peer: &crate::peer::Peer) -> Stage {
+    peer.own_stage()
+}
+
+/// How often the peer has stepped back since its start.
+pub fn step_backs(peer: &crate::peer::Peer) -> u64 {
+    peer.step_backs()
 }
 
 /// The number of installed records that the peer's store has compared with its own merge.

@@ -79,6 +79,7 @@ mod snapshots;
 mod sorted_sets;
 mod sorting;
 mod spread;
+mod step_back;
 mod threads;
 #[cfg(target_os = "linux")]
 mod tiny_elements;

@@ -1027,4 +1027,70 @@ rules! {
     LargeLibraryUngated("large_library_ungated", "ops", Gate),
     /// A batch with FCALL does not refresh the libraries, so a function that another peer has replaced runs in its old version.
     StaleLibraries("stale_libraries", "ops", Gate),
+    /// A peer with a slow disk never steps back.
+    SlowSyncsIgnored("slow_syncs_ignored", "peer", Gate),
+    /// A peer that stutters never steps back.
+    LagIgnored("lag_ignored", "peer", Gate),
+    /// A peer judges its lag by the regular heartbeats alone, which takes too long.
+    SuspicionUnprobed("suspicion_unprobed", "peer", Gate),
+    /// The whole round trip counts as lag, so a distant peer steps back.
+    DistanceCountsAsLag("distance_counts_as_lag", "peer", Gate),
+    /// A peer reports the lag of its worst link, so that one which stutters does not stand out.
+    WorstLinkCounts("worst_link_counts", "peer", Gate),
+    /// A peer steps back although the other owners are as slow.
+    PartnersNotCompared("partners_not_compared", "peer", Gate),
+    /// A peer steps back for a few milliseconds, if the other owners are faster still.
+    PaceWithoutFloor("pace_without_floor", "peer", Gate),
+    /// A peer steps back after one slow sync.
+    OneSlowReadingSuffices("one_slow_reading_suffices", "peer", Gate),
+    /// A peer steps back because its own checkpoint delays its syncs.
+    CheckpointStepsBack("checkpoint_steps_back", "peer", Gate),
+    /// A peer returns as soon as it is just below the threshold for stepping back.
+    ReturnsAtThreshold("returns_at_threshold", "peer", Gate),
+    /// A peer steps back under the load that it has taken over from a slow one.
+    InheritedLoadStepsBack("inherited_load_steps_back", "peer", Gate),
+    /// A peer steps back before the cluster is upgraded.
+    StepBackUngated("step_back_ungated", "peer", Gate),
+    /// One of two owners steps back, although every majority needs it.
+    NeededOwnerStepsBack("needed_owner_steps_back", "peer", Gate),
+    /// A peer steps back while another owner is down.
+    StepsBackBesideFailure("steps_back_beside_failure", "peer", Gate),
+    /// A slow peer does not return when another owner fails.
+    StaysBackBesideFailure("stays_back_beside_failure", "peer", Gate),
+    /// A slow peer does not return when the other owners lose their link.
+    StaysBackBesideCut("stays_back_beside_cut", "peer", Gate),
+    /// A slow peer returns as soon as another owner is impaired for a moment.
+    HiccupEndsStepBack("hiccup_ends_step_back", "peer", Gate),
+    /// Commands count as ordered after the crash of an owner that had stepped back.
+    SlowPeersCrashOrdered("slow_peers_crash_ordered", "peer", Gate),
+    /// A slow peer does not return when another owner stops.
+    StaysBackBesideStop("stays_back_beside_stop", "peer", Gate),
+    /// Two peers that step back at once both stay back.
+    BothStayBack("both_stay_back", "peer", Gate),
+    /// A peer does not return after its recovery.
+    NeverRecovers("never_recovers", "peer", Gate),
+    /// A peer returns as soon after a relapse as the first time.
+    RelapseForgotten("relapse_forgotten", "peer", Gate),
+    /// A slow peer gives up its locks before all members have acknowledged that it steps back.
+    StepBackUnacknowledged("step_back_unacknowledged", "peer", Gate),
+    /// An acknowledgement from an earlier cycle counts for the current one.
+    CycleUnacknowledged("cycle_unacknowledged", "peer", Gate),
+    /// A returning peer serves its locks alone although a silent member has missed its return.
+    ReturnIgnoresSilent("return_ignores_silent", "peer", Gate),
+    /// A command counts as ordered although it skips the silent successor of a returning owner.
+    SkippedSuccessorOrdered("skipped_successor_ordered", "peer", Gate),
+    /// A peer that has stepped back remains a lock server.
+    SlowPeerServesLocks("slow_peer_serves_locks", "peer", Gate),
+    /// A peer that has stepped back remains the proposer.
+    SlowPeerProposes("slow_peer_proposes", "peer", Gate),
+    /// A peer that has stepped back remains a preferred coordinator, and a replica for reads.
+    SlowPeerCoordinates("slow_peer_coordinates", "peer", Gate),
+    /// A peer that has stepped back counts as stopping, and so evicts nothing.
+    SlowPeerEvictsNothing("slow_peer_evicts_nothing", "peer", Gate),
+    /// Every chunk of an upload waits for an owner that has stepped back.
+    ChunkWaitsForSlowOwner("chunk_waits_for_slow_owner", "peer", Gate),
+    /// A peek asks every owner at once.
+    PeekAsksAllOwners("peek_asks_all_owners", "peer", Gate),
+    /// A peek waits for its timeout if an owner that it has asked does not answer.
+    PeekUnhedged("peek_unhedged", "peer", Gate),
 }

@@ -9,7 +9,9 @@ use super::{ClientError, Connector};
 use crate::limits;
 use crate::message::{Attempt, Reply, Request, Transaction, TransactionReply};
 use crate::transport::Writer;
-use crate::wire::{Frame, WireError, decode_reply, decode_transaction_reply, encode_transaction};
+use crate::wire::{
+    ExtensionKind, Frame, WireError, decode_reply, decode_slow, decode_transaction_reply, encode_slow, encode_transaction,
+};
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -52,6 +54,8 @@ struct Shared {
     is_closed: AtomicBool,
     /// The peer has stopped gracefully, after answering every request that it ran. Set before `is_closed`.
     is_dismissed: AtomicBool,
+    /// True while the peer has stepped back.
+    is_slow: AtomicBool,
     /// Wakes the writer when a request is queued or the channel closes.
     queued: Notify,
     /// Wakes blocked callers when the writer drains the queue.
@@ -108,9 +112,15 @@ impl Channel {
             received: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),
+            is_slow: AtomicBool::new(false),
             queued: Notify::new(),
             drained: Notify::new(),
         });
+
+        if ExtensionKind::Slow.is_in(protocol) && connector.options.hedges {
+            encode_slow(true, &mut shared.lock().out);
+            shared.queued.notify_one();
+        }
 
         let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
         shared.lock().tasks = tasks;
@@ -133,6 +143,10 @@ impl Channel {
 
     pub(super) fn is_dismissed(&self) -> bool {
         self.shared.is_dismissed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.shared.is_slow.load(Ordering::Relaxed) && self.is_open()
     }
 
     /// Total responses received on this channel.
@@ -278,6 +292,12 @@ impl Shared {
 /// Dispatches responses to their callers until the socket closes.
 async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
     while let Ok(frame) = reader.receive().await {
+        if frame.kind() == ExtensionKind::Slow as u8 {
+            let Ok(is_slow) = decode_slow(&frame) else { break };
+            shared.is_slow.store(is_slow, Ordering::Relaxed);
+            continue;
+        }
+
         shared.received.fetch_add(1, Ordering::Relaxed);
         let caller = shared.lock().waiting.remove(KeyData::from_ffi(frame.id()).into());
         if caller.is_some_and(|caller| !caller.respond(&frame)) || shared.is_closed() {

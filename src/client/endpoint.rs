@@ -197,6 +197,11 @@ impl Endpoint {
         self.lock().is_avoided()
     }
 
+    /// Whether the peer has said that it has stepped back.
+    pub(super) fn is_slow(&self) -> bool {
+        self.lock().channel.as_ref().is_some_and(|channel| channel.is_slow())
+    }
+
     /// Whether an avoided peer is due for a background probe. If so, records the probe.
     pub(super) fn claim_probe(&self) -> bool {
         let mut state = self.lock();

@@ -14,7 +14,7 @@ pub struct Options {
     pub deadline: Duration,
     /// Timeout for connecting, including the handshake.
     pub connect_timeout: Duration,
-    /// Whether to hedge slow reads to a second owner and temporarily avoid stalled owners. On by default.
+    /// Whether to hedge slow reads to a second owner and temporarily avoid stalled or slow owners. On by default.
     pub hedges: bool,
 }
 

@@ -50,6 +50,7 @@ pub(super) struct Candidate<'a> {
     pub(super) endpoint: &'a Arc<Endpoint>,
     /// Whether it owns the key.
     pub(super) owner: bool,
+    distance: Distance,
 }
 
 /// The peer chosen for an attempt.
@@ -102,7 +103,8 @@ impl Client {
         let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
 
         loop {
-            let Some(Candidate { endpoint, owner }) = self.candidate(view.as_deref(), request.destination(), next_index, rotation)
+            let Some(Candidate { endpoint, owner, .. }) =
+                self.candidate(view.as_deref(), request.destination(), next_index, rotation)
             else {
                 return Err(first_rejection.unwrap_or_else(|| unreachable(&tried)));
             };
@@ -118,6 +120,11 @@ impl Client {
                 self.probe_in_background(endpoint);
                 self.refresh_ring();
                 append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
+                continue;
+            }
+
+            // A peer that has stepped back says so itself when it returns, and so needs no probe.
+            if endpoint.is_slow() && self.has_substitute(view.as_deref(), request.destination(), next_index - 1, rotation) {
                 continue;
             }
 
@@ -185,6 +192,18 @@ impl Client {
         }
     }
 
+    /// True if a later member than the `index`-th is healthy, not farther by measurement, and an owner if that one is.
+    fn has_substitute(&self, view: Option<&RingView>, destination: Destination<'_>, index: usize, rotation: usize) -> bool {
+        let count = view.map_or(0, |view| view.endpoints.len());
+        let mut members = (index..count).map_while(|index| self.candidate(view, destination, index, rotation));
+        let Some(slow) = members.next() else { return false };
+
+        let distance_max = slow.distance.max(Distance::Unmeasured);
+        members.any(|Candidate { endpoint, owner, distance }| {
+            owner == slow.owner && distance <= distance_max && !endpoint.is_avoided() && !endpoint.is_slow()
+        })
+    }
+
     /// The `index`-th peer to try. The order is owners, other members, seeds.
     pub(super) fn candidate<'a>(
         &'a self,
@@ -193,7 +212,8 @@ impl Client {
         index: usize,
         rotation: usize,
     ) -> Option<Candidate<'a>> {
-        let seed = |index: usize| Some(Candidate { endpoint: self.inner.seeds.get(index)?, owner: false });
+        let seed =
+            |index: usize| Some(Candidate { endpoint: self.inner.seeds.get(index)?, owner: false, distance: Distance::Unmeasured });
         let Some(view) = view else { return seed(index) };
         let count = view.endpoints.len();
         if index >= count {
@@ -207,7 +227,11 @@ impl Client {
             Destination::FirstOwner(key) => view.owners.of(key),
         };
         let member = member_to_try(owners, &view.distances, index, rotation)?;
-        Some(Candidate { endpoint: view.endpoints.get(member)?, owner: index < owners.len() })
+        Some(Candidate {
+            endpoint: view.endpoints.get(member)?,
+            owner: index < owners.len(),
+            distance: *view.distances.get(member)?,
+        })
     }
 }
 

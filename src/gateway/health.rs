@@ -55,6 +55,7 @@ impl Health {
                     health.repairs.extend(advise(repair_progress(name, status), "keep the other owners up until the repair ends"));
                     health.warnings.extend(peer_warnings(name, status));
                     health.warnings.extend(readiness.get(&status.member.member).and_then(|peer| unready_warning(name, peer)));
+                    health.warnings.extend(readiness.get(&status.member.member).and_then(|peer| slow_warning(name, peer)));
                 }
             }
         }
@@ -172,6 +173,11 @@ fn unready_warning(name: &str, peer: &Readiness) -> Option<Finding> {
         Obstacle::Leaving | Obstacle::NoCluster | Obstacle::WrongClock(_) | Obstacle::LacksQuorums { .. } => None,
         obstacle => Some(Finding { text: format!("{name} {obstacle}"), next: "keep the other peers up until it is ready" }),
     }
+}
+
+fn slow_warning(name: &str, peer: &Readiness) -> Option<Finding> {
+    let obstacle = peer.can(Ability::KeepPace).err()?;
+    Some(Finding { text: format!("{name} {obstacle}"), next: "repair that machine; see A slow peer in docs/operate/slow.md" })
 }
 
 /// A warning if the cluster has fewer members than N.

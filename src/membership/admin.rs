@@ -158,6 +158,28 @@ pub(crate) struct Impairments {
     /// The peer is repairing corrupt records, and might refuse to start again. The frame has this after the other impairments.
     #[serde(skip)]
     pub is_repairing_log: bool,
+    /// Why the peer has stepped back, if it has. The frame has this last.
+    #[serde(skip)]
+    pub slowness: Option<Slowness>,
+}
+
+/// The way in which a peer is much slower than the other owners.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Slowness {
+    /// The syncs of its log take longer.
+    Disk,
+    /// Messages wait for it, because it is throttled, or its network is.
+    Lag,
+}
+
+impl Slowness {
+    /// The cause as a label of a metric, or in a header.
+    pub fn name(self) -> &'static str {
+        match self {
+            Slowness::Disk => "disk",
+            Slowness::Lag => "lag",
+        }
+    }
 }
 
 #[cfg(feature = "server")]

@@ -17,10 +17,10 @@ mod route;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use admin::Impairments;
 #[cfg(feature = "server")]
 pub(crate) use admin::SharedOptions;
 pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, RoundTrips, Snapshot};
+pub(crate) use admin::{Impairments, Slowness};
 pub use agent::{Agent, Control, Progress, RingState, Status};
 #[cfg(feature = "server")]
 pub(crate) use command::RECOVERY_EPOCHS;

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PROTOCOL_HEARTBEATS: u16 = 5;
 /// The first in which they report stages.
 pub(crate) const PROTOCOL_STAGES: u16 = 6;
+/// Once the cluster requires this one, members compare their pace, and a slow one steps back.
+pub(crate) const PROTOCOL_PACE: u16 = 9;
 
 /// A sign of life, which also measures the round trip of its link.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -24,19 +26,51 @@ pub struct Heartbeat {
     /// True if the sender has no recent request or response on this link. Requires `stages`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_idle: bool,
+    /// The sender's pace. The frame has it only if it is not the default.
+    #[serde(default, skip_serializing)]
+    pub pace: Pace,
 }
 
-/// How far a process has got in taking over its locks, or in handing them on. It never goes back.
+/// The figures by which a member judges whether it is much slower than the others. `None` if there is no recent one.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Pace {
+    /// The usual time of a sync of its log, in microseconds.
+    pub sync_us: Option<u32>,
+    /// The time by which a round trip on its best link usually exceeds that link's minimum, in microseconds.
+    pub lag_us: Option<u32>,
+    /// True if it suspects that it lags, and needs more frequent heartbeats to find out.
+    pub wants_probes: bool,
+}
+
+/// How far a process has got in taking over its locks, or in handing them on. Within a cycle, it never goes back.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Stage {
     /// The process serves its locks jointly with the next owners.
     Starting,
     /// The process serves its locks alone.
     Serving,
-    /// The process serves its locks jointly with the next owners again.
+    /// The process is slow, and serves its locks jointly with the next owners again.
+    SteppingBack,
+    /// The next owners serve them, until the process starts its next cycle.
+    SteppedBack,
+    /// The process is about to exit, and serves its locks jointly with the next owners.
     Stopping,
     /// The next owners serve them.
     Relieved,
+}
+
+impl Stage {
+    /// True from when a slow process begins to hand on its locks until it returns or stops.
+    #[inline]
+    pub(crate) fn is_slow(self) -> bool {
+        matches!(self, Stage::SteppingBack | Stage::SteppedBack)
+    }
+
+    /// True if the next owners serve the process's locks without it.
+    #[inline]
+    pub(crate) fn has_no_locks(self) -> bool {
+        matches!(self, Stage::SteppedBack | Stage::Relieved)
+    }
 }
 
 /// The stages at both ends of a link.
@@ -48,6 +82,24 @@ pub struct StageReport {
     pub acknowledged: Option<Stage>,
     /// The sender's hybrid logical clock.
     pub time: Timestamp,
+    /// The cycles of the two stages.
+    #[serde(default, skip_serializing_if = "Cycles::are_first")]
+    pub cycles: Cycles,
+}
+
+/// How often each end of a link has returned from stepping back.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Cycles {
+    /// The cycle of [`StageReport::own`].
+    pub own: u32,
+    /// The cycle of [`StageReport::acknowledged`].
+    pub acknowledged: u32,
+}
+
+impl Cycles {
+    fn are_first(&self) -> bool {
+        *self == Cycles::default()
+    }
 }
 
 /// A member's faults that others cannot observe. The default has none.

@@ -181,6 +181,10 @@ impl Peer {
     pub(super) fn wake_heartbeats(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let has_news = self.env.cluster.wake_heartbeats(now.monotonic_ms, self.replica.store().is_full(), outbox);
         self.detect_cut(now);
+        if self.env.cluster.pace.is_reading_due(now.monotonic_ms) {
+            let partners = self.env.health().partner_condition();
+            self.env.cluster.review_pace(partners, now.monotonic_ms);
+        }
 
         if has_news {
             for member in Vec::from_iter(self.members().iter().map(|known| known.member)) {
@@ -202,7 +206,7 @@ impl Peer {
             if let Some((member, _)) = due {
                 self.env.cluster.stages.acknowledge(member);
             } else if let Some(stage) = self.env.health().next_stage() {
-                self.env.cluster.stages.advance(self.env.cluster.me(), stage);
+                self.env.cluster.enter_stage(stage, now.monotonic_ms);
             } else {
                 return;
             }

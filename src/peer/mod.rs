@@ -262,7 +262,7 @@ impl Peer {
         {
             self.advance_requests(now, outbox);
         }
-        if !self.env.cluster.stages.is_steady() {
+        if !self.env.cluster.stages.is_steady() || self.env.cluster.pace.slowness().is_some() {
             self.advance_stages(now);
         }
 
@@ -547,8 +547,11 @@ impl Peer {
     }
 
     fn on_disk(&mut self, now: Now, done: DiskDone, outbox: &mut Vec<Effect>) {
-        if matches!(done, DiskDone::Written(_)) {
-            self.env.cluster.heartbeats.on_log_written(now.monotonic_ms);
+        if let DiskDone::Written(written) = &done {
+            let took_ms = self.env.cluster.heartbeats.on_log_written(now.monotonic_ms);
+            if written.sync {
+                self.env.cluster.pace.on_sync(took_ms, self.replica.store().is_writing_checkpoint());
+            }
         }
 
         match self.replica.store_mut().on_disk(done) {
@@ -578,7 +581,7 @@ impl Peer {
     /// driver calls [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
     pub fn begin_drain(&mut self) {
         self.requests.start_draining();
-        self.env.cluster.stages.advance(self.env.cluster.me(), Stage::Stopping);
+        self.env.cluster.stages.advance_own(Stage::Stopping);
     }
 
     /// True after [`Peer::begin_drain`] once closing the links would fail no request.

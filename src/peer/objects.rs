@@ -34,13 +34,16 @@ impl Peer {
             .collect()
     }
 
-    /// The owners of a key, nearest first, without other members that are down or stuck.
+    /// The owners of a key, nearest first and a slow one last, without other members that are down or stuck.
     pub(crate) fn available_owners(&self, key: &[u8]) -> Vec<MemberId> {
         let cluster = &self.env.cluster;
         let owners = self.topology().map_or(&[][..], |_| cluster.owners_of(cluster.partition_of(key)));
-        cluster.nearest_first(
-            owners.iter().copied().filter(|owner| *owner == cluster.me() || self.env.health().meets(*owner, Criterion::Serving)),
-        )
+        let health = self.env.health();
+
+        let is_available = |owner: &MemberId| *owner == cluster.me() || health.meets(*owner, Criterion::Serving);
+        let mut available = cluster.nearest_first(owners.iter().copied().filter(is_available));
+        available.sort_by_key(|owner| health.is_passed_over(*owner, owners));
+        available
     }
 
     /// The next page of a partition's internal keys, each with its approximate size. `None` while its index is being loaded, which

@@ -4,7 +4,8 @@ use super::cluster::health::Criterion;
 use super::repair::completeness::incomplete;
 use super::{NodeIdentity, Now, Peer};
 use crate::anti_entropy::PartnerStatus;
-use crate::membership::{Agent, Impairments, MemberReport, RingReport, RoundTrips, Snapshot};
+use crate::membership::{Agent, Impairments, MemberReport, RingReport, RoundTrips, Slowness, Snapshot};
+use crate::message::heartbeat::Stage;
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Change, MemberId, MemberInfo, Placement};
 use std::collections::BTreeSet;
@@ -153,7 +154,29 @@ impl Peer {
             cannot_catch_up: store.lacks_memory_to_catch_up(),
             is_loading: false,
             is_repairing_log: !self.repair.records.is_empty() || store.is_repairing_log(),
+            slowness: self.slowness(),
         }
+    }
+
+    /// Why this peer has stepped back, if it has.
+    #[inline]
+    pub(crate) fn slowness(&self) -> Option<Slowness> {
+        self.env.cluster.slowness()
+    }
+
+    /// How often this peer has stepped back since its start.
+    pub(crate) fn step_backs(&self) -> u64 {
+        self.env.cluster.step_backs.count
+    }
+
+    pub(crate) fn own_stage(&self) -> Stage {
+        self.env.cluster.stages.own()
+    }
+
+    /// The members that have stepped back, including this one.
+    pub(crate) fn slow_members(&self) -> BTreeSet<MemberId> {
+        let cluster = &self.env.cluster;
+        cluster.members().iter().map(|known| known.member).filter(|member| cluster.stages.of(*member).is_slow()).collect()
     }
 
     /// The linked members that have been silent since this monotonic time or longer.

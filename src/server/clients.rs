@@ -26,8 +26,8 @@ use crate::transport::linger;
 use crate::wire::extension::browse::{decode_browse_request, encode_browse_reply};
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_access_request,
-    decode_admin_request, decode_request, decode_stream_request, decode_transaction, encode_access_reply, encode_reply,
-    encode_stream_reply,
+    decode_admin_request, decode_request, decode_slow, decode_stream_request, decode_transaction, encode_access_reply,
+    encode_reply, encode_stream_reply,
 };
 use std::pin::pin;
 use std::rc::Rc;
@@ -294,6 +294,11 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     } else if ExtensionKind::BrowseRequest.matches(frame, protocol) {
         match decode_browse_request(frame) {
             Ok(request) => return Some(NextAction::Browse(frame.id(), Box::new(request))),
+            Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
+        }
+    } else if ExtensionKind::Slow.matches(frame, protocol) {
+        match decode_slow(frame) {
+            Ok(are_wanted) => driver.set_slow_notices(client, are_wanted),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {

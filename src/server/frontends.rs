@@ -265,7 +265,8 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
         Query::AnnounceRedisAddress(port, address, responder) => drop(responder.send(driver.announce_redis_address(port, address))),
         Query::RedisAddresses(port, responder) => drop(responder.send(driver.redis_addresses(port))),
-        Query::ChooseSerialMaster(scope, responder) => drop(responder.send(driver.choose_serial_master(scope))),
+        Query::ChooseMaster(port, scope, responder) => drop(responder.send(driver.choose_master(port, scope))),
+        Query::HasSubstitute(port, responder) => drop(responder.send(driver.substitute(port).is_some())),
         Query::ReportReferral(member, responder) => {
             driver.report_referral(member);
             _ = responder.send(());

@@ -473,12 +473,14 @@ impl LocalClient {
     }
 
     /// Updates this peer's rank, and returns the member at which this frontend's Sentinel clients gather, with its `HOST:PORT`.
-    /// `None` if that is no other member. The clients of the sharded port do not gather.
+    /// `None` if that is no other member. At the sharded port, there is one only while this peer has stepped back.
     pub(crate) async fn choose_master(&self, scope: MasterScope) -> Option<(MemberId, String)> {
-        match self.redis_port() {
-            RedisPort::Serial => self.port.query(|responder| Query::ChooseSerialMaster(scope, responder)).await.flatten(),
-            RedisPort::Sharded => None,
-        }
+        self.port.query(|responder| Query::ChooseMaster(self.redis_port(), scope, responder)).await.flatten()
+    }
+
+    /// True if this peer has stepped back, and a member nearby also serves this Redis frontend.
+    pub(crate) async fn has_substitute(&self, frontend: &str) -> bool {
+        self.port.query(|responder| Query::HasSubstitute(redis_port_of(frontend), responder)).await.unwrap_or(false)
     }
 
     /// Tells a member that a Sentinel client has been sent to it: now, or when the two are linked again.
@@ -530,7 +532,7 @@ impl LocalClient {
     }
 
     fn redis_port(&self) -> RedisPort {
-        if self.name == SERIAL_FRONTEND { RedisPort::Serial } else { RedisPort::Sharded }
+        redis_port_of(self.name)
     }
 
     /// Counts a new connection until the returned guard is dropped.
@@ -549,6 +551,10 @@ impl LocalClient {
     pub fn disconnected(&self) -> impl Future<Output = ()> + use<> {
         self.lifecycle.disconnected()
     }
+}
+
+fn redis_port_of(frontend: &str) -> RedisPort {
+    if frontend == SERIAL_FRONTEND { RedisPort::Serial } else { RedisPort::Sharded }
 }
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ pub use extension::{
 };
 #[doc(hidden)]
 pub use extension::{decode_heartbeat, encode_heartbeat};
+pub(crate) use extension::{decode_slow, encode_slow};
 pub use frame::{Frame, take_frame};
 pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};

@@ -159,6 +159,9 @@ struct ForcedFeatures {
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
+    /// Makes machines slow in every seed that is not calm.
+    #[arg(long)]
+    slow: bool,
     /// Loses heartbeats in every seed that has faults.
     #[arg(long)]
     heartbeat_loss: bool,
@@ -192,6 +195,7 @@ impl ForcedFeatures {
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),
             (self.restarts, Feature::Restarts),
+            (self.slow, Feature::Slow),
             (self.web, Feature::Web),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, feature)| feature).collect()

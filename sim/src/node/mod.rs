@@ -9,6 +9,7 @@ use crate::oracle::durability::Shadow;
 use crate::oracle::views::ViewTracker;
 use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
+use crate::world::slowdowns::Pace;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
 use henge::message::{Lsn, SyncMode};
@@ -157,6 +158,9 @@ pub struct Node {
     pub(crate) disk_delay: u64,
     /// Added to each read of a record from the disk (microseconds). Used only by directed runs.
     pub(crate) read_delay: u64,
+    /// Added to each write of a checkpoint file (microseconds). Used only by directed runs.
+    pub(crate) checkpoint_delay: u64,
+    pub(crate) pace: Pace,
     /// The policy of its next processes.
     pub eviction: EvictionPolicy,
     /// Added to each message from and to it (microseconds). Used only by directed runs.
@@ -225,6 +229,8 @@ impl Node {
             hides_faults: false,
             disk_delay: 0,
             read_delay: 0,
+            checkpoint_delay: 0,
+            pace: Pace::default(),
             eviction: EvictionPolicy::default(),
             link_delay: 0,
             voter: None,

@@ -1,4 +1,4 @@
-//! Conditions that any workload may run under: skewed clocks, lost heartbeats and mixed protocols.
+//! Conditions that any workload may run under: skewed clocks, lost heartbeats, slow machines and mixed protocols.
 
 use super::Plan;
 use super::features::{Feature, Features};
@@ -7,6 +7,9 @@ use crate::rng::SimRng;
 const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;
 const OLD_PEER_STREAM: u64 = SKEW_STREAM + 2;
+
+/// The longest delay of a message in a run with slow machines, excluding the tail (microseconds).
+const SLOWDOWN_DELAY_MAX: u64 = 5_000;
 
 /// The protocols of releases 0.4.0, 0.5.0 and 0.6.0.
 const RELEASED_PROTOCOLS: [u16; 3] = [6, 7, 8];
@@ -32,6 +35,12 @@ impl Plan {
 
     pub(super) fn add_heartbeat_loss(&mut self) {
         self.network.heartbeat_loss = *SimRng::new(self.seed, HEARTBEAT_STREAM).pick(&[0.02, 0.1, 0.3]);
+    }
+
+    /// A slow machine stands out only on faster links. In a healthy run, it must also stay responsive.
+    pub(super) fn add_slowdowns(&mut self) {
+        self.has_slowdowns = true;
+        self.network.delay_max = self.network.delay_max.min(SLOWDOWN_DELAY_MAX);
     }
 
     pub(super) fn add_old_peers(&mut self, features: Features) {

@@ -138,6 +138,8 @@ pub struct Plan {
     pub old_protocol: u16,
     /// See [`Feature::Restarts`].
     pub has_rolling_restarts: bool,
+    /// See [`Feature::Slow`].
+    pub has_slowdowns: bool,
     /// See [`Feature::Web`].
     pub has_web_clients: bool,
     /// See [`Feature::Geo`].
@@ -409,6 +411,9 @@ impl Plan {
         if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
             plan.add_old_peers(features);
         }
+        if features.has(Feature::Slow) && !plan.sites.is_some_and(|sites| sites.is_calm) {
+            plan.add_slowdowns();
+        }
         let allows_serial = plan.old_peers.is_empty() || (plan.is_upgraded && plan.old_protocol >= 7);
         plan.has_serial_clients = features.has(Feature::Serial) && allows_serial;
         plan.has_web_clients = features.has(Feature::Web);
@@ -509,6 +514,7 @@ impl Plan {
             old_peers: Vec::new(),
             old_protocol: if seed.is_multiple_of(2) { 4 } else { 5 },
             has_rolling_restarts: false,
+            has_slowdowns: false,
             has_web_clients: false,
             has_geo_commands: false,
             has_native_values: false,

@@ -71,11 +71,13 @@ pub enum Kind {
     HeartbeatLoss,
     /// The only fault of a serial run begins, or recurs.
     LoneFault,
+    /// A machine is slow for seconds.
+    Slowdown,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 30] = [
+    pub const ALL: [(&'static str, Kind); 31] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -106,6 +108,7 @@ impl Kind {
         ("zone-outage", Kind::ZoneOutage),
         ("heartbeat-loss", Kind::HeartbeatLoss),
         ("lone-fault", Kind::LoneFault),
+        ("slowdown", Kind::Slowdown),
     ];
 
     /// The command-line name.

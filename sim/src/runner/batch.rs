@@ -257,6 +257,7 @@ impl Summary {
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("native values", format!("{} increments of integers, {} renewals", stats.integer_increments, stats.renewals));
+        row("slow peers", format!("{} have stepped back", stats.step_backs));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
@@ -318,6 +319,7 @@ impl Stats {
         self.swaps_and_patches += other.swaps_and_patches;
         self.integer_increments += other.integer_increments;
         self.renewals += other.renewals;
+        self.step_backs += other.step_backs;
         self.scans += other.scans;
         self.uploads += other.uploads;
         self.s3_writes += other.s3_writes;

@@ -1,9 +1,11 @@
 //! Directed runs in which a peer is short of memory or disk, and evicts keys.
 
 use super::directed::{SECOND, start, wait};
+use super::isolation::await_step_back;
 use super::objects;
 use super::requests::{is_found, is_written, persist, put};
 use super::ring_changes::expect;
+use super::slow::SLOW_DISK;
 use super::transactions::{self, MOMENT, X, block_applies, hold, owners};
 use crate::network::CutShape;
 use crate::node::Down;
@@ -51,6 +53,17 @@ fn write(world: &mut World, peer: usize, request: Request) {
 fn expect_kept(world: &mut World, key: &str, is_kept: bool) {
     let is_found = is_found(world, 0, key);
     expect(world, "eviction", is_found == is_kept, &format!("{key} was {}", if is_found { "kept" } else { "evicted" }));
+}
+
+pub(super) fn slow_peer_is_full(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cache(seed, print_trace, 3);
+    write(&mut world, 0, Request::Put(put("page", DAY_MS)));
+    await_step_back(&mut world, 1, SLOW_DISK);
+
+    fill(&mut world, 1);
+    wait(&mut world, 2 * SECOND);
+    expect_kept(&mut world, "page", false);
+    world.violations
 }
 
 pub(super) fn only_the_cache_goes(seed: u64, print_trace: bool) -> Vec<Violation> {

@@ -5,12 +5,15 @@ use super::objects;
 use super::prior_reads::call;
 use super::ring_changes::expect;
 use crate::oracle::Violation;
+use crate::plan::Plan;
 use crate::world::World;
 use crate::world::calls::{Call, Response};
 use crate::world::objects::{DownloadSpec, UploadEnd, object_key};
+use crate::world::slowdowns::Slowdown;
 use bytes::Bytes;
 use henge::message::{Body, Expiry, Get, KeyOperation, List, Mutation, Put, Quorum, Remove, Reply, Request, Transaction};
 use henge::ring::PartitionId;
+use henge::unstable::Stage;
 use std::collections::BTreeMap;
 
 const PEERS: usize = 5;
@@ -84,7 +87,10 @@ fn expect_service(world: &mut World, peer: usize) {
 
 /// Impairs the first owner of the object's key.
 fn run(seed: u64, print_trace: bool, impair: fn(&mut World, usize)) -> Vec<Violation> {
-    let mut plan = objects::plan(seed, PEERS);
+    run_plan(objects::plan(seed, PEERS), print_trace, impair)
+}
+
+fn run_plan(mut plan: Plan, print_trace: bool, impair: fn(&mut World, usize)) -> Vec<Violation> {
     plan.tuning.bounds.memory_bytes = MEMORY_BYTES;
     let mut world = start(plan, print_trace);
     let victim = world.owners_of(world.partition_of(&object_key(0)))[0];
@@ -141,8 +147,13 @@ pub(super) fn congested_links(seed: u64, print_trace: bool) -> Vec<Violation> {
 /// The delay shows with the next write.
 fn delay_disk(world: &mut World, victim: usize, delay: u64) {
     world.nodes[victim].disk_delay = delay;
-    let key = keys(world).into_iter().find(|key| world.owners_of(world.partition_of(key)).contains(&victim));
-    call(world, victim, put(&key.expect("each peer owns a partition"), 1));
+    let key = key_of(world, victim);
+    call(world, victim, put(&key, 1));
+}
+
+fn key_of(world: &World, owner: usize) -> Bytes {
+    let key = keys(world).into_iter().find(|key| world.owners_of(world.partition_of(key)).contains(&owner));
+    key.expect("each peer owns a partition")
 }
 
 pub(super) fn stalled_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
@@ -154,6 +165,34 @@ pub(super) fn slow_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
     run(seed, print_trace, |world, victim| {
         delay_disk(world, victim, SECOND / 2);
         wait(world, SECOND * 6 / 10 - DETECTION);
+    })
+}
+
+/// Keeps writing at the other peers until a slow one has stepped back.
+pub(super) fn await_step_back(world: &mut World, victim: usize, slowdown: Slowdown) {
+    world.slow_down(victim, slowdown);
+    let end = world.time + 10 * SECOND;
+    let key = key_of(world, victim);
+    let writers = Vec::from_iter(world.owners_of(world.partition_of(&key)).into_iter().filter(|peer| *peer != victim));
+    for writer in writers.into_iter().cycle() {
+        if world.stage_of(victim) == Some(Stage::SteppedBack) || world.time > end {
+            break;
+        }
+        call(world, writer, put(&key, 1));
+        wait(world, SECOND / 20);
+    }
+    expect(world, "pace", world.time <= end, "a slow peer has not stepped back");
+}
+
+pub(super) fn disk_has_stepped_back(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let plan = Plan { is_upgraded: true, ..objects::plan(seed, PEERS) };
+    run_plan(plan, print_trace, |world, victim| await_step_back(world, victim, Slowdown::Disk(200_000)))
+}
+
+pub(super) fn stutter_has_stepped_back(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let plan = Plan { is_upgraded: true, ..objects::plan(seed, PEERS) };
+    run_plan(plan, print_trace, |world, victim| {
+        await_step_back(world, victim, Slowdown::Stutter { stopped: 180_000, period: 230_000 })
     })
 }
 

@@ -39,6 +39,7 @@ mod serial_memory;
 mod serial_outages;
 mod shared_rounds;
 mod sites;
+mod slow;
 mod tracking;
 mod transactions;
 mod upgrades;

@@ -333,7 +333,7 @@ pub(super) fn linearizable_key_with_two_servers(seed: u64, print_trace: bool) ->
     finish(world)
 }
 
-fn unordered_commands(world: &World) -> u64 {
+pub(super) fn unordered_commands(world: &World) -> u64 {
     world.nodes.iter().filter_map(|node| node.peer.as_ref()).map(|peer| peer.unordered_commands()).sum()
 }
 

@@ -14,7 +14,8 @@ use crate::world::World;
 use crate::world::serial::journal_prefix;
 use crate::world::tasks::Promise;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage::{Accept, PeekResult, Propose};
+use henge::consensus::ConsensusMessage::{Accept, Peek, PeekResult, Propose};
+use henge::limits::HEDGE_MS_UNKNOWN;
 use henge::membership::Command;
 use henge::unstable::redis::Response::{self, Array, Integer, Null};
 
@@ -38,6 +39,23 @@ pub(super) fn reader_has_missed_a_batch(seed: u64, print_trace: bool) -> Vec<Vio
     check(&mut world, a, "INCR count", Integer(1));
     check(&mut world, b, "GET count", bulk("1"));
     drop_held_messages(&mut world);
+    finish(world)
+}
+
+/// A peek at b asks only a, and then c if a does not answer.
+pub(super) fn asked_owner_is_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_journal(serial_plan(seed), print_trace);
+    hold(&mut world, move |_, to, message| to == c && matches!(message, Peek(_)));
+    check(&mut world, b, "GET count", bulk("0"));
+    let has_asked_all = has_seen_any(&mut world);
+    expect(&mut world, "traffic", !has_asked_all, "a peek has asked more than a majority");
+
+    hold(&mut world, move |from, _, message| from == a && matches!(message, PeekResult(_)));
+    let read = send(&mut world, b, "GET count");
+    wait(&mut world, HEDGE_MS_UNKNOWN * 1_000 + INSTANT);
+    expect(&mut world, "liveness", read.is_resolved(), "a peek has waited beyond the hedging delay");
+    resume(&mut world);
+    expect_reply(&mut world, read, bulk("0"));
     finish(world)
 }
 

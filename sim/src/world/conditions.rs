@@ -8,11 +8,15 @@ use henge::membership::{Command, PROTOCOL};
 const UPGRADE_INTERVAL: u64 = 1_000_000;
 
 impl World {
-    /// Skews the clocks, and schedules the restarts and upgrades.
+    /// Skews the clocks, and schedules the restarts, slowdowns and upgrades.
     pub(super) fn start_conditions(&mut self) {
         self.skew_clocks(self.plan.skew_ms_max);
         if self.plan.has_rolling_restarts {
             self.continue_restart(0, World::withdraw);
+        }
+
+        if self.plan.has_slowdowns {
+            self.start_slowdowns();
         }
 
         for old in self.plan.old_peers.clone() {

@@ -173,9 +173,9 @@ impl World {
         }
     }
 
-    /// The delay that congestion and distance add to every message (microseconds).
+    /// The delay that congestion, distance and lost segments add to every message (microseconds).
     fn path_delay(&self, from: usize, to: usize) -> u64 {
-        self.nodes[from].link_delay + self.nodes[to].link_delay + self.plan.distance(from, to)
+        self.nodes[from].link_delay + self.nodes[to].link_delay + self.plan.distance(from, to) + self.link_stall(from, to)
     }
 
     fn is_open(&self, from: usize, to: usize) -> bool {

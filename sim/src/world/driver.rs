@@ -149,6 +149,7 @@ impl World {
         self.observe_batch(n);
         from_ring.into_iter().for_each(|held| self.emit(n, held));
         self.check_commands_are_ordered(n);
+        self.check_moves(n);
         if self.trace.events().is_multiple_of(64) {
             self.check_bounds(n);
         }
@@ -258,7 +259,10 @@ impl World {
             self.record(injection.name, |world| format!("the disk of {} takes {} ms", world.nodes[n].name, latency / 1_000));
         }
         if matches!(job, DiskJob::Write(_)) {
-            latency += self.stall(n);
+            latency += self.stall(n) + self.log_delay(n);
+        }
+        if matches!(job, DiskJob::StoreImage(_)) {
+            latency += self.nodes[n].checkpoint_delay;
         }
         if matches!(job, DiskJob::Read(_)) {
             latency += self.nodes[n].read_delay;

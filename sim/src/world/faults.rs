@@ -87,6 +87,7 @@ impl World {
         self.end_lone_fault();
         self.latest_wall();
         for n in 0..self.nodes.len() {
+            self.speed_up(n);
             self.resume(n);
             self.nodes[n].stays_down = false;
             self.nodes[n].clock.set_rate(self.time, TRUE_RATE);

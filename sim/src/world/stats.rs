@@ -108,6 +108,8 @@ pub struct Stats {
     pub integer_increments: u64,
     /// Acknowledged renewals of the expiry of a whole key.
     pub renewals: u64,
+    /// The times that a slow peer has stepped back.
+    pub step_backs: u64,
     /// Scans that the Redis oracle checked.
     pub scans: u64,
     /// Commands with R = W = 1 that had to be answered within their site.

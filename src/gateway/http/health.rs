@@ -13,6 +13,8 @@ use axum::response::{IntoResponse, Response};
 
 /// The start of the path of each port's probe.
 pub(super) const PORT_PREFIX: &str = "/readyz/";
+/// Says that a ready peer has stepped back, and why, so that a load balancer can prefer the others.
+const SLOW: &str = "henge-slow";
 
 /// Liveness: succeeds whenever the process can respond.
 pub(super) async fn alive(request: Request) -> HandlerResult {
@@ -45,9 +47,17 @@ pub(super) async fn port_ready(Extension(state): Extension<AppState>, request: R
         return Err(Problem::new(Kind::NotReady, format!("the peer was started without --{frontend}")).retry_after(1));
     };
 
-    let readiness = state.backend().readiness().await.map_err(not_ready)?;
-    readiness.without_faltering().can(ability).map_err(not_ready)?;
-    Ok(text_response("ready\n"))
+    let readiness = state.backend().readiness().await.map_err(not_ready)?.without_faltering();
+    readiness.can(ability).map_err(not_ready)?;
+
+    let mut response = text_response("ready\n");
+    // A load balancer closes the Redis connections of a slow peer, so they must have somewhere to go.
+    if let Err(Obstacle::Slow(cause)) = readiness.can(Ability::KeepPace)
+        && (matches!(frontend, "s3" | "http") || state.backend().has_substitute(frontend).await)
+    {
+        response.headers_mut().insert(SLOW, HeaderValue::from_static(cause.name()));
+    }
+    Ok(response)
 }
 
 fn not_ready(obstacle: Obstacle) -> Problem {

@@ -73,8 +73,8 @@ struct OwnerRank {
     /// For a minority quorum: whether the owner is stuck, and then its distance.
     nearest: Option<(bool, Option<Distance>)>,
     is_impaired: bool,
-    /// Some members may not be linked to it.
-    is_restarting: bool,
+    /// The owner is restarting, so that some members may not be linked to it, or it has stepped back.
+    is_handing_over: bool,
     /// Another owner is the bridge across a cut link.
     is_bridged: bool,
     is_slow: bool,
@@ -126,7 +126,25 @@ impl Health<'_> {
                 }
             }
         }
+
+        mutant!(SlowPeerCoordinates, return ranked);
+        if !self.cluster.stages.are_all_serving() {
+            for (owner, responsiveness) in &mut ranked {
+                if *responsiveness == Responsiveness::Quick && self.is_passed_over(*owner, owners) {
+                    *responsiveness = Responsiveness::Slow;
+                }
+            }
+        }
         ranked
+    }
+
+    /// True if another member has stepped back, and a third owner is as near. A distant one would be slower still.
+    pub fn is_passed_over(self, owner: MemberId, owners: &[MemberId]) -> bool {
+        let cluster = self.cluster;
+        let is_substitute = |other: &MemberId| {
+            *other != owner && *other != cluster.me() && !cluster.distance(*other).takes_longer_than(cluster.distance(owner))
+        };
+        owner != cluster.me() && cluster.stages.of(owner).is_slow() && owners.iter().any(is_substitute)
     }
 
     /// The owner that should serve a call, among those that are live and eligible: the one in the best condition, then the
@@ -162,7 +180,8 @@ impl Health<'_> {
         // Peers disagree about which owner is slow or near. They must agree on the lock server, and also on the proposer, because
         // competing proposers preempt each other.
         let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
-        let is_restarting = !is_any_owner && self.cluster.stages.of(owner) != Stage::Serving;
+        let mut is_handing_over = !is_any_owner && self.cluster.stages.of(owner) != Stage::Serving;
+        mutant!(SlowPeerProposes, is_handing_over &= !self.cluster.stages.of(owner).is_slow());
         let is_slow = is_any_owner && responsiveness == Responsiveness::Slow;
         let distance = is_any_owner.then(|| self.cluster.distance(owner));
 
@@ -178,7 +197,7 @@ impl Health<'_> {
         let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance));
         mutant!(MinorityAvoidsCutOffOwner, nearest = None);
 
-        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_restarting, is_bridged, is_slow, is_cut_off, distance }
+        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_handing_over, is_bridged, is_slow, is_cut_off, distance }
     }
 
     /// True if a member reaches all those that this peer reaches.

@@ -6,17 +6,21 @@
 
 use super::Cluster;
 use super::bridge::MissingLinks;
+use super::pace::RoundTrip;
 use super::pulse::Pulse;
 use super::stages::Stages;
 use crate::broken::mutant;
-use crate::limits::{HEARTBEAT_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS, SLOW_DISK_MS};
+use crate::limits::{HEARTBEAT_INTERVAL_MS, PROBE_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS, SLOW_DISK_MS};
 use crate::message::Lsn;
-use crate::message::heartbeat::{Faults, Heartbeat, PROTOCOL_HEARTBEATS};
+use crate::message::heartbeat::{Faults, Heartbeat, PROTOCOL_HEARTBEATS, Pace};
 use crate::peer::{Effect, PeerMessage};
 use crate::ring::MemberId;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A little less than the interval that members expect, so that heartbeats meet every phase of a container's CPU quota, which has
+/// a period of 100 ms.
+const TICK_MS: u64 = HEARTBEAT_INTERVAL_MS - 7;
 /// The rate limit on heartbeats that news brings forward, in milliseconds per frame. In a healing cluster, each new link is news
 /// for all others.
 const FRAME_COST_MS: u64 = 10;
@@ -42,6 +46,9 @@ pub(in crate::peer) struct Heartbeats {
     slow_until_ms: u64,
     /// The next regular heartbeats. The tick goes on while all links are idle, because a missed one reveals a pause.
     tick_ms: u64,
+    /// The members that want probes, and when they get the next.
+    probed: BTreeSet<MemberId>,
+    probe_ms: u64,
     /// When the rate limit lets pending news go to all members.
     news_ms: Option<u64>,
     /// When the rate limit allows a whole burst again.
@@ -67,12 +74,15 @@ impl Heartbeats {
         self.writing_since_ms.get_or_insert(now_ms);
     }
 
+    /// Returns the time that the write took.
     #[inline]
-    pub fn on_log_written(&mut self, now_ms: u64) {
+    pub fn on_log_written(&mut self, now_ms: u64) -> u64 {
         self.discount_pause(now_ms);
-        let mut was_slow = self.writing_since_ms.take().is_some_and(|since_ms| now_ms >= since_ms + SILENCE_MS);
+        let took_ms = self.writing_since_ms.take().map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
+        let mut was_slow = took_ms >= SILENCE_MS;
         mutant!(SlowDiskForgotten, was_slow = false);
         self.slow_until_ms = if was_slow { now_ms + SLOW_DISK_MS } else { 0 };
+        took_ms
     }
 
     pub fn on_link_up(&mut self, member: MemberId, protocol: u16, now_ms: u64) {
@@ -91,6 +101,7 @@ impl Heartbeats {
         self.pulses.remove(&member);
         self.silent.remove(&member);
         self.late.remove(&member);
+        self.probed.remove(&member);
         // Without a link that has heartbeats, nothing would update this peer's own entry.
         self.faults.retain(|other, _| *other != member && !self.pulses.is_empty());
         self.missing_links.is_outdated = true;
@@ -220,10 +231,10 @@ impl Heartbeats {
     }
 
     /// Sends the heartbeats that are due.
-    fn send(&mut self, faults: &Faults, stages: &Stages, now_ms: u64, outbox: &mut Vec<Effect>) {
+    fn send(&mut self, faults: &Faults, stages: &Stages, pace: Pace, now_ms: u64, outbox: &mut Vec<Effect>) {
         let is_tick = now_ms >= self.tick_ms;
         if is_tick {
-            self.tick_ms = now_ms + HEARTBEAT_INTERVAL_MS;
+            self.tick_ms = now_ms + TICK_MS;
             self.missing_links.update(self.faults.iter().filter(|(member, _)| !self.silent.contains(member)), now_ms);
         }
 
@@ -232,9 +243,15 @@ impl Heartbeats {
             self.refilled_ms = self.refilled_ms.max(now_ms) + FRAME_COST_MS * self.pulses.len() as u64;
         }
 
+        let is_probe_due = now_ms >= self.probe_ms;
+        if is_probe_due {
+            self.probe_ms = now_ms + PROBE_INTERVAL_MS;
+            self.probed.retain(|member| !self.silent.contains(member));
+        }
+
         for (member, pulse) in &mut self.pulses {
-            if has_news || pulse.is_hurried || (is_tick && pulse.is_due(now_ms)) {
-                outbox.push(send_to(*member, pulse.next_heartbeat(faults.clone(), stages.report_to(*member), now_ms)));
+            if has_news || pulse.is_hurried || (is_probe_due && self.probed.contains(member)) || (is_tick && pulse.is_due(now_ms)) {
+                outbox.push(send_to(*member, pulse.next_heartbeat(faults.clone(), stages.report_to(*member), pace, now_ms)));
             }
         }
         self.has_idle_link = self.pulses.values().any(Pulse::is_idle_here);
@@ -272,6 +289,7 @@ impl Cluster {
         if let Some(ms) = round_trip_ms {
             self.record_round_trip(from, ms);
         }
+        self.record_pace(from, heartbeat.pace, round_trip_ms, now_ms);
 
         let state = &mut self.heartbeats;
         if let Some(pulse) = state.pulses.get_mut(&from) {
@@ -296,6 +314,20 @@ impl Cluster {
             state.changed_ms = now_ms;
         }
         state.record(from, &faults) || has_changed
+    }
+
+    fn record_pace(&mut self, from: MemberId, pace: Pace, round_trip_ms: Option<u64>, now_ms: u64) {
+        let Some(is_link_idle) = self.heartbeats.pulses.get(&from).map(Pulse::is_idle) else { return };
+        let round_trip = round_trip_ms.zip(self.round_trip_ms(from)).map(|(ms, least_ms)| RoundTrip { ms, least_ms, is_link_idle });
+        if self.pace.on_heartbeat(from, pace, round_trip, now_ms) {
+            self.heartbeats.hurry_all(now_ms);
+        }
+
+        if !pace.wants_probes || !self.pace.is_partner(from) {
+            self.heartbeats.probed.remove(&from);
+        } else if self.heartbeats.probed.insert(from) {
+            self.heartbeats.hurry(from, now_ms);
+        }
     }
 
     /// Detects silence and a stalled disk, and sends a heartbeat if it is due. Returns true if this peer's faults have changed.
@@ -330,10 +362,11 @@ impl Cluster {
         if has_news {
             state.hurry_all(now_ms);
         }
-        state.send(&faults, &self.stages, now_ms, outbox);
+        state.send(&faults, &self.stages, self.pace.own(now_ms), now_ms, outbox);
 
         let stalled_ms = state.writing_since_ms.map(|since_ms| since_ms + SILENCE_MS);
-        let deadlines = state.pulses.values().map(|pulse| pulse.silent_ms).chain(stalled_ms).chain(state.news_ms);
+        let probe_ms = (!state.probed.is_empty()).then_some(state.probe_ms);
+        let deadlines = state.pulses.values().map(|pulse| pulse.silent_ms).chain(stalled_ms).chain(state.news_ms).chain(probe_ms);
         state.wake_ms = deadlines.filter(|due_ms| *due_ms > now_ms).fold(state.tick_ms, u64::min);
         has_news
     }
@@ -355,7 +388,8 @@ impl Cluster {
                 if let Some(pulse) = state.pulses.get_mut(member).filter(|pulse| pulse.is_idle_here()) {
                     let faults = state.faults.get(&self.me).cloned().unwrap_or_default();
                     pulse.mark_busy(now_ms);
-                    heartbeats.push((at, send_to(*member, pulse.next_heartbeat(faults, self.stages.report_to(*member), now_ms))));
+                    let heartbeat = pulse.next_heartbeat(faults, self.stages.report_to(*member), self.pace.own(now_ms), now_ms);
+                    heartbeats.push((at, send_to(*member, heartbeat)));
                 }
             }
         }

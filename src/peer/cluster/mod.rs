@@ -10,6 +10,7 @@ pub(super) mod latency;
 mod liveness;
 pub(super) mod membership;
 pub(super) mod ownership;
+mod pace;
 mod pulse;
 pub(super) mod reports;
 mod stages;
@@ -28,6 +29,8 @@ use handshake::KnownGeneration;
 use heartbeats::Heartbeats;
 use liveness::Liveness;
 use ownership::Role;
+use pace::PaceMonitor;
+use pace::step_back::StepBacks;
 use stages::Stages;
 use std::collections::BTreeMap;
 
@@ -64,6 +67,8 @@ pub(super) struct Cluster {
     gossip: Liveness,
     pub heartbeats: Heartbeats,
     pub stages: Stages,
+    pub pace: PaceMonitor,
+    pub step_backs: StepBacks,
     distances: Distances,
     /// The latest contact with another cluster.
     encounter: Option<Encounter>,
@@ -88,6 +93,8 @@ impl Cluster {
             gossip,
             heartbeats: Heartbeats::default(),
             stages: Stages::new(me, store.generation()),
+            pace: PaceMonitor::default(),
+            step_backs: StepBacks::default(),
             distances: Distances::default(),
             encounter: None,
         }
@@ -165,6 +172,7 @@ impl Cluster {
         self.topology = Some(topology);
 
         self.update_distances();
+        self.update_partners();
         self.update_gossip_members(now, store);
     }
 

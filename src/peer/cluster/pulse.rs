@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::limits::{HEARTBEAT_INTERVAL_MS, IDLE_HEARTBEAT_INTERVAL_MS, LINK_IDLE_MS, SILENCE_MS};
-use crate::message::heartbeat::{Faults, Heartbeat, StageReport};
+use crate::message::heartbeat::{Faults, Heartbeat, Pace, StageReport};
 
 /// Times are monotonic milliseconds.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Pulse {
     }
 
     #[inline]
-    fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.is_idle_here && self.is_idle_there
     }
 
@@ -97,7 +97,7 @@ impl Pulse {
     }
 
     /// A link without `stages` predates idleness.
-    pub fn next_heartbeat(&mut self, faults: Faults, stages: Option<StageReport>, now_ms: u64) -> Heartbeat {
+    pub fn next_heartbeat(&mut self, faults: Faults, stages: Option<StageReport>, pace: Pace, now_ms: u64) -> Heartbeat {
         let was_idle = self.is_idle();
         self.is_idle_here = now_ms >= self.busy_until_ms && stages.is_some();
         mutant!(LinksNeverIdle, self.is_idle_here = false);
@@ -109,7 +109,7 @@ impl Pulse {
 
         self.is_hurried = false;
         self.sent_ms = now_ms;
-        Heartbeat { time_ms: now_ms, echo_ms: self.echo_ms(now_ms), faults, stages, is_idle: self.is_idle_here }
+        Heartbeat { time_ms: now_ms, echo_ms: self.echo_ms(now_ms), faults, stages, is_idle: self.is_idle_here, pace }
     }
 
     fn echo_ms(&self, now_ms: u64) -> Option<u64> {

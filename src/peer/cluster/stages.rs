@@ -1,11 +1,13 @@
-//! The stages in which a member hands over its locks for a restart, and takes them back.
+//! The stages in which a member hands over its locks for a restart or because it is slow, and takes them back.
 //!
 //! Between two stages with different servers lies one in which commands lock at both. A member leaves that one only when nobody
 //! holds a lock from the stage before. Any two holders thus have a server in common, and no command waits for the handover.
+//!
+//! A member that has stepped back returns through Starting, in a new *cycle*. An acknowledgement names the cycle with the stage.
 
 use super::health::{Criterion, Health};
 use crate::broken::mutant;
-use crate::message::heartbeat::{PROTOCOL_STAGES, Stage, StageReport};
+use crate::message::heartbeat::{Cycles, PROTOCOL_STAGES, Stage, StageReport};
 use crate::ring::MemberId;
 use crate::vclock::{Generation, Timestamp};
 use std::collections::BTreeMap;
@@ -27,11 +29,18 @@ pub(in crate::peer) struct Stages {
 #[derive(Debug)]
 struct Progress {
     generation: Generation,
+    position: Position,
+    /// The member's latest position that this peer has acknowledged.
+    sent: Option<Position>,
+    /// This peer's latest position that it has acknowledged.
+    received: Option<Position>,
+}
+
+/// How far a process has got. It only rises.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Position {
+    cycle: u32,
     stage: Stage,
-    /// The member's latest stage that this peer has acknowledged.
-    sent: Option<Stage>,
-    /// This peer's latest stage that it has acknowledged.
-    received: Option<Stage>,
 }
 
 impl Stages {
@@ -53,7 +62,16 @@ impl Stages {
         if self.are_all_serving {
             return Stage::Serving;
         }
-        self.members.get(&member).map_or(Stage::Serving, |progress| progress.stage)
+        self.members.get(&member).map_or(Stage::Serving, |progress| progress.position.stage)
+    }
+
+    #[inline]
+    pub fn are_all_serving(&self) -> bool {
+        self.are_all_serving
+    }
+
+    fn own_position(&self) -> Position {
+        self.members[&self.me].position
     }
 
     #[inline]
@@ -70,10 +88,13 @@ impl Stages {
     pub fn on_link_up(&mut self, member: MemberId, generation: Generation, protocol: u16) {
         if protocol >= PROTOCOL_STAGES {
             // A process that is exiting may link once more, and would then count as crashed.
-            let is_exiting =
-                self.members.get(&member).is_some_and(|known| known.generation == generation && known.stage == Stage::Relieved);
+            let is_exiting = self
+                .members
+                .get(&member)
+                .is_some_and(|known| known.generation == generation && known.position.stage == Stage::Relieved);
             let stage = if is_exiting { Stage::Relieved } else { Stage::Starting };
-            self.members.insert(member, Progress { generation, stage, sent: None, received: None });
+            self.members
+                .insert(member, Progress { generation, position: Position { cycle: 0, stage }, sent: None, received: None });
             self.on_change(member);
         } else {
             self.retain(|other| other != member);
@@ -83,35 +104,50 @@ impl Stages {
     pub fn retain(&mut self, is_kept: impl Fn(MemberId) -> bool) {
         self.members.retain(|member, _| *member == self.me || is_kept(*member));
         self.unacknowledged.retain(|member, _| self.members.contains_key(member));
-        self.are_all_serving = self.members.values().all(|progress| progress.stage == Stage::Serving);
+        self.are_all_serving = self.members.values().all(|progress| progress.position.stage == Stage::Serving);
     }
 
     fn on_change(&mut self, member: MemberId) {
         self.version += 1;
         self.unacknowledged.insert(member, self.version);
-        self.are_all_serving = self.members.values().all(|progress| progress.stage == Stage::Serving);
+        self.are_all_serving = self.members.values().all(|progress| progress.position.stage == Stage::Serving);
     }
 
-    /// Does nothing if the member is past that stage.
-    pub fn advance(&mut self, member: MemberId, stage: Stage) {
-        if let Some(progress) = self.members.get_mut(&member).filter(|progress| progress.stage < stage) {
-            progress.stage = stage;
+    /// Does nothing if the member is past that position.
+    fn advance(&mut self, member: MemberId, position: Position) {
+        if let Some(progress) = self.members.get_mut(&member).filter(|progress| progress.position < position) {
+            progress.position = position;
             self.on_change(member);
         }
     }
 
-    /// Returns true if the report has news.
-    pub fn on_report(&mut self, from: MemberId, report: StageReport) -> bool {
-        let Some(progress) = self.members.get_mut(&from) else { return false };
-        let has_news = progress.stage < report.own || progress.received < report.acknowledged;
+    /// Does nothing if this peer is past that stage of its cycle.
+    pub fn advance_own(&mut self, stage: Stage) {
+        self.advance(self.me, Position { stage, ..self.own_position() });
+    }
 
-        progress.received = progress.received.max(report.acknowledged);
-        self.advance(from, report.own);
+    pub(super) fn begin_cycle(&mut self) {
+        self.advance(self.me, Position { cycle: self.own_position().cycle + 1, stage: Stage::Starting });
+    }
+
+    /// Returns true if the report has news.
+    pub fn on_report(&mut self, from: MemberId, mut report: StageReport) -> bool {
+        mutant!(CycleUnacknowledged, report.cycles.acknowledged = self.own_position().cycle);
+        let Some(progress) = self.members.get_mut(&from) else { return false };
+        let position = Position { cycle: report.cycles.own, stage: report.own };
+        let acknowledged = report.acknowledged.map(|stage| Position { cycle: report.cycles.acknowledged, stage });
+        let has_news = progress.position < position || progress.received < acknowledged;
+
+        progress.received = progress.received.max(acknowledged);
+        self.advance(from, position);
         has_news
     }
 
     pub fn report_to(&self, member: MemberId) -> Option<StageReport> {
-        Some(StageReport { own: self.own(), acknowledged: self.members.get(&member)?.sent, time: self.time })
+        let own = self.own_position();
+        let sent = self.members.get(&member)?.sent;
+        let cycles = Cycles { own: own.cycle, acknowledged: sent.map_or(0, |sent| sent.cycle) };
+        Some(StageReport { own: own.stage, acknowledged: sent.map(|sent| sent.stage), time: self.time, cycles })
     }
 
     /// True if this peer has nothing to acknowledge, and waits for no acknowledgement.
@@ -128,11 +164,17 @@ impl Stages {
     pub fn acknowledge(&mut self, member: MemberId) {
         self.unacknowledged.remove(&member);
         if let Some(progress) = self.members.get_mut(&member) {
-            progress.sent = Some(progress.stage);
+            progress.sent = Some(progress.position);
             if member == self.me {
                 progress.received = progress.sent;
             }
         }
+    }
+
+    /// The members that have yet to acknowledge this peer's stage.
+    fn behind(&self) -> impl Iterator<Item = MemberId> {
+        let own = Some(self.own_position());
+        self.members.iter().filter(move |(_, progress)| progress.received < own).map(|(member, _)| *member)
     }
 
     pub fn set_time(&mut self, time: Timestamp) {
@@ -143,11 +185,30 @@ impl Stages {
 impl Health<'_> {
     /// The stage that this peer may enter now.
     pub fn next_stage(self) -> Option<Stage> {
-        match self.cluster.stages.own() {
+        let stages = &self.cluster.stages;
+        let is_returning = stages.own() == Stage::Starting && stages.own_position().cycle > 0;
+        match stages.own() {
+            Stage::Starting if is_returning && self.should_step_back() => Some(Stage::SteppingBack),
+            // A member that has missed the return locks at the next owner alone. Unlike one that has missed a restart, it has no
+            // closed link to tell it so, and would count its commands as ordered. So even an unresponsive one is waited for.
+            Stage::Starting if is_returning => {
+                mutant!(ReturnIgnoresSilent, return self.is_stage_acknowledged().then_some(Stage::Serving));
+                stages.behind().next().is_none().then_some(Stage::Serving)
+            }
             Stage::Starting => {
                 let mut lacks_link = self.cluster.members().iter().any(|known| self.is_about_to_link(known.member));
                 mutant!(ServesBeforeLinked, lacks_link = false);
                 (!lacks_link && self.is_stage_acknowledged()).then_some(Stage::Serving)
+            }
+            Stage::Serving => self.should_step_back().then_some(Stage::SteppingBack),
+            Stage::SteppingBack | Stage::SteppedBack if self.should_return() => Some(Stage::Starting),
+            // A partner that has acknowledged this while serving does not step back too. A member without a link counts its commands
+            // as unordered.
+            Stage::SteppingBack => {
+                let mut is_acknowledged =
+                    !stages.behind().any(|member| member == stages.me || self.cluster.links().contains_key(&member));
+                mutant!(StepBackUnacknowledged, is_acknowledged = true);
+                (is_acknowledged && self.are_partners_serving()).then_some(Stage::SteppedBack)
             }
             Stage::Stopping if !self.has_older_link() && self.is_stage_acknowledged() => Some(Stage::Relieved),
             _ => None,
@@ -182,9 +243,7 @@ impl Health<'_> {
 
     /// An unresponsive member loses its locks anyway.
     fn is_stage_acknowledged(self) -> bool {
-        let stages = &self.cluster.stages;
-        let mut behind = stages.members.iter().filter(|(_, progress)| progress.received < Some(stages.own()));
-        !behind.any(|(member, _)| self.meets(*member, Criterion::Responsive))
+        !self.cluster.stages.behind().any(|member| self.meets(member, Criterion::Responsive))
     }
 }
 
@@ -197,7 +256,7 @@ mod tests {
         let other = MemberId(2);
         let mut stages = Stages::new(MemberId(1), Generation(1));
         stages.on_link_up(other, Generation(1), PROTOCOL_STAGES);
-        stages.advance(other, Stage::Relieved);
+        stages.advance(other, Position { cycle: 0, stage: Stage::Relieved });
 
         for (generation, protocol, expected) in [(1, 6, Stage::Relieved), (2, 6, Stage::Starting), (3, 5, Stage::Serving)] {
             stages.on_link_up(other, Generation(generation), protocol);

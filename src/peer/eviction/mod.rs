@@ -18,6 +18,7 @@ use super::replica::Replica;
 use super::{Call, Now, Origin, Response};
 use crate::base::cold_sort;
 use crate::base::recency::RecentReads;
+use crate::broken::mutant;
 use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::lock::{LockNeed, LockedCall};
 use crate::message::{KeyStep, StepWrite, TransactionRequest, heartbeat};
@@ -150,7 +151,9 @@ impl Eviction {
 
     fn begin_round(&mut self, health: Health<'_>, store: &Store) -> EvictionStage {
         let cluster = health.cluster;
-        if !cluster.allows_eviction() || cluster.stages.own() > heartbeat::Stage::Serving {
+        let mut is_stopping = cluster.stages.own() >= heartbeat::Stage::Stopping;
+        mutant!(SlowPeerEvictsNothing, is_stopping |= cluster.stages.own().is_slow());
+        if !cluster.allows_eviction() || is_stopping {
             self.barren_rounds = BARREN_ROUNDS_MAX;
             return EvictionStage::Idle;
         }

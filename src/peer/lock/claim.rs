@@ -115,10 +115,8 @@ impl Claim {
             let is_future = !self.servers.is_empty() && cluster.phase() < Some(Phase::Switch);
             let servers = servers_among(health, owners);
             if !is_future {
-                // Peers notice a failure at different times, so they may not agree on another server.
-                let first = owners.iter().find(|owner| cluster.stages.of(**owner) != Stage::Relieved);
                 let has_majority = || owners.is_empty() || 2 * cluster.count_live(owners) > owners.len();
-                self.is_ordered &= servers.first() == first.or(owners.first()) && has_majority();
+                self.is_ordered &= are_regular(cluster, owners, &servers) && has_majority();
             }
 
             for server in servers {
@@ -198,7 +196,26 @@ fn layouts(cluster: &Cluster, partition: PartitionId) -> [Option<&[MemberId]>; 2
     }
 }
 
-/// The first responsive owner that has not been relieved and, while that is starting or stopping, its successors. Latency must play
+/// True if no owner was skipped for a failure. Peers notice one at different times, so they may not agree on another server.
+#[inline]
+fn are_regular(cluster: &Cluster, owners: &[MemberId], servers: &[MemberId]) -> bool {
+    let has_handed_over = |owner| {
+        let stage = cluster.stages.of(owner);
+        mutant!(SlowPeersCrashOrdered, return stage.has_no_locks());
+        // Unlike a relieved owner, one that has stepped back has not said that it will go.
+        stage == Stage::Relieved || (stage == Stage::SteppedBack && cluster.is_live(owner))
+    };
+    let mut regular = owners.iter().filter(|owner| !has_handed_over(**owner));
+    if servers.first() != regular.next().or(owners.first()) {
+        return false;
+    }
+
+    // A successor that is silent may have missed the first owner's return, and lock at itself alone.
+    mutant!(SkippedSuccessorOrdered, return true);
+    servers.iter().skip(1).all(|server| Some(server) == regular.next())
+}
+
+/// The first responsive owner that has not handed over its locks and, unless it serves them alone, its successors. Latency must play
 /// no part, since peers would disagree about it.
 #[inline]
 pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec<[MemberId; 2]> {
@@ -216,7 +233,9 @@ pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec
     let mut servers = SmallVec::new();
     for owner in owners.iter().copied().filter(can_serve) {
         let stage = cluster.stages.of(owner);
-        if stage != Stage::Relieved {
+        let mut has_no_locks = stage.has_no_locks();
+        mutant!(SlowPeerServesLocks, has_no_locks = stage == Stage::Relieved);
+        if !has_no_locks {
             servers.push(owner);
             mutant!(LockAtOneStage, break);
         }

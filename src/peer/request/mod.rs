@@ -28,6 +28,7 @@ mod read_reply;
 mod retry;
 mod route;
 mod scan;
+mod slow_owners;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ use pending_transaction::PendingCall;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
+use slow_owners::SkippedChunks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
 use waiting_read::WaitingReads;
@@ -75,6 +77,7 @@ pub(super) struct Requests {
     pub recent_reads: RecentReads,
     /// True while uploads must wait for the chunks of evicted objects to be deleted.
     pub defers_chunks: bool,
+    skipped_chunks: SkippedChunks,
     batched_reads: BatchedReads,
     waiting_reads: WaitingReads,
     large_replies: LargeReplies,
@@ -120,6 +123,7 @@ impl Requests {
             eviction_policy: EvictionPolicy::default(),
             recent_reads: RecentReads::default(),
             defers_chunks: false,
+            skipped_chunks: SkippedChunks::default(),
             batched_reads: BatchedReads::default(),
             waiting_reads: WaitingReads::default(),
             large_replies: LargeReplies::default(),

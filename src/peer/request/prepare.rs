@@ -169,6 +169,9 @@ impl Requests {
                 let delete_id =
                     if is_blind_delete { dedup_entry.as_ref().map(|entry| (entry.session, entry.number)) } else { None };
 
+                let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
+                let entry_bytes = plan.entry.len();
+
                 // The ring may have changed since the write was admitted.
                 let route = cx.cluster.route(pending.partition);
                 let w = |owners: &[_]| pending.quorum.capped_size(owners.len());
@@ -183,16 +186,18 @@ impl Requests {
                     write.probe_first();
                 } else if is_internal_key(&pending.key) {
                     // An upload that ran at the pace of the majority would pile up its chunks in the link to the slowest owner.
-                    write.linger_for(
-                        route.writers().filter(|writer| paces_uploads(cx.health(), *writer)).collect(),
-                        cx.now.monotonic_ms + OBJECT_LINGER_MS,
-                    );
+                    let now_ms = cx.now.monotonic_ms;
+                    let awaited = route.writers().filter(|writer| {
+                        let is_slow = cx.cluster.stages.of(*writer).is_slow();
+                        paces_uploads(cx.health(), *writer)
+                            && !(is_slow && self.skipped_chunks.try_skip(*writer, id, entry_bytes, now_ms))
+                    });
+                    write.linger_for(awaited.collect(), now_ms + OBJECT_LINGER_MS);
                 }
                 if awaits_all_owners {
                     await_all_owners(cx, &mut write);
                 }
 
-                let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
                 if write.has_probe() {
                     // The dedup entry is logged with the round that takes effect, which follows the probe.
                     self.probes.insert((pending.key, id), dedup_entry.take());

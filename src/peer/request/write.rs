@@ -81,6 +81,7 @@ impl Requests {
 
     /// Handles a replica's ack of a write.
     pub fn on_write_applied(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) {
+        self.skipped_chunks.on_applied(from, id);
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
 

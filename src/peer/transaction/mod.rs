@@ -123,6 +123,7 @@ impl Transactions {
         while let Some(call) = self.peeks.pop_overdue(cx.now.monotonic_ms) {
             self.route(cx, replica, requests, call, None);
         }
+        self.peeks.hedge(cx);
         self.end_long_waits(cx);
 
         for diverted in requests.take_diverted() {

@@ -241,8 +241,8 @@ impl QuorumRead {
             return None;
         }
 
-        let may_respond =
-            |owner: MemberId| self.outstanding(cluster).any(|other| other == owner) && cx.health().meets(owner, Criterion::Serving);
+        let is_prompt = |owner| cx.health().meets(owner, Criterion::Serving) && !cluster.stages.of(owner).is_slow();
+        let may_respond = |owner: MemberId| self.outstanding(cluster).any(|other| other == owner) && is_prompt(owner);
         let owners = cluster.owners_of(PartitionId(self.request.partition));
         if !owners.iter().all(|owner| self.votes.has_voter(*owner) || may_respond(*owner)) {
             return None;

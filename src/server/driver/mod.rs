@@ -15,6 +15,7 @@ mod reservations;
 mod ring;
 mod send_queues;
 mod signals;
+mod slow;
 
 pub(super) use signals::Signals;
 
@@ -99,6 +100,8 @@ pub(super) struct Driver {
     /// The last message that was sent in a batch frame.
     record: BatchRecord,
     phase: Phase,
+    /// True if clients have last been told that this peer has stepped back.
+    is_slow: bool,
     /// None once the server has stopped.
     disk: Option<DiskThreads>,
     /// Hashes of the refusal reasons already logged.
@@ -138,6 +141,7 @@ struct ClientState {
     /// The negotiated protocol version.
     protocol: u16,
     principal: Principal,
+    wants_slow_notices: bool,
     /// Makes the connection's task dismiss the client. `None` once used, or if its protocol has no dismissal.
     dismiss: Option<oneshot::Sender<()>>,
 }
@@ -217,6 +221,7 @@ impl Driver {
             unflushed: Vec::new(),
             record: BatchRecord::default(),
             phase: Phase::Serving,
+            is_slow: false,
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
@@ -236,6 +241,7 @@ impl Driver {
     pub(super) fn flush(&mut self) -> Option<u64> {
         self.run_batch();
         self.signals.flush_due.set(false);
+        self.announce_slowness();
         self.start_writes();
 
         let now = self.clock.now();
@@ -304,7 +310,8 @@ impl Driver {
         }
 
         let large_reads = Reservations::new(self.unsent.clone());
-        let mut state = ClientState { connection, in_flight: 0, large_reads, protocol, principal, dismiss };
+        let mut state =
+            ClientState { connection, in_flight: 0, large_reads, protocol, principal, wants_slow_notices: false, dismiss };
         state.dismiss_if_drained(self.phase);
         Some(self.clients.insert(state).data().as_ffi())
     }

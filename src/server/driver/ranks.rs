@@ -2,10 +2,10 @@
 
 use super::Driver;
 use crate::ring::MemberId;
-use crate::server::Ability;
 use crate::server::port::RedisPort;
 use crate::server::succession::{Candidate, MasterScope, Rank, Succession};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::server::{Ability, Readiness};
+use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct Ranks {
@@ -34,13 +34,31 @@ impl Driver {
     }
 
     /// See `LocalClient::choose_master`.
-    pub(in crate::server) fn choose_serial_master(&mut self, scope: MasterScope) -> Option<(MemberId, String)> {
+    pub(in crate::server) fn choose_master(&mut self, port: RedisPort, scope: MasterScope) -> Option<(MemberId, String)> {
+        match port {
+            RedisPort::Serial => self.choose_serial_master(scope),
+            // Its clients do not gather, and leave a ready peer only while it has stepped back.
+            RedisPort::Sharded => self.substitute(port),
+        }
+    }
+
+    /// If this peer has stepped back: a member nearby that can take over the clients of a port, with its `HOST:PORT`.
+    pub(in crate::server) fn substitute(&self, port: RedisPort) -> Option<(MemberId, String)> {
+        self.peer.slowness()?;
+        let readiness = self.readiness().without_faltering();
+        self.redis_addresses(port).into_iter().find(|(member, _)| {
+            let is_near = self.peer.is_in_other_site(*member) == Some(false);
+            is_near && readiness.reachable().contains(member) && !readiness.is_slow(*member) && !readiness.is_departing(*member)
+        })
+    }
+
+    fn choose_serial_master(&mut self, scope: MasterScope) -> Option<(MemberId, String)> {
         // A peer that hears nobody must not conclude that it is the successor.
         let readiness = self.readiness().without_faltering();
         let is_open = self.announces(RedisPort::Serial) && !self.frontends.is_draining();
-        let is_ready = is_open && readiness.can(Ability::ServeSerial).is_ok();
+        let is_ready = is_open && readiness.can(Ability::ServeSerial).is_ok() && readiness.can(Ability::KeepPace).is_ok();
 
-        let others = self.master_candidates(readiness.reachable());
+        let others = self.master_candidates(&readiness);
         let mut succession = Succession { me: self.me, own_rank: self.ranks.own, others };
         succession.own_rank = succession.next_rank(is_ready);
         if self.ranks.own != succession.own_rank {
@@ -52,7 +70,7 @@ impl Driver {
         self.redis_addresses(RedisPort::Serial).remove_entry(&master)
     }
 
-    fn master_candidates(&mut self, responsive: &BTreeSet<MemberId>) -> Vec<Candidate> {
+    fn master_candidates(&mut self, readiness: &Readiness) -> Vec<Candidate> {
         let members = self.peer.members();
         self.ranks.others.retain(|member, _| members.iter().any(|info| info.member == *member));
 
@@ -65,7 +83,7 @@ impl Driver {
             candidates.push(Candidate {
                 member,
                 rank: announced.rank,
-                is_responsive: is_current && responsive.contains(&member),
+                is_responsive: is_current && readiness.reachable().contains(&member) && !readiness.is_slow(member),
                 is_distant: is_in_other_site == Some(true) && !announced.has_been_near,
             });
         }

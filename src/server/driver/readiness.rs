@@ -17,6 +17,7 @@ impl Driver {
         Readiness::new(&self.peer.status(now), self.impairments(), self.peer.topology())
             .without(&silent_for(UNREACHABLE_AFTER_MS))
             .with_faltering(silent_for(FALTERING_AFTER_MS))
+            .with_slow(self.peer.slow_members())
     }
 
     /// Adds the impairments to a report for a client of this protocol version.

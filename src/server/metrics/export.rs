@@ -6,7 +6,7 @@
 
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
 use super::steps::StepMetrics;
-use crate::membership::{MemberReport, Phase, RingReport};
+use crate::membership::{MemberReport, Phase, RingReport, Slowness};
 use crate::message::{ComparisonStatus, Status, ViewState};
 use crate::object::ObjectUsage;
 use crate::ops::redis::{DatabaseUsage, SerialUsage};
@@ -138,6 +138,7 @@ pub(in crate::server) fn render(
         "Live members, including this one, that are silent, or have a stalled or full disk or a wrong clock",
         peer.stuck_members(),
     );
+    slowness(&mut scrape, peer);
 
     transactions(&mut scrape, peer.transaction_stats());
     let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
@@ -191,6 +192,13 @@ pub(in crate::server) fn render(
     let end = text.rfind("# EOF").unwrap_or(text.len());
     text.insert_str(end, &process);
     text
+}
+
+fn slowness(scrape: &mut Scrape, peer: &Peer) {
+    let causes = [Slowness::Disk, Slowness::Lag].map(|cause| (cause.name().to_string(), i64::from(peer.slowness() == Some(cause))));
+    let help = "1 while this peer has handed its roles to the other owners, because it is much slower";
+    scrape.gauges("stepped_back", help, "cause", causes);
+    scrape.counter("step_backs", "Times that this peer has stepped back", peer.step_backs());
 }
 
 fn security(scrape: &mut Scrape, access: &Access) {

@@ -43,7 +43,9 @@ pub(in crate::server) enum Query {
     /// See `LocalClient::redis_addresses`.
     RedisAddresses(RedisPort, Sender<BTreeMap<MemberId, String>>),
     /// See `LocalClient::choose_master`.
-    ChooseSerialMaster(MasterScope, Sender<Option<(MemberId, String)>>),
+    ChooseMaster(RedisPort, MasterScope, Sender<Option<(MemberId, String)>>),
+    /// See `LocalClient::has_substitute`.
+    HasSubstitute(RedisPort, Sender<bool>),
     /// See `LocalClient::report_referral`.
     ReportReferral(MemberId, Sender<()>),
     /// See `Peer::partitions_to_collect`.

@@ -7,7 +7,7 @@
 mod tests;
 
 use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::membership::{Impairments, Phase, RingConfig, Topology};
+use crate::membership::{Impairments, Phase, RingConfig, Slowness, Topology};
 use crate::message::{Quorum, Status, ViewState};
 use crate::ops::redis::Quorums;
 use crate::ring::MemberId;
@@ -38,6 +38,8 @@ pub(crate) enum Ability {
     TakeNewKeys,
     /// Be stopped without interrupting a repair of its log.
     Restart,
+    /// Be preferred by clients that have a choice of peers.
+    KeepPace,
 }
 
 /// Why a peer lacks an ability. The text follows the peer's name.
@@ -75,6 +77,11 @@ pub(crate) enum Obstacle {
     CannotCatchUp,
     #[error("is repairing its log from the other owners, and might not start again before it has finished")]
     RepairingLog,
+    #[error("has stepped back, because {}", match .0 {
+        Slowness::Disk => "its disk syncs much more slowly than those of the other owners",
+        Slowness::Lag => "it responds much later than the other owners",
+    })]
+    Slow(Slowness),
 }
 
 impl Ability {
@@ -86,10 +93,10 @@ impl Ability {
         let serves_clients = match self {
             ServeAll | ServeKeys(_) | ServeS3 | ServeMostKeys | ServeMostObjects => true,
             ServeSharded(_) | ServeShardedInPart(_) | ServeSerial => true,
-            StandIn | TakeNewKeys | Restart => false,
+            StandIn | TakeNewKeys | Restart | KeepPace => false,
         };
         match obstacle {
-            Stopping | NoCluster => self != Restart,
+            Stopping | NoCluster => !matches!(self, Restart | KeepPace),
             // Such a peer forwards most plain commands.
             WrongClock(_) => serves_clients && !matches!(self, ServeShardedInPart(_)),
             Leaving | CutOff | LacksQuorums { .. } | SkewedOwners => serves_clients,
@@ -99,6 +106,7 @@ impl Ability {
             Repairing | FullDisk | StalledDisk | CannotCatchUp => self == StandIn,
             OutOfMemory => self == TakeNewKeys,
             RepairingLog => self == Restart,
+            Slow(_) => self == KeepPace,
         }
     }
 }
@@ -113,6 +121,8 @@ pub(crate) struct Readiness {
     reachable: BTreeSet<MemberId>,
     /// The members that have fallen silent, even if so recently that they still count as reachable.
     faltering: BTreeSet<MemberId>,
+    /// The members that have stepped back.
+    slow: BTreeSet<MemberId>,
     /// The members whose clocks are too far from the peer's.
     skewed: BTreeSet<MemberId>,
     topology: Option<Topology>,
@@ -122,8 +132,15 @@ impl Readiness {
     /// Judges a peer by its own reports. `topology` is `None` if no cluster is known.
     pub(crate) fn new(status: &Status, impairments: Impairments, topology: Option<&Topology>) -> Readiness {
         let Status { member, gossip, .. } = status;
-        let Impairments { is_disk_full, is_disk_stalled, is_out_of_memory, cannot_catch_up, is_loading, is_repairing_log } =
-            impairments;
+        let Impairments {
+            is_disk_full,
+            is_disk_stalled,
+            is_out_of_memory,
+            cannot_catch_up,
+            is_loading,
+            is_repairing_log,
+            slowness,
+        } = impairments;
         let conditions = [
             (topology.is_some_and(|topology| is_departing(topology.config(), member.member)), Obstacle::Leaving),
             (member.cluster.is_none(), Obstacle::NoCluster),
@@ -138,11 +155,13 @@ impl Readiness {
             (is_repairing_log, Obstacle::RepairingLog),
         ];
 
+        let obstacles = conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, obstacle)| obstacle);
         Readiness {
             me: member.member,
-            obstacles: conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, obstacle)| obstacle).collect(),
+            obstacles: obstacles.chain(slowness.map(Obstacle::Slow)).collect(),
             reachable: reachable_members(status),
             faltering: BTreeSet::new(),
+            slow: BTreeSet::new(),
             skewed: skewed_members(status),
             topology: topology.cloned(),
         }
@@ -179,6 +198,16 @@ impl Readiness {
     /// Records the members that have fallen silent.
     pub(super) fn with_faltering(self, faltering: BTreeSet<MemberId>) -> Readiness {
         Readiness { faltering, ..self }
+    }
+
+    /// Records the members that have stepped back.
+    pub(super) fn with_slow(self, slow: BTreeSet<MemberId>) -> Readiness {
+        Readiness { slow, ..self }
+    }
+
+    /// True if, for all that the peer knows, a member has stepped back.
+    pub(crate) fn is_slow(&self, member: MemberId) -> bool {
+        self.slow.contains(&member)
     }
 
     /// The readiness that the peer will have unless its silent members answer soon.
@@ -234,7 +263,7 @@ impl Readiness {
             }
             Ability::ServeMostObjects => self.check_side(Quorums::default()).and_then(|()| self.check_clocks_of_most_owners()),
             Ability::ServeSerial | Ability::ServeMostKeys => self.check_side(Quorums::default()),
-            Ability::StandIn | Ability::TakeNewKeys | Ability::Restart => Ok(()),
+            Ability::StandIn | Ability::TakeNewKeys | Ability::Restart | Ability::KeepPace => Ok(()),
         }
     }
 

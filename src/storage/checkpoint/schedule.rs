@@ -271,6 +271,11 @@ impl Checkpoints {
         self.backlog >= self.step_bytes(self.entries.len())
     }
 
+    /// True while the write of a file or of the manifest is in flight.
+    pub fn is_writing(&self) -> bool {
+        matches!(self.stage, Stage::Storing { .. } | Stage::WritingManifest)
+    }
+
     /// True while a manifest write is in flight.
     pub fn is_writing_manifest(&self) -> bool {
         self.stage == Stage::WritingManifest

@@ -77,6 +77,11 @@ impl Store {
         self.log.waits_for_segment()
     }
 
+    /// True while a checkpoint competes with the log for the disk.
+    pub(crate) fn is_writing_checkpoint(&self) -> bool {
+        self.checkpoints.is_writing()
+    }
+
     /// The next timer deadline for [`Store::take_log_write`] or [`Store::take_background_job`], in monotonic milliseconds.
     pub fn next_wake(&self) -> Option<u64> {
         let quiet_from = self.compaction.quiet_from(&self.log, &self.checkpoints, &self.flush);

@@ -25,13 +25,13 @@ use crate::consensus::{PROTOCOL_ROUNDS, PROTOCOL_TRANSACTIONS};
 use crate::limits::{
     CREDENTIAL_BODY_BYTES_MAX, FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX,
 };
-use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_RING_CHANGES, Slowness};
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::browse::PROTOCOL_BROWSE;
 use crate::message::channel::PROTOCOL_CHANNELS;
 use crate::message::folders::PROTOCOL_FOLDERS;
 use crate::message::forwarding::PROTOCOL_FORWARDING;
-use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
+use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS, PROTOCOL_PACE, Pace};
 use crate::message::key_group::PROTOCOL_RETIRED;
 use crate::message::lock::PROTOCOL_LOCKS;
 use crate::message::values::PROTOCOL_VALUES;
@@ -105,6 +105,8 @@ pub enum ExtensionKind {
     Writes = 111,
     /// A replica's refusal of a write, on a link.
     WriteRefusal = 112,
+    /// A client's request to be told whether the peer has stepped back, or such a notice.
+    Slow = 113,
 }
 
 impl ExtensionKind {
@@ -140,6 +142,7 @@ impl ExtensionKind {
         Self::Rounds,
         Self::Writes,
         Self::WriteRefusal,
+        Self::Slow,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -165,6 +168,7 @@ impl ExtensionKind {
             Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
             Self::Rounds => protocol >= PROTOCOL_ROUNDS,
             Self::Writes | Self::WriteRefusal => protocol >= PROTOCOL_WRITES,
+            Self::Slow => protocol >= PROTOCOL_PACE,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -181,7 +185,7 @@ impl ExtensionKind {
         match self {
             Self::AdminRequest | Self::AdminReply | Self::Control | Self::HttpAddress => MEMBERSHIP_BODY_BYTES_MAX,
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
-            Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
+            Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values | Self::Slow => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::BrowseRequest => REQUEST_FRAME_BYTES_MAX,
             Self::BrowseReply => FRAME_BYTES_MAX,
@@ -221,7 +225,12 @@ pub fn decode_control(frame: &Frame) -> Result<Control, ExtensionError> {
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_heartbeat(heartbeat: &Heartbeat, out: &mut BytesMut) -> Result<(), WireError> {
-    encode_body(ExtensionKind::Heartbeat, 0, heartbeat, out)
+    let Heartbeat { time_ms, echo_ms, faults, stages, is_idle, pace } = heartbeat;
+    if *pace == Pace::default() {
+        return encode_body(ExtensionKind::Heartbeat, 0, heartbeat, out);
+    }
+    // Fields are positional, so none before the pace may be left out.
+    encode_body(ExtensionKind::Heartbeat, 0, &(time_ms, echo_ms, faults, stages, is_idle, pace), out)
 }
 
 /// Decodes a heartbeat.
@@ -230,6 +239,17 @@ pub fn encode_heartbeat(heartbeat: &Heartbeat, out: &mut BytesMut) -> Result<(),
 /// If the frame has another kind, or is oversized or malformed. The caller must close the link.
 pub fn decode_heartbeat(frame: &Frame) -> Result<Heartbeat, ExtensionError> {
     decode_body(ExtensionKind::Heartbeat, frame)
+}
+
+/// Appends a [`ExtensionKind::Slow`] frame to a send buffer. A client's says whether it wants notices, and a peer's whether it has
+/// stepped back.
+pub fn encode_slow(flag: bool, out: &mut BytesMut) {
+    encode(ExtensionKind::Slow, 0, &flag, out).expect("a flag fits a frame");
+}
+
+/// Decodes the flag of a [`ExtensionKind::Slow`] frame.
+pub fn decode_slow(frame: &Frame) -> Result<bool, ExtensionError> {
+    decode(ExtensionKind::Slow, frame)
 }
 
 /// Appends an admin request to a send buffer. The reply echoes `id`.
@@ -256,6 +276,10 @@ pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Re
     match reply {
         AdminReply::Report(report) if let Some(impairments) = &report.reported_impairments => {
             // Only the outermost array may gain a field, and older clients ignore it there.
+            if let Some(slowness) = impairments.slowness {
+                let body = (reply, &report.database_keys, impairments, impairments.is_repairing_log, slowness);
+                return encode_body(ExtensionKind::AdminReply, id, &body, out);
+            }
             if impairments.is_repairing_log {
                 return encode_body(ExtensionKind::AdminReply, id, &(reply, &report.database_keys, impairments, true), out);
             }
@@ -274,12 +298,18 @@ pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Re
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
     #[derive(serde::Deserialize)]
-    struct Body(AdminReply, #[serde(default)] Vec<(u16, u8, u32)>, #[serde(default)] Option<Impairments>, #[serde(default)] bool);
+    struct Body(
+        AdminReply,
+        #[serde(default)] Vec<(u16, u8, u32)>,
+        #[serde(default)] Option<Impairments>,
+        #[serde(default)] bool,
+        #[serde(default)] Option<Slowness>,
+    );
 
-    let Body(mut reply, database_keys, impairments, is_repairing_log) = decode_body(ExtensionKind::AdminReply, frame)?;
+    let Body(mut reply, database_keys, impairments, is_repairing_log, slowness) = decode_body(ExtensionKind::AdminReply, frame)?;
     if let AdminReply::Report(report) = &mut reply {
         report.database_keys = database_keys;
-        report.reported_impairments = impairments.map(|others| Impairments { is_repairing_log, ..others });
+        report.reported_impairments = impairments.map(|others| Impairments { is_repairing_log, slowness, ..others });
     }
     Ok(reply)
 }

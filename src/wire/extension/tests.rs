@@ -10,7 +10,7 @@ use crate::membership::{
 };
 use crate::message::channel::{ChannelEnvelope, ChannelMessage, Published, Topic};
 use crate::message::folders::FolderAsk;
-use crate::message::heartbeat::{Faults, Stage, StageReport};
+use crate::message::heartbeat::{Cycles, Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
@@ -55,6 +55,7 @@ pub(super) fn assert_golden<T: PartialEq + Debug>(
         include_str!("../../../tests/golden/frames-6.txt"),
         include_str!("../../../tests/golden/frames-7.txt"),
         include_str!("../../../tests/golden/frames-8.txt"),
+        include_str!("../../../tests/golden/frames-9.txt"),
     ];
     let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());
@@ -141,6 +142,8 @@ fn admin_replies_match_the_golden_file() {
     let impaired = AdminReply::Report(Box::new(RingReport { reported_impairments: Some(impairments), ..report.clone() }));
     let repairing = Some(Impairments { is_repairing_log: true, ..impairments });
     let repairing = AdminReply::Report(Box::new(RingReport { reported_impairments: repairing, ..report.clone() }));
+    let slow = Some(Impairments { slowness: Some(Slowness::Lag), ..impairments });
+    let slow = AdminReply::Report(Box::new(RingReport { reported_impairments: slow, ..report.clone() }));
     let samples = [
         AdminReply::Report(Box::new(report)),
         AdminReply::Snapshot(Some(snapshot())),
@@ -167,7 +170,9 @@ fn admin_replies_match_the_golden_file() {
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 
-    assert_eq!(decode_admin_reply(&frame(|out| encode_admin_reply(7, &repairing, out))), Ok(repairing));
+    for reply in [repairing, slow] {
+        assert_eq!(decode_admin_reply(&frame(|out| encode_admin_reply(7, &reply, out))), Ok(reply));
+    }
 
     // Release 0.4.0 reads only the first element of the body.
     let newer = frame(|out| encode_admin_reply(7, &with_databases, out));
@@ -248,15 +253,31 @@ fn value_queries_and_answers_match_the_golden_file() {
 #[test]
 fn a_heartbeat_matches_the_golden_file() {
     let faults = Faults { is_stalled: true, unreachable: vec![crate::ring::MemberId(7)] };
-    let report = StageReport { own: Stage::Stopping, acknowledged: Some(Stage::Serving), time: crate::vclock::Timestamp(3) };
-    let samples = [(None, false), (Some(report), false), (Some(report), true)].map(|(stages, is_idle)| Heartbeat {
+    let report =
+        StageReport { own: Stage::Stopping, acknowledged: Some(Stage::Serving), time: Timestamp(3), cycles: Cycles::default() };
+    let returning = StageReport { own: Stage::SteppedBack, cycles: Cycles { own: 4, acknowledged: 5 }, ..report };
+    let none = Pace::default();
+    let pace = Pace { sync_us: Some(6), lag_us: None, wants_probes: true };
+
+    let samples = [(None, false, none), (Some(report), false, none), (Some(report), true, none), (Some(returning), false, pace)];
+    let samples = samples.map(|(stages, is_idle, pace)| Heartbeat {
         time_ms: 1,
         echo_ms: Some(2),
         faults: faults.clone(),
         stages,
         is_idle,
+        pace,
     });
     assert_golden(ExtensionKind::Heartbeat, &samples, encode_heartbeat, decode_heartbeat);
+}
+
+#[test]
+fn a_slow_notice_matches_the_golden_file() {
+    let encode = |flag: &bool, out: &mut BytesMut| {
+        encode_slow(*flag, out);
+        Ok(())
+    };
+    assert_golden(ExtensionKind::Slow, &[true], encode, decode_slow);
 }
 
 #[test]

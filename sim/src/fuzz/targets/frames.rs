@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::unstable::{
-    decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_writes,
-    encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_writes,
+    decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_slow, decode_writes,
+    encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_slow, encode_writes,
 };
 use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
@@ -92,6 +92,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("rounds", || frames_of_kinds(110..=110), check_rounds, result_memory_max),
         body("writes", || frames_of_kinds(111..=111), check_writes, result_memory_max),
         body("write-refusals", || frames_of_kinds(112..=112), check_refusal, list_memory_max),
+        body("slow-notices", || frames_of_kinds(113..=113), check_slow, list_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
         Target {
@@ -404,6 +405,13 @@ fn check_lock(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_values(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_values, |_, message, out: &mut BytesMut| encode_values(message, out))
+}
+
+fn check_slow(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    check_frame(input, probe, decode_slow, |_, flag: &bool, out: &mut BytesMut| {
+        encode_slow(*flag, out);
+        Ok::<(), WireError>(())
+    })
 }
 
 fn check_heartbeat(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

@@ -10,7 +10,7 @@ use crate::scenarios::{
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, tracking, values};
+use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, slow, tracking, values};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -1209,4 +1209,117 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LargeLibraryUngated],
     },
     Directed { name: "another peer replaces a library", run: functions::library_is_replaced, detects: &[Rule::StaleLibraries] },
+    Directed {
+        name: "a disk turns slow",
+        run: slow::verdicts::disk_is_slow,
+        detects: &[Rule::SlowSyncsIgnored, Rule::SlowPeerProposes, Rule::NeverRecovers],
+    },
+    Directed {
+        name: "a peer stutters",
+        run: slow::verdicts::peer_stutters,
+        detects: &[Rule::LagIgnored, Rule::WorstLinkCounts, Rule::SlowPeerServesLocks],
+    },
+    Directed { name: "a peer is half as slow", run: slow::verdicts::delays_are_shorter, detects: &[Rule::SuspicionUnprobed] },
+    Directed { name: "a slow peer's cluster falls idle", run: slow::verdicts::cluster_falls_idle, detects: &[] },
+    Directed { name: "a slow peer relapses", run: slow::verdicts::peer_relapses, detects: &[Rule::RelapseForgotten] },
+    Directed {
+        name: "a disk is near the threshold",
+        run: slow::verdicts::disk_is_near_the_threshold,
+        detects: &[Rule::ReturnsAtThreshold],
+    },
+    Directed {
+        name: "a load is too much for any peer",
+        run: slow::verdicts::load_is_too_much,
+        detects: &[Rule::InheritedLoadStepsBack],
+    },
+    Directed { name: "all peers are slow", run: slow::verdicts::all_are_slow, detects: &[Rule::PartnersNotCompared] },
+    Directed {
+        name: "a disk is a little slower",
+        run: slow::verdicts::disk_is_a_little_slower,
+        detects: &[Rule::PaceWithoutFloor],
+    },
+    Directed { name: "one link is lossy", run: slow::verdicts::one_link_is_lossy, detects: &[] },
+    Directed { name: "one peer is distant", run: slow::verdicts::one_peer_is_distant, detects: &[Rule::DistanceCountsAsLag] },
+    Directed {
+        name: "a disk turns slow before the upgrade",
+        run: slow::verdicts::cluster_is_not_upgraded,
+        detects: &[Rule::StepBackUngated],
+    },
+    Directed {
+        name: "one of two owners is slow",
+        run: slow::verdicts::keys_have_two_owners,
+        detects: &[Rule::NeededOwnerStepsBack],
+    },
+    Directed {
+        name: "a disk turns slow while an owner is down",
+        run: slow::verdicts::another_owner_is_down,
+        detects: &[Rule::StepsBackBesideFailure],
+    },
+    Directed { name: "one sync is slow", run: slow::verdicts::one_sync_is_slow, detects: &[Rule::OneSlowReadingSuffices] },
+    Directed {
+        name: "a checkpoint delays the syncs",
+        run: slow::verdicts::checkpoint_delays_syncs,
+        detects: &[Rule::CheckpointStepsBack],
+    },
+    Directed {
+        name: "a holder outlasts a step back",
+        run: slow::handovers::holder_outlasts_step_back,
+        detects: &[Rule::StepBackUnacknowledged],
+    },
+    Directed {
+        name: "a holder outlasts a slow peer's return",
+        run: slow::handovers::holder_outlasts_return,
+        detects: &[Rule::CycleUnacknowledged],
+    },
+    Directed {
+        name: "a holder misses a slow peer's return",
+        run: slow::handovers::holder_misses_return,
+        detects: &[Rule::ReturnIgnoresSilent],
+    },
+    Directed {
+        name: "a successor misses a slow peer's return",
+        run: slow::handovers::successor_misses_return,
+        detects: &[Rule::SkippedSuccessorOrdered],
+    },
+    Directed {
+        name: "an owner restarts beside a slow one",
+        run: slow::handovers::another_owner_restarts,
+        detects: &[Rule::StaysBackBesideStop],
+    },
+    Directed { name: "a slow peer takes over from a busy proposer", run: slow::handovers::successor_is_slow, detects: &[] },
+    Directed {
+        name: "an owner crashes beside a slow one",
+        run: slow::handovers::another_owner_crashes,
+        detects: &[Rule::StaysBackBesideFailure],
+    },
+    Directed { name: "a slow peer restarts", run: slow::handovers::slow_peer_restarts, detects: &[] },
+    Directed { name: "a slow peer crashes", run: slow::handovers::slow_peer_crashes, detects: &[Rule::SlowPeersCrashOrdered] },
+    Directed {
+        name: "the owners beside a slow one lose their link",
+        run: slow::handovers::other_owners_are_cut,
+        detects: &[Rule::StaysBackBesideCut],
+    },
+    Directed {
+        name: "an owner pauses beside a slow one",
+        run: slow::verdicts::another_owner_pauses,
+        detects: &[Rule::HiccupEndsStepBack],
+    },
+    Directed { name: "a peer joins beside a slow one", run: slow::handovers::peer_joins, detects: &[] },
+    Directed { name: "two peers step back at once", run: slow::handovers::two_step_back_at_once, detects: &[Rule::BothStayBack] },
+    Directed {
+        name: "a peer with a slow disk has stepped back",
+        run: isolation::disk_has_stepped_back,
+        detects: &[Rule::ChunkWaitsForSlowOwner],
+    },
+    Directed {
+        name: "a peer that stutters has stepped back",
+        run: isolation::stutter_has_stepped_back,
+        detects: &[Rule::SlowPeerCoordinates],
+    },
+    Directed { name: "a slow peer is short of memory", run: eviction::slow_peer_is_full, detects: &[Rule::SlowPeerEvictsNothing] },
+    Directed {
+        name: "an owner that a peek has asked is late",
+        run: peeks::asked_owner_is_late,
+        detects: &[Rule::PeekAsksAllOwners, Rule::PeekUnhedged],
+    },
 ];

@@ -1,8 +1,8 @@
 //! Redis Sentinel's client interface, with which stock clients fail over between peers.
 //!
 //! Any peer can serve any key, so the peers need not agree on a master. At the sharded port, a ready peer names itself. At the
-//! serial port, it names the first member of `server::succession`, since clients are faster together. A peer that is not ready
-//! names a member that it presumes ready, or makes the client try the next address in its list. `monitor` moves the clients that
+//! serial port, it names the first member of `server::succession`, since clients are faster together. A peer that has stepped
+//! back names another. A peer that is not ready names a member that it presumes ready, or makes the client try the next address in its list. `monitor` moves the clients that
 //! are already connected.
 
 mod discovery;

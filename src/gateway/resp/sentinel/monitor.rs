@@ -1,13 +1,13 @@
 //! Moves Sentinel clients that already have an address, when a peer can no longer serve them.
 //!
-//! Most clients ask again only after they lose their connection, so a peer that stops being ready closes its connections. Jedis
-//! keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member
+//! Most clients ask again only after they lose their connection, so a peer that stops being ready or steps back closes its
+//! connections. Jedis keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member
 //! or chooses another master.
 
 use super::others::Other;
 use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
 use crate::ring::MemberId;
-use crate::server::{Ability, LocalClient, MasterScope, Obstacle};
+use crate::server::{Ability, LocalClient, MasterScope, Obstacle, Readiness};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -69,9 +69,9 @@ impl Monitor {
     /// Checks that this peer may name itself to a client, and presumes that it does. Returns the reachable members.
     pub(super) async fn admit(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
         self.start();
-        let members = self.check(client).await?;
+        let readiness = self.check(client).await?;
         self.has_been_named.store(true, Relaxed);
-        Ok(members)
+        Ok(readiness.reachable().clone())
     }
 
     /// Announces `address` to the other members, and then checks this peer's readiness for as long as it runs.
@@ -111,30 +111,46 @@ impl Monitor {
         let mut reachable = BTreeSet::new();
         let mut last_master = Other::master(client, MasterScope::Site).await;
         let mut failed_checks = 0_u32;
+        let mut was_displaced = false;
         loop {
             match self.check(client).await {
-                Ok(members) => {
+                Ok(readiness) => {
                     let master = Other::master(client, MasterScope::Site).await;
 
                     // While this peer was not ready, it could not offer itself to the clients of the members that it lost.
-                    if failed_checks > 0 || !reachable.is_subset(&members) || master != last_master {
+                    if failed_checks > 0 || !reachable.is_subset(readiness.reachable()) || master != last_master {
                         self.switches.send_replace(master.clone());
                     }
+
+                    // Only once, since a client that comes back cannot reach the other master, or is no Sentinel client.
+                    let displacement = readiness.can(Ability::KeepPace).err().filter(|_| master.is_some());
+                    if let Some(reason) = displacement.as_ref().filter(|_| !was_displaced) {
+                        self.evict(reason);
+                    }
+
+                    was_displaced = displacement.is_some();
                     last_master = master;
-                    reachable = members;
+                    reachable.clone_from(readiness.reachable());
                     failed_checks = 0;
                 }
                 // Shutdown closes the connections anyway.
                 Err(Obstacle::Stopping) => {}
                 Err(reason) => {
                     failed_checks = failed_checks.saturating_add(1);
-                    if failed_checks >= SENTINEL_FAILED_CHECKS && self.has_been_named.swap(false, Relaxed) {
-                        tracing::warn!(reason = %format_args!("the peer {reason}"), "closing the Redis connections, so that Sentinel clients move to another peer");
-                        self.evictions.send_replace(());
+                    if failed_checks >= SENTINEL_FAILED_CHECKS {
+                        self.evict(&reason);
                     }
                 }
             }
             sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn evict(&self, reason: &Obstacle) {
+        if self.has_been_named.swap(false, Relaxed) {
+            let reason = format_args!("the peer {reason}");
+            tracing::warn!(%reason, "closing the Redis connections, so that Sentinel clients move to another peer");
+            self.evictions.send_replace(());
         }
     }
 
@@ -143,12 +159,12 @@ impl Monitor {
         self.was_ready.load(Relaxed)
     }
 
-    /// Checks that this peer can serve the listener's clients. Returns the reachable members.
-    async fn check(&self, client: &LocalClient) -> Result<BTreeSet<MemberId>, Obstacle> {
+    /// Checks that this peer can serve the listener's clients.
+    async fn check(&self, client: &LocalClient) -> Result<Readiness, Obstacle> {
         let readiness = client.readiness().await?;
         let verdict = readiness.can(self.ability);
         self.was_ready.store(verdict.is_ok(), Relaxed);
-        verdict.map(|()| readiness.reachable().clone())
+        verdict.map(|()| readiness)
     }
 }
 

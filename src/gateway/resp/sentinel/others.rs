@@ -21,7 +21,7 @@ pub(super) struct Others {
 }
 
 impl Other {
-    /// The member at which clients gather. `None` if that is this peer or no member, and at the sharded port.
+    /// The member at which clients gather. `None` if that is this peer or no member.
     pub(super) async fn master(client: &LocalClient, scope: MasterScope) -> Option<Other> {
         let (member, address) = client.choose_master(scope).await?;
         Some(Other { member, address: Address::parse(&address)?, is_reachable: true })
@@ -41,9 +41,12 @@ impl Others {
         Some(Others { frontends: frontends.collect(), readiness })
     }
 
-    /// The ready member with the lowest id, on which all ready peers agree. `None` if that is this peer, which must be ready.
+    /// The ready member with the lowest id that has not stepped back, on which all ready peers agree. `None` if that is this peer,
+    /// which must be ready.
     pub(super) fn first_ready(&self) -> Option<&Other> {
-        self.presumed_ready().next().filter(|other| other.member < self.readiness.member())
+        let place_of = |member| (self.readiness.is_slow(member), member);
+        let first = self.presumed_ready().min_by_key(|other| place_of(other.member))?;
+        (place_of(first.member) < place_of(self.readiness.member())).then_some(first)
     }
 
     /// A member to name in place of this peer, which is not ready. Unless `may_guess`, it is ready if any member is.

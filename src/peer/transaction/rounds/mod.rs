@@ -267,7 +267,7 @@ impl Rounds {
         self.paused_until_ms = cx.now.monotonic_ms + self.backoff_ms;
     }
 
-    /// True if all peers now prefer another owner, because this one is stopping or lacks a link, or that one has returned.
+    /// True if all peers now prefer another owner, because this one is stopping, slow or lacks a link, or that one has returned.
     fn has_successor(&self, cx: &Cx<'_>) -> bool {
         mutant!(ProposerKeepsRole, return false);
         let best = cx.health().best_owner(self.partition, Purpose::Transaction, |owner| can_take_part(cx.cluster, owner));

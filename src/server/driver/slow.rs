@@ -1,0 +1,32 @@
+//! Tells native clients while this peer has stepped back, since they choose a coordinator for each request themselves.
+
+use super::Driver;
+use crate::server::metrics::slot_key;
+use crate::wire;
+
+impl Driver {
+    /// Starts or ends the notices to a client.
+    pub(in crate::server) fn set_slow_notices(&mut self, client: u64, are_wanted: bool) {
+        let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
+        let is_new = !std::mem::replace(&mut state.wants_slow_notices, are_wanted) && are_wanted;
+        if is_new && self.is_slow && state.connection.queue(|out| wire::encode_slow(true, out)) {
+            self.unflushed.push(state.connection.clone());
+            self.signals.request_flush();
+        }
+    }
+
+    /// Queues a notice to those clients if the peer has stepped back or returned.
+    #[inline]
+    pub(super) fn announce_slowness(&mut self) {
+        let is_slow = self.peer.slowness().is_some();
+        if std::mem::replace(&mut self.is_slow, is_slow) == is_slow {
+            return;
+        }
+
+        for state in self.clients.values().filter(|state| state.wants_slow_notices) {
+            if state.connection.queue(|out| wire::encode_slow(is_slow, out)) {
+                self.unflushed.push(state.connection.clone());
+            }
+        }
+    }
+}
