@@ -62,6 +62,16 @@ groups:
           description: >-
             `henge status` names it. Look for a stopped process, a stalled disk or swapping on its host, and restart it.
 
+      - alert: HengePeerSlow
+        expr: henge_stepped_back == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is much slower than the other owners ({{ $labels.cause }}), and has stepped back"
+          description: >-
+            The others have taken over its roles, but will wait for it if one of them fails. See "A slow peer" in
+            docs/operate/slow.md.
+
       - alert: HengePeerRestarting
         expr: resets(henge_uptime_seconds[30m]) >= 3
         labels: { severity: warning }

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import peers
 import pytest
-from disturbances import dropping, links_between, pid_of, prepare_network
+from disturbances import dropping, links_between, pid_of, prepare_network, stuttering
 from haproxy import FRONTENDS, Proxy, get, haproxy
 from job_queue import Caller, JobQueue
 from peers import Cluster, Peer, temporary_cluster, wait_until
@@ -76,6 +76,21 @@ def test_no_acknowledged_job_is_lost_when_the_peer_in_use_is_killed_frozen_or_cu
         victim = peer_in_use(cluster, proxy)
         victim.kill()
         assert_works_with(others(victim))
+
+        jobs = list(queue.acknowledged)
+        wait_until("every acknowledged job", lambda: not queue.missing(jobs))
+
+
+def test_clients_leave_a_peer_that_stutters() -> None:
+    with proxied_cluster(3) as (cluster, proxy), JobQueue(proxy.ports["serial"]) as queue:
+        victim = peer_in_use(cluster, proxy)
+        with stuttering(victim):
+            assert_served_by(proxy, [peer for peer in cluster.members if peer is not victim])
+            queue.wait_for_progress()
+
+            # Its downloads and uploads may finish.
+            for port in ("s3", "http"):
+                assert [row["status"] for row in proxy.servers(port) if row["svname"] == victim.name] == ["NOLB"]
 
         jobs = list(queue.acknowledged)
         wait_until("every acknowledged job", lambda: not queue.missing(jobs))

@@ -71,6 +71,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'henge_stepped_back{job="henge", instance="a", cause="disk"}', values: 0x9 1x120 }
+    promql_expr_test:
+      - expr: &HengePeerSlow >-
+          sum without (alertname, alertstate, severity) (ALERTS{alertname="HengePeerSlow", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - { expr: *HengePeerSlow, eval_time: 20m, exp_samples: [{ labels: '{job="henge", instance="a", cause="disk"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'henge_uptime_seconds{job="henge", instance="a"}', values: 600 1 60 1 60 120 1 60 }
     promql_expr_test:
       - expr: &HengePeerRestarting >-
