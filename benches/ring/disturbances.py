@@ -6,6 +6,7 @@ import re
 import shutil
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -39,6 +40,26 @@ Event = Iterator[Callable[[], object]]
 def pid_of(peer: Peer) -> int:
     assert peer.process
     return peer.process.pid
+
+
+@contextmanager
+def stuttering(peer: Peer) -> Iterator[None]:
+    """Stops the peer for 80 of each 200 ms, as a CPU quota would."""
+    has_ended = threading.Event()
+
+    def stutter() -> None:
+        while not has_ended.wait(0.12):
+            os.kill(pid_of(peer), signal.SIGSTOP)
+            time.sleep(0.08)
+            os.kill(pid_of(peer), signal.SIGCONT)
+
+    thread = threading.Thread(target=stutter)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
 
 
 def quiet(_: Scene) -> Event:
