@@ -194,10 +194,11 @@ const S3: &[(Need, &str, &str)] = &[
     (Need::Write, "DELETE ", "DELETE /aaa\n"),
 ];
 
-/// Messages that are not operations: they authenticate, answer, continue a stream, or travel between peers.
+/// Messages that are not operations: they authenticate, answer, continue a stream, set an option of their connection, or travel
+/// between peers.
 const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
-    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply";
+    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply, Slow";
 
 pub fn all() -> Vec<Operation> {
     let mut all = native();

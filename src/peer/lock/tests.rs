@@ -10,6 +10,8 @@ use crate::peer::LookupHints;
 use crate::peer::testing::*;
 
 const KEY: &str = "k";
+/// Silence is noticed within this much more than `SILENCE_MS`. Peers wake late in a test cluster, and do not count that time.
+const NOTICE_MS: u64 = 2 * LOCK_TICK_MS;
 
 /// Four peers: the key's owners in order, and then one that is none.
 fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
@@ -140,7 +142,7 @@ fn silent_server_delays_only_the_first_commands_until_it_answers() {
     let first = begin_put(&mut cluster, x, "1");
     cluster.wait(SILENCE_MS - LOCK_TICK_MS);
     assert!(!is_written(&cluster, first));
-    cluster.wait(2 * LOCK_TICK_MS);
+    cluster.wait(LOCK_TICK_MS + NOTICE_MS);
     assert!(is_written(&cluster, first));
     unlock(&mut cluster, x, first);
     for node in [b, x] {
@@ -166,7 +168,7 @@ fn failed_holder_loses_its_lock() {
             cluster.kill(b);
         } else {
             cluster.machines[b].peer = None;
-            cluster.wait(SILENCE_MS + LOCK_TICK_MS);
+            cluster.wait(SILENCE_MS + NOTICE_MS);
         }
         assert!(is_written(&cluster, next));
         unlock(&mut cluster, c, next);
