@@ -157,6 +157,11 @@ async fn a_search_whose_details_would_exceed_the_memory_is_refused() {
         assert_eq!(redis.call(&format!("GEOADD places{places}")).await, ":20000");
     }
 
+    // This leaves clearly less free memory than the limit on a response, which has another error.
+    for number in 0..16 {
+        assert_eq!(redis.call(&format!("SETRANGE ballast{number} 999999 x")).await, ":1000000");
+    }
+
     let search = "GEOSEARCH places FROMLONLAT 0 0 BYRADIUS 9000 km WITHCOORD WITHDIST WITHHASH";
     let reply = redis.call(search).await;
     assert!(reply.starts_with("-OOM the request needs more"), "{reply:.100}");
