@@ -122,6 +122,10 @@ impl Frontends {
         self.lifecycle.is_stopping()
     }
 
+    pub(super) fn on_step_back(&self) {
+        self.lifecycle.on_step_back();
+    }
+
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
         // First, so that each connection has noticed by the time that its port accepts calls again.

@@ -9,6 +9,8 @@ struct State {
     stopping: bool,
     /// Number of times the peer has dropped all connections.
     disconnects: u64,
+    /// Number of times the peer has stepped back.
+    step_backs: u64,
 }
 
 /// The driver's side.
@@ -52,6 +54,10 @@ impl Lifecycle {
     pub(super) fn disconnect(&self) {
         self.state.send_modify(|state| state.disconnects += 1);
     }
+
+    pub(super) fn on_step_back(&self) {
+        self.state.send_modify(|state| state.step_backs += 1);
+    }
 }
 
 impl LifecycleWatch {
@@ -62,6 +68,10 @@ impl LifecycleWatch {
     pub(super) async fn stopping(&self) {
         // A closed channel also means that the peer has stopped.
         let _ = self.state.clone().wait_for(|state| state.stopping).await;
+    }
+
+    pub(super) fn step_backs(&self) -> u64 {
+        self.state.borrow().step_backs
     }
 
     /// Completes at the first disconnect after this call.

@@ -546,6 +546,11 @@ impl LocalClient {
         self.lifecycle.stopping().await;
     }
 
+    /// How often this peer has stepped back.
+    pub(crate) fn step_backs(&self) -> u64 {
+        self.lifecycle.step_backs()
+    }
+
     /// Completes when the peer drops all connections after a long process pause. Clients have timed out by then, so requests still
     /// buffered in their connections must not be read.
     pub fn disconnected(&self) -> impl Future<Output = ()> + use<> {

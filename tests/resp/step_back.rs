@@ -1,8 +1,10 @@
 //! A peer that stutters steps back, its clients move, and it returns once it has recovered.
 
+use crate::harness::http::{self, Request, Response};
 use crate::harness::{Cluster, Frontend, Peer, assert_contains, get, henge, machine, until};
 use crate::resp_client::Redis;
 use rustix::process::{Pid, Signal, kill_process};
+use std::io::Write;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -66,12 +68,21 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
     let mut clients = [Redis::connect(slow.resp()).await, Redis::connect(slow.address_of(Frontend::Serial)).await];
     let native = cluster.client().await;
     let mut writer = Redis::connect(other.resp()).await;
+    let probe = Request::new("GET /healthz").header("Host", "localhost");
+    let mut kept_alive = http::begin(&slow.http().0, &probe);
     let stutter = Stutter::start(slow);
-    until("the peer steps back", async || {
+    until("the peer steps back, and ends an HTTP connection", async || {
         assert_eq!(writer.call("SET key value").await, "+OK");
-        has_stepped_back(slow).await.then_some(())
+        if Response::read(&mut kept_alive).unwrap().header("connection") == Some("close") {
+            return Some(());
+        }
+        kept_alive.write_all(&probe.encode()).unwrap();
+        None
     })
     .await;
+    assert!(has_stepped_back(slow).await);
+    let mut later = http::begin(&slow.http().0, &probe);
+    assert_eq!(Response::read(&mut later).unwrap().header("connection"), None);
 
     for (client, port) in clients.iter_mut().zip(PORTS) {
         assert_eq!(client.next().await, None, "the connection to {port:?} is closed");

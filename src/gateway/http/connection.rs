@@ -88,6 +88,7 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
 
     let watch = &client.watch_connection(&socket.writer);
     let meter = &Meter::new(client, address.to_string());
+    let earlier_step_backs = client.step_backs();
     let handler = |request: Request<Incoming>| {
         watch.on_first_request();
         meter.begin_request();
@@ -96,9 +97,14 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
 
         let response = handler(request);
         async move {
-            let response = response.await;
+            let mut response = response.await;
             watch.on_progress();
             meter.end_request(|| command_name(&method, &uri));
+
+            // A load balancer can move only new connections off a slow peer.
+            if client.step_backs() > earlier_step_backs {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             response
         }
     };

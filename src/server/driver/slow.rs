@@ -15,12 +15,15 @@ impl Driver {
         }
     }
 
-    /// Queues a notice to those clients if the peer has stepped back or returned.
+    /// Queues a notice to those clients if the peer has stepped back or returned, and tells the frontends of the former.
     #[inline]
     pub(super) fn announce_slowness(&mut self) {
         let is_slow = self.peer.slowness().is_some();
         if std::mem::replace(&mut self.is_slow, is_slow) == is_slow {
             return;
+        }
+        if is_slow {
+            self.frontends.on_step_back();
         }
 
         for state in self.clients.values().filter(|state| state.wants_slow_notices) {
