@@ -1049,6 +1049,8 @@ rules! {
     ReturnsAtThreshold("returns_at_threshold", "peer", Gate),
     /// A peer steps back under the load that it has taken over from a slow one.
     InheritedLoadStepsBack("inherited_load_steps_back", "peer", Gate),
+    /// A moment of lag just after a partner has stepped back excuses a peer for a minute.
+    StrayLagExcused("stray_lag_excused", "peer", Gate),
     /// A peer steps back before the cluster is upgraded.
     StepBackUngated("step_back_ungated", "peer", Gate),
     /// One of two owners steps back, although every majority needs it.

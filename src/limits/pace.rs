@@ -27,7 +27,7 @@ pub(crate) const RETURN_AFTER_MS_MIN: u64 = 5_000;
 pub(crate) const RETURN_AFTER_MS_MAX: u64 = 320_000;
 /// Stepping back within this time of a recovery is a relapse.
 pub(crate) const RELAPSE_WITHIN_MS: u64 = 600_000;
-/// A lag that begins within this time after another owner has stepped back is blamed on the clients that have moved over.
+/// A lasting lag that begins within this time after another owner has stepped back is blamed on the clients that have moved over.
 /// A load balancer takes a few seconds to move them.
 pub(crate) const LOAD_MOVES_WITHIN_MS: u64 = 8_000;
 /// That excuse lasts until the peer has not lagged for this long.

@@ -2,6 +2,7 @@
 
 pub mod clock;
 mod corruption;
+pub(crate) mod pace;
 pub mod requests;
 
 use crate::disk::{Faults, NO_SPACE, SimDisk, WriteFate};
@@ -9,7 +10,6 @@ use crate::oracle::durability::Shadow;
 use crate::oracle::views::ViewTracker;
 use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
-use crate::world::slowdowns::Pace;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
 use henge::message::{Lsn, SyncMode};
@@ -20,6 +20,7 @@ use henge::storage::{
 };
 use henge::unstable::{DurabilityQueue, Effect, Event, EvictionPolicy};
 use henge::vclock::{Actor, Generation};
+use pace::Pace;
 use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
 

@@ -30,7 +30,7 @@ mod ring;
 pub(crate) mod s3;
 pub(crate) mod serial;
 pub(crate) mod sites;
-pub(crate) mod slowdowns;
+mod slowdowns;
 mod stats;
 mod streams;
 pub(crate) mod tasks;

@@ -1,6 +1,7 @@
 //! Machines that turn slow and stay so for seconds, and the oracle on the peers that step back for that.
 
 use super::{Event, World};
+use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
 use henge::unstable::{Stage, stage_of, step_backs};
@@ -9,32 +10,6 @@ const SECOND: u64 = 1_000_000;
 /// A lossy link stalls for this long in each period, as TCP does until it resends a segment (microseconds).
 const LINK_STALL: u64 = 80_000;
 const LINK_STALL_PERIOD: u64 = 230_000;
-
-/// The way in which a machine is slow. None makes it silent, so a run with only these is healthy. Times are in microseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Slowdown {
-    /// Each write to the log takes this much longer.
-    Disk(u64),
-    /// The process is stopped at the start of each period.
-    Stutter { stopped: u64, period: u64 },
-    /// The link to this machine is lossy.
-    LossyLink(usize),
-    /// All links are.
-    LossyLinks,
-}
-
-/// A machine's slowdown, and what the oracle knows of it.
-#[derive(Default, Debug)]
-pub(crate) struct Pace {
-    slowdown: Option<Slowdown>,
-    /// True while the next stop of a stutter is scheduled.
-    is_stuttering: bool,
-    has_been_slow: bool,
-    /// The incarnation of the latest process, and its count of step backs.
-    counted: (u64, u64),
-    /// How often the machine's processes have stepped back.
-    pub moves: u64,
-}
 
 impl World {
     /// Schedules the slowdowns of a run. In a quarter of the runs, two overlap.

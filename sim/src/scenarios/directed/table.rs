@@ -1232,6 +1232,11 @@ pub const DIRECTED: &[Directed] = &[
         run: slow::verdicts::load_is_too_much,
         detects: &[Rule::InheritedLoadStepsBack],
     },
+    Directed {
+        name: "one peer turns slow after another",
+        run: slow::verdicts::another_peer_follows,
+        detects: &[Rule::StrayLagExcused],
+    },
     Directed { name: "all peers are slow", run: slow::verdicts::all_are_slow, detects: &[Rule::PartnersNotCompared] },
     Directed {
         name: "a disk is a little slower",

@@ -2,6 +2,7 @@
 
 use super::{DETECTION, RECOVERY, Run, SLOW_DISK, STUTTER, plan};
 use crate::node::Down;
+use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
@@ -10,7 +11,6 @@ use crate::scenarios::ordering::{PLAIN, begin, begin_stalling_increment, owners,
 use crate::scenarios::ring_changes::{begin_change, expect};
 use crate::scenarios::transactions::MOMENT;
 use crate::world::World;
-use crate::world::slowdowns::Slowdown;
 use henge::unstable::Stage;
 
 /// Five peers, of which a, b and c are now the owners of the racing keys.

@@ -2,6 +2,7 @@
 
 use super::{DETECTION, RECOVERY, Run, SLOW_DISK, STUTTER, plan};
 use crate::node::Down;
+use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::conditions::OldPeer;
@@ -9,7 +10,6 @@ use crate::scenarios::directed::{SECOND, start, wait};
 use crate::scenarios::ring_changes::expect;
 use crate::scenarios::transactions::MOMENT;
 use crate::world::World;
-use crate::world::slowdowns::Slowdown;
 use henge::storage::DiskJob;
 use henge::unstable::Stage;
 
@@ -98,6 +98,25 @@ pub(in crate::scenarios) fn load_is_too_much(seed: u64, print_trace: bool) -> Ve
     run.expect_stage(run.a(), Stage::Serving, RECOVERY);
     run.wait(PATIENCE);
     run.finish(1)
+}
+
+/// Peer b lags for a moment as it takes over, and later turns slow itself.
+pub(in crate::scenarios) fn another_peer_follows(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut run = Run::healthy(seed, print_trace);
+    let [a, b, _] = run.peers[..] else { unreachable!("there are three peers") };
+    run.step_back(SLOW_DISK);
+    run.world.speed_up(a);
+    run.world.slow_down(b, STUTTER);
+    run.wait(SECOND);
+    run.world.speed_up(b);
+
+    run.unload();
+    run.expect_stage(a, Stage::Serving, RECOVERY);
+    run.wait(PATIENCE);
+    run.load(&[a]);
+    run.world.slow_down(b, if seed.is_multiple_of(2) { STUTTER } else { SLOW_DISK });
+    run.expect_stage(b, Stage::SteppedBack, PATIENCE);
+    run.finish(2)
 }
 
 pub(in crate::scenarios) fn another_owner_pauses(seed: u64, print_trace: bool) -> Vec<Violation> {

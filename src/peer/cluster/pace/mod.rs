@@ -38,7 +38,9 @@ pub(in crate::peer) struct PaceMonitor {
     had_slow_partner: bool,
     /// Until when clients may arrive from a partner that has stepped back.
     load_moves_until_ms: u64,
-    /// Until when this peer blames its slowness on clients that have come from a slow partner.
+    /// True if the evidence of lag began before that time.
+    has_lag_come_with_load: bool,
+    /// Until when this peer blames its lag on clients that have come from a slow partner.
     excused_until_ms: u64,
     slowness: Option<Slowness>,
 }
@@ -142,10 +144,8 @@ impl PaceMonitor {
         self.judge_lag(leniency, now_ms);
 
         // Lag comes first, since a pause also delays the end of a sync.
-        self.slowness = if now_ms < self.excused_until_ms {
-            None
-        } else if self.lag.is_conclusive() {
-            Some(Slowness::Lag)
+        self.slowness = if self.lag.is_conclusive() {
+            (now_ms >= self.excused_until_ms).then_some(Slowness::Lag)
         } else {
             self.disk.is_conclusive().then_some(Slowness::Disk)
         };
@@ -176,15 +176,20 @@ impl PaceMonitor {
         let others = self.slowest_partner(|pace| pace.lag_us);
         let is_slow = has_long_wait && mean.is_some_and(|mean| stands_out(mean, SLOW_LAG_US_MIN, others, leniency));
 
-        // If a load is too much for any one peer, each would step back in turn, and pass the clients on.
-        let mut is_inherited = now_ms < self.excused_until_ms || (now_ms < self.load_moves_until_ms && self.lag.is_empty());
-        mutant!(InheritedLoadStepsBack, is_inherited = false);
-        if is_slow && is_inherited {
-            self.excused_until_ms = now_ms + INHERITED_LOAD_MS;
+        if self.lag.is_empty() {
+            self.has_lag_come_with_load = now_ms < self.load_moves_until_ms;
         }
-
         mutant!(LagIgnored, return);
         self.lag.record(mean.map(|_| if is_slow { Verdict::Slow } else { Verdict::Fast }), now_ms);
+
+        // If a load is too much for any one peer, each would step back in turn, and pass the clients on.
+        let mut is_lasting = self.lag.is_conclusive();
+        mutant!(StrayLagExcused, is_lasting |= is_slow);
+        let mut is_inherited = self.has_lag_come_with_load || now_ms < self.excused_until_ms;
+        mutant!(InheritedLoadStepsBack, is_inherited = false);
+        if is_lasting && is_inherited {
+            self.excused_until_ms = now_ms + INHERITED_LOAD_MS;
+        }
     }
 
     /// The lags of the link with the least. `None` with fewer than two links, since either end of one may be at fault.
