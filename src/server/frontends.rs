@@ -122,8 +122,8 @@ impl Frontends {
         self.lifecycle.is_stopping()
     }
 
-    pub(super) fn on_step_back(&self) {
-        self.lifecycle.on_step_back();
+    pub(super) fn set_slow(&self, is_slow: bool) {
+        self.lifecycle.set_slow(is_slow);
     }
 
     /// Signals the frontends to close all connections.

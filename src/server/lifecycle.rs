@@ -9,8 +9,8 @@ struct State {
     stopping: bool,
     /// Number of times the peer has dropped all connections.
     disconnects: u64,
-    /// Number of times the peer has stepped back.
-    step_backs: u64,
+    /// Whether the peer has stepped back.
+    is_slow: bool,
 }
 
 /// The driver's side.
@@ -55,8 +55,8 @@ impl Lifecycle {
         self.state.send_modify(|state| state.disconnects += 1);
     }
 
-    pub(super) fn on_step_back(&self) {
-        self.state.send_modify(|state| state.step_backs += 1);
+    pub(super) fn set_slow(&self, is_slow: bool) {
+        self.state.send_modify(|state| state.is_slow = is_slow);
     }
 }
 
@@ -70,8 +70,8 @@ impl LifecycleWatch {
         let _ = self.state.clone().wait_for(|state| state.stopping).await;
     }
 
-    pub(super) fn step_backs(&self) -> u64 {
-        self.state.borrow().step_backs
+    pub(super) fn is_slow(&self) -> bool {
+        self.state.borrow().is_slow
     }
 
     /// Completes at the first disconnect after this call.

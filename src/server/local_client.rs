@@ -546,9 +546,9 @@ impl LocalClient {
         self.lifecycle.stopping().await;
     }
 
-    /// How often this peer has stepped back.
-    pub(crate) fn step_backs(&self) -> u64 {
-        self.lifecycle.step_backs()
+    /// True while this peer has stepped back.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.lifecycle.is_slow()
     }
 
     /// Completes when the peer drops all connections after a long process pause. Clients have timed out by then, so requests still

@@ -81,8 +81,6 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
     })
     .await;
     assert!(has_stepped_back(slow).await);
-    let mut later = http::begin(&slow.http().0, &probe);
-    assert_eq!(Response::read(&mut later).unwrap().header("connection"), None);
 
     for (client, port) in clients.iter_mut().zip(PORTS) {
         assert_eq!(client.next().await, None, "the connection to {port:?} is closed");

@@ -23,7 +23,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+
+/// A peer that has stepped back ends its connections at this age, which spares a direct client a handshake for each request.
+const SLOW_PEER_CONNECTION_AGE: Duration = Duration::from_secs(1);
 
 /// Names a request in the slow log.
 pub(crate) type CommandName = fn(&Method, &Uri) -> String;
@@ -88,7 +91,7 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
 
     let watch = &client.watch_connection(&socket.writer);
     let meter = &Meter::new(client, address.to_string());
-    let earlier_step_backs = client.step_backs();
+    let opened = Instant::now();
     let handler = |request: Request<Incoming>| {
         watch.on_first_request();
         meter.begin_request();
@@ -102,7 +105,7 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
             meter.end_request(|| command_name(&method, &uri));
 
             // A load balancer can move only new connections off a slow peer.
-            if client.step_backs() > earlier_step_backs {
+            if client.is_slow() && opened.elapsed() >= SLOW_PEER_CONNECTION_AGE {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             response

@@ -15,17 +15,15 @@ impl Driver {
         }
     }
 
-    /// Queues a notice to those clients if the peer has stepped back or returned, and tells the frontends of the former.
+    /// Tells those clients and the frontends if the peer has stepped back or returned.
     #[inline]
     pub(super) fn announce_slowness(&mut self) {
         let is_slow = self.peer.slowness().is_some();
         if std::mem::replace(&mut self.is_slow, is_slow) == is_slow {
             return;
         }
-        if is_slow {
-            self.frontends.on_step_back();
-        }
 
+        self.frontends.set_slow(is_slow);
         for state in self.clients.values().filter(|state| state.wants_slow_notices) {
             if state.connection.queue(|out| wire::encode_slow(is_slow, out)) {
                 self.unflushed.push(state.connection.clone());

@@ -87,7 +87,7 @@ pub(in crate::scenarios) fn disk_is_near_the_threshold(seed: u64, print_trace: b
     run.finish(1)
 }
 
-/// The lag moves to b with the clients.
+/// The lag moves to b with the clients. That is no excuse for a slow disk later on.
 pub(in crate::scenarios) fn load_is_too_much(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut run = Run::healthy(seed, print_trace);
     run.step_back(STUTTER);
@@ -97,7 +97,12 @@ pub(in crate::scenarios) fn load_is_too_much(seed: u64, print_trace: bool) -> Ve
 
     run.expect_stage(run.a(), Stage::Serving, RECOVERY);
     run.wait(PATIENCE);
-    run.finish(1)
+    let b = run.peers[1];
+    run.expect_stage(b, Stage::Serving, 0);
+
+    run.world.slow_down(b, SLOW_DISK);
+    run.expect_stage(b, Stage::SteppedBack, PATIENCE);
+    run.finish(2)
 }
 
 /// Peer b lags for a moment as it takes over, and later turns slow itself.

@@ -144,8 +144,10 @@ impl PaceMonitor {
         self.judge_lag(leniency, now_ms);
 
         // Lag comes first, since a pause also delays the end of a sync.
-        self.slowness = if self.lag.is_conclusive() {
-            (now_ms >= self.excused_until_ms).then_some(Slowness::Lag)
+        self.slowness = if now_ms < self.excused_until_ms && !self.lag.is_empty() {
+            None
+        } else if self.lag.is_conclusive() {
+            Some(Slowness::Lag)
         } else {
             self.disk.is_conclusive().then_some(Slowness::Disk)
         };
