@@ -90,9 +90,13 @@ async fn restart_during_upload(cluster: &mut Cluster) {
     until("chunks", async || (log_bytes().await > before + (1 << 20)).then_some(())).await;
 
     let has_stream = async |peer: &Peer| !peer.http().metrics().await.contains("\nhenge_streams 0\n");
-    let [first, second, third] = [0, 1, 2].map(|index| has_stream(&cluster.peers[index]));
-    let have_streams: [bool; 3] = tokio::join!(first, second, third).into();
-    let uploading = have_streams.iter().position(|has_stream| *has_stream).expect("the upload has not ended");
+    // The chunks may have been those of an earlier upload, which the peer had missed.
+    let uploading = until("an upload is running", async || {
+        let [first, second, third] = [0, 1, 2].map(|index| has_stream(&cluster.peers[index]));
+        let have_streams: [bool; 3] = tokio::join!(first, second, third).into();
+        have_streams.iter().position(|has_stream| *has_stream)
+    })
+    .await;
 
     cluster.peers.rotate_left(uploading);
     cluster.restart_all().await;

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 /// The last key doubles the table, where all collide. That one instruction takes many seconds.
 const REHASH: &str =
-    "local t = {} for i = 1, 131073 do t[2^52 + i % 16000 * 262143 + math.floor(i / 16000) * 262143 * 2^32] = true end";
+    "local t = {} for i = 1, 131073 do t[2^52 + (i % 12000 + 1) * 262143 + math.floor(i / 12000) * (2^32 - 1)] = true end";
 
 #[tokio::test]
 async fn a_script_that_is_stuck_in_one_instruction_holds_up_nothing() {
