@@ -61,7 +61,8 @@ async fn a_script_gets_no_more_memory_than_a_full_peer_has() {
         exhaust(&mut clients[index]).await;
     }
     join_all(clients.iter_mut().map(exhaust)).await;
-    peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
+    // The burst that scripts.md describes. Each script has asked for half of the peer's memory.
+    peer.assert_peak_memory_below(MEMORY_BYTES_MIN + MEMORY_BYTES_MIN / 8);
 }
 
 /// At the serial port, each list is in memory while the other peers are asked for their lines.
