@@ -2,6 +2,9 @@
 //!
 //! A clone may outlive the command that has deleted its data, so this is part of dropping a tree. It changes nothing but the time
 //! at which memory is freed. A thread without a [`Reclaimer`] frees each tree at once.
+//!
+//! Steps alone could fall behind a writer that replaces a large tree in every batch. So, as in an incremental garbage collector,
+//! each new node first frees more of the backlog than it takes.
 
 use super::record::External;
 use super::tree::{Node, Subtree};
@@ -51,9 +54,25 @@ impl Drop for Reclaimer {
     }
 }
 
-pub(super) fn free(mut subtrees: Vec<Subtree>) {
+/// Frees twice as many allocations of the backlog as this node has. Call it for each new node.
+pub(super) fn make_room_for(node: &Node) {
+    let take = |backlog: &RefCell<Option<Backlog>>| Some(std::mem::take(&mut backlog.borrow_mut().as_mut()?.subtrees));
+    if let Ok(Some(subtrees)) = BACKLOG.try_with(take)
+        && !subtrees.is_empty()
+    {
+        let externals = if let Node::Leaf(leaf) = node { leaf.externals.len() } else { 0 };
+        free_at_most(subtrees, 2 * (1 + externals));
+    }
+}
+
+/// Frees these subtrees, as far as one step does.
+pub(super) fn free(subtrees: Vec<Subtree>) {
+    free_at_most(subtrees, STEP_ALLOCATIONS);
+}
+
+fn free_at_most(mut subtrees: Vec<Subtree>, allocations_max: usize) {
     let mut allocations = 0;
-    while allocations < STEP_ALLOCATIONS {
+    while allocations < allocations_max {
         let Some(subtree) = subtrees.pop() else { return };
         match Arc::into_inner(subtree.node) {
             None => continue,
@@ -75,8 +94,9 @@ pub(super) fn free(mut subtrees: Vec<Subtree>) {
     // A thread that is ending may have no backlog any more.
     _ = BACKLOG.try_with(|backlog| {
         if let Some(backlog) = &mut *backlog.borrow_mut() {
-            backlog.subtrees.append(&mut subtrees);
-            backlog.reclaimer.iter().for_each(Waker::wake_by_ref);
+            subtrees.append(&mut backlog.subtrees);
+            backlog.subtrees = subtrees;
+            backlog.reclaimer.take().into_iter().for_each(Waker::wake);
         }
     });
 }

@@ -458,6 +458,26 @@ fn a_reclaimer_spares_what_a_clone_shares() {
 }
 
 #[test]
+fn a_writer_that_leaves_the_reclaimer_no_turn_frees_the_backlog_itself() {
+    let _reclaimer = Reclaimer::for_this_thread();
+    let original = tree_of(&new_witnesses());
+    let build = || tree_of(&new_witnesses());
+    let copy = || {
+        let mut clone = original.clone();
+        (0..750).for_each(|index| _ = clone.remove(index..index + 1));
+        clone
+    };
+
+    for write in [&build as &dyn Fn() -> _, &copy] {
+        let witnesses = new_witnesses();
+        drop(tree_of(&witnesses));
+        assert!(count_freed(&witnesses) < witnesses.len() / 4);
+        let _written = write();
+        assert_eq!(count_freed(&witnesses), witnesses.len());
+    }
+}
+
+#[test]
 fn no_tree_outlasts_the_reclaimer() {
     let witnesses = new_witnesses();
     let reclaimer = Reclaimer::for_this_thread();

@@ -35,10 +35,19 @@ pub(super) struct Summary {
     first_prefix: u64,
 }
 
-#[derive(Clone)]
 pub(super) enum Node {
     Leaf(Leaf),
     Branch(Vec<Subtree>),
+}
+
+impl Clone for Node {
+    fn clone(&self) -> Node {
+        reclaim::make_room_for(self);
+        match self {
+            Node::Leaf(leaf) => Node::Leaf(leaf.clone()),
+            Node::Branch(children) => Node::Branch(children.clone()),
+        }
+    }
 }
 
 /// Where an edit adds to the sequence. A queue or a load grows at one end, and should leave full leaves behind.
@@ -199,6 +208,7 @@ impl Drop for Tree {
 
 impl Subtree {
     fn of(node: Node, prefix_of: PrefixOf) -> Subtree {
+        reclaim::make_room_for(&node);
         Subtree { summary: node.summarize(prefix_of), node: Arc::new(node) }
     }
 
