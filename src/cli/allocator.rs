@@ -3,20 +3,17 @@
 use super::options::EffectiveOptions;
 use super::reexec::Reexec;
 use super::{AnyCommand, Cli, Command};
-use crate::limits::SMALL_MEMORY_BYTES;
+use crate::limits::{SMALL_MEMORY_BYTES, SMALL_PURGE_DELAY_MS};
 use clap::{CommandFactory, FromArgMatches};
 use std::env;
 
 /// How long mimalloc keeps freed pages, in milliseconds. It reads this variable only when the process starts.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
-/// With the default of a second, a burst of large values leaves 30 MiB or more resident beside the buffers in use. With none, a
-/// download takes new pages for each of its chunks.
-const SMALL_PURGE_DELAY_MS: &str = "10";
 
 /// Starts the process of `henge serve` over with a short purge delay, if its `--memory` is small. Call this before anything else.
 pub fn shorten_purge_delay() {
     if env::var_os(PURGE_DELAY).is_none() && memory_of_peer().is_some_and(|bytes| bytes < SMALL_MEMORY_BYTES) {
-        Reexec::prepare().exec_with(PURGE_DELAY, SMALL_PURGE_DELAY_MS);
+        Reexec::prepare().exec_with(PURGE_DELAY, &SMALL_PURGE_DELAY_MS.to_string());
     }
 }
 

@@ -1,32 +1,55 @@
-//! Measures the resident size of the process, for the driver and for the threads that run scripts.
+//! Measures the resident size of the process, for the driver and for the threads that are about to take much memory.
 
 use super::metrics;
-use crate::limits::SMALL_MEMORY_BYTES;
+use crate::limits::{SMALL_MEMORY_BYTES, SMALL_PURGE_DELAY_MS};
 use crate::ops::redis::MemoryGauge;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-/// The allocator of a small peer keeps free pages for 10 ms, and takes a few more to return many.
-const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(4);
-const PURGE_POLLS_MAX: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
+/// The allocator of a small peer keeps free pages for its purge delay, and takes a few more to return many.
+const SMALL_PURGE_TIME: Duration = Duration::from_millis(4 * SMALL_PURGE_DELAY_MS);
+/// The core's thread must wake to empty the record cache, and the allocator of a large peer then keeps its pages for a second.
+const CACHE_RELEASE_TIME: Duration = Duration::from_millis(1_500);
+/// How long the record cache stays empty for scripts, so that those of a steady workload rarely wait for it.
+const CACHE_CLAIM_TIME: Duration = Duration::from_secs(30);
+/// A record cache below 1/n of `--memory` is not worth waiting for.
+const CACHE_SHARE_MIN: usize = 64;
 
 /// All sizes are in bytes.
 #[derive(Debug)]
 pub(super) struct ResidentGauge {
     memory_bytes: usize,
-    /// `--memory`, and the cached records, which give way.
-    resident_max: AtomicUsize,
     resident: AtomicUsize,
+    cached: AtomicUsize,
+    cache_claim: Mutex<Option<CacheClaim>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CacheClaim {
+    made_at: Instant,
+    /// The headroom once the cache's pages have been returned.
+    expected_headroom: usize,
 }
 
 impl ResidentGauge {
     pub fn new(memory_bytes: usize) -> ResidentGauge {
-        ResidentGauge { memory_bytes, resident_max: memory_bytes.into(), resident: 0.into() }
+        ResidentGauge { memory_bytes, resident: 0.into(), cached: 0.into(), cache_claim: Mutex::new(None) }
     }
 
     pub fn set_cached(&self, bytes: usize) {
-        self.resident_max.store(self.memory_bytes.saturating_add(bytes), Relaxed);
+        self.cached.store(bytes, Relaxed);
+    }
+
+    /// True while the record cache must leave all its memory to scripts.
+    pub fn is_cache_claimed(&self) -> bool {
+        self.cache_claim().is_some_and(|claim| claim.made_at.elapsed() < CACHE_CLAIM_TIME)
+    }
+
+    fn cache_claim(&self) -> MutexGuard<'_, Option<CacheClaim>> {
+        self.cache_claim.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// `None` on a system that does not report the resident size.
@@ -34,11 +57,22 @@ impl ResidentGauge {
         release_free_pages();
         metrics::resident_bytes().inspect(|bytes| self.resident.store(*bytes, Relaxed))
     }
+
+    fn is_small(&self) -> bool {
+        (self.memory_bytes as u64) < SMALL_MEMORY_BYTES
+    }
+
+    fn poll_headroom(&self, bytes: usize, deadline: Instant) {
+        while self.headroom() < bytes && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+            self.sample();
+        }
+    }
 }
 
 impl MemoryGauge for ResidentGauge {
     fn headroom(&self) -> usize {
-        self.resident_max.load(Relaxed).saturating_sub(self.resident.load(Relaxed))
+        self.memory_bytes.saturating_sub(self.resident.load(Relaxed))
     }
 
     fn measure(&self) {
@@ -52,13 +86,30 @@ impl MemoryGauge for ResidentGauge {
         drop(std::hint::black_box([(); 48].map(|()| Vec::<u8>::with_capacity(BLOCK_BYTES))));
     }
 
+    fn purge_delay(&self) -> Option<Duration> {
+        self.is_small().then_some(Duration::from_millis(SMALL_PURGE_DELAY_MS))
+    }
+
     fn await_headroom(&self, bytes: usize) {
-        // A larger peer keeps free pages for a second, which is too long to wait, and has the headroom for them.
-        let polls = if (self.memory_bytes as u64) < SMALL_MEMORY_BYTES { PURGE_POLLS_MAX } else { 0 };
-        for _ in (0..polls).take_while(|_| self.headroom() < bytes) {
-            std::thread::sleep(PURGE_POLL_INTERVAL);
-            self.sample();
+        if self.is_small() {
+            self.poll_headroom(bytes, Instant::now() + SMALL_PURGE_TIME);
         }
+    }
+
+    fn claim_cache(&self, headroom: usize) -> bool {
+        let cached = self.cached.load(Relaxed);
+        let mut latest = self.cache_claim();
+        if cached >= self.memory_bytes / CACHE_SHARE_MIN {
+            // Other allocations keep some of the cache's pages resident.
+            *latest = Some(CacheClaim { made_at: Instant::now(), expected_headroom: headroom + cached / 4 * 3 });
+        }
+
+        // The cache may just have been emptied for another script.
+        let Some(claim) = latest.filter(|claim| claim.made_at.elapsed() < CACHE_RELEASE_TIME) else { return false };
+        drop(latest);
+        self.sample();
+        self.poll_headroom(claim.expected_headroom, claim.made_at + CACHE_RELEASE_TIME);
+        true
     }
 }
 

@@ -61,8 +61,29 @@ async fn a_script_gets_no_more_memory_than_a_full_peer_has() {
         exhaust(&mut clients[index]).await;
     }
     join_all(clients.iter_mut().map(exhaust)).await;
-    // The burst that scripts.md describes. Each script has asked for half of the peer's memory.
-    peer.assert_peak_memory_below(MEMORY_BYTES_MIN + MEMORY_BYTES_MIN / 8);
+    peer.assert_peak_memory_below(MEMORY_BYTES_MIN);
+}
+
+#[tokio::test]
+async fn a_script_takes_the_memory_of_the_record_cache_and_runs_once() {
+    const LARGE: &str = "local runs, s, t = redis.call('INCR', KEYS[1]), ('x'):rep(1000):rep(1000), {} \
+        for i = 1, 70 do t[i] = s .. i end return runs";
+    machine::reserve_a_core();
+    let flags = ["--memory", "192MiB", "--script-memory", "192MiB", "--sync", "never", "--resp-allow", "scripts"];
+    for port in [Frontend::Resp, Frontend::Serial] {
+        let cluster = start("resident-cache", 1, &flags).await;
+        let peer = &cluster.peers[0];
+        let mut sharded = Redis::connect(peer.resp()).await;
+        for first in (0..20_000).step_by(100) {
+            let keys = first..first + 100;
+            sharded.pipeline(&Vec::from_iter(keys.clone().map(|key| format!("SET {key} {}", "x".repeat(5_000))))).await;
+            sharded.pipeline(&Vec::from_iter(keys.map(|key| format!("GET {key}")))).await;
+        }
+
+        let mut redis = Redis::connect(peer.address_of(port)).await;
+        assert_eq!(redis.call_args(&["EVAL", LARGE, "1", "runs"]).await, ":1", "at {port:?}");
+        peer.assert_peak_memory_below(192 << 20);
+    }
 }
 
 /// At the serial port, each list is in memory while the other peers are asked for their lines.

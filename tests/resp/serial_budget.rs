@@ -318,10 +318,6 @@ async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory(
     let mut redis = connect(&cluster, 0).await;
     let sizes = std::iter::repeat_n(120_000, 300).chain([8 << 20; 3]).chain([15 << 20; 3]);
     for (number, bytes) in sizes.enumerate() {
-        // This measures the copies of one value. Without a pause, the freed pages of the previous one would count too.
-        if bytes > 1 << 20 {
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
         assert_eq!(redis.call_args(&["SET", &number.to_string(), &"x".repeat(bytes), "EX", "3600"]).await, "+OK");
     }
     cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);

@@ -62,15 +62,24 @@ impl Input {
         self.after_read(result)
     }
 
-    /// Makes room in the inbox. It doubles until a quarter of a large argument has arrived, and then takes that argument's size.
+    /// The size of the buffer that the next read allocates for a large argument, if it does.
+    pub(super) fn next_large_buffer(&self) -> Option<usize> {
+        self.large_buffer_for(self.read_bytes.max(READ_BYTES_MIN))
+    }
+
+    /// The inbox doubles until a quarter of a large argument has arrived, and then takes that argument's size.
+    fn large_buffer_for(&self, further_bytes: usize) -> Option<usize> {
+        let arg = self.framing.pending_arg()?;
+        let is_full = self.inbox.capacity() - self.inbox.len() < further_bytes;
+        // The rest of the command and the last read must not make it double again.
+        (is_full && arg.len() >= OWN_BUFFER_BYTES_MIN && self.inbox.len() >= arg.end / 4)
+            .then(|| arg.end + 2 * SOCKET_READ_BYTES_MAX)
+    }
+
+    /// Makes room in the inbox.
     fn reserve(&mut self, bytes: usize) {
-        if self.inbox.capacity() - self.inbox.len() < bytes
-            && let Some(arg) = self.framing.pending_arg()
-            && arg.len() >= OWN_BUFFER_BYTES_MIN
-            && self.inbox.len() >= arg.end / 4
-        {
-            // The rest of the command and the last read must not make it double again.
-            let received = std::mem::replace(&mut self.inbox, BytesMut::with_capacity(arg.end + 2 * SOCKET_READ_BYTES_MAX));
+        if let Some(capacity) = self.large_buffer_for(bytes) {
+            let received = std::mem::replace(&mut self.inbox, BytesMut::with_capacity(capacity));
             self.inbox.extend_from_slice(&received);
         }
         self.inbox.reserve(bytes);

@@ -2,12 +2,15 @@
 //!
 //! A script can fill its whole limit between two checks, so the limit is set aside before it starts. The pages that it frees stay
 //! resident for a while and serve no other thread, so the next script measures the memory again, and waits for them if it must.
+//!
+//! The record cache cannot shrink that fast, so its memory is not free. A script that runs out claims it, and starts over.
 
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// However full its peer is, a worker's script has this much with which to take a job.
 const GRANT_BYTES_MIN: usize = 7 << 20;
@@ -32,6 +35,13 @@ pub(crate) trait MemoryGauge: Debug + Send + Sync {
 
     /// Blocks the thread until the headroom is this large, or the allocator should have returned the pages that are free now.
     fn await_headroom(&self, bytes: usize);
+
+    /// How long the allocator keeps free pages. `None` if that is too long to wait, in which case the peer has the room for them.
+    fn purge_delay(&self) -> Option<Duration>;
+
+    /// Empties the record cache for a while, and blocks the thread until its memory has been added to `headroom`. False if the
+    /// cache has hardly any.
+    fn claim_cache(&self, headroom: usize) -> bool;
 }
 
 #[derive(Default, Debug)]
@@ -52,6 +62,7 @@ pub(crate) struct Grants {
 pub(super) struct Grant {
     grants: Arc<Grants>,
     pub bytes: usize,
+    wanted_bytes: usize,
     headroom: usize,
     is_serial: bool,
     /// The interpreter's memory at the first report.
@@ -64,6 +75,10 @@ pub(super) struct Grant {
 impl Grants {
     pub fn set_gauge(&self, gauge: Arc<dyn MemoryGauge>) {
         self.gauge.get_or_init(|| gauge);
+    }
+
+    pub fn gauge(&self) -> Option<&dyn MemoryGauge> {
+        self.gauge.get().map(Arc::as_ref)
     }
 
     /// The room that the record cache must leave to scripts. One at the serial port also keeps its result and its changes.
@@ -94,6 +109,7 @@ impl Grants {
         Grant {
             grants: self.clone(),
             bytes,
+            wanted_bytes: wanted,
             headroom,
             is_serial,
             initial_bytes: Cell::new(None),
@@ -122,6 +138,13 @@ fn share_of(headroom: usize) -> usize {
 }
 
 impl Grant {
+    /// Call this once the script has run out of memory, and has freed it. True if another grant would now be larger.
+    pub fn claim_cache(&self) -> bool {
+        let Some(gauge) = self.grants.gauge() else { return false };
+        gauge.release_thread_pages();
+        self.bytes < self.wanted_bytes && gauge.claim_cache(self.headroom)
+    }
+
     pub fn report_use(&self, bytes: usize) {
         let initial_bytes = self.initial_bytes.get().unwrap_or(bytes);
         self.initial_bytes.set(Some(initial_bytes));
@@ -178,6 +201,21 @@ mod tests {
             self.free_pages.store(0, Relaxed);
             self.measure();
         }
+
+        fn purge_delay(&self) -> Option<Duration> {
+            None
+        }
+
+        fn claim_cache(&self, _: usize) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn only_a_script_that_has_got_less_than_its_limit_claims_the_cache() {
+        let grants = Arc::new(Grants::default());
+        grants.set_gauge(Arc::new(Process::default()));
+        assert_eq!([MIB, 77 * MIB, 78 * MIB].map(|wanted| grants.grant(wanted, 0, false).claim_cache()), [false, false, true]);
     }
 
     #[test]

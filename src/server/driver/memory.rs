@@ -45,11 +45,8 @@ impl Driver {
             if let Some(usage) = self.frontends.serial_usage() {
                 usage.expect_reports(self.linked_serial_members().count());
             }
+            self.fit_cache(now_ms, buffers);
             self.sample_memory(now_ms, buffers);
-        }
-        if now_ms >= self.cache_fitted_ms + CACHE_FIT_INTERVAL_MS {
-            self.cache_fitted_ms = now_ms;
-            self.fit_cache(buffers);
         }
 
         let free_bytes = self.peer.store().memory_for_new_keys() + serial.unused;
@@ -78,8 +75,13 @@ impl Driver {
         self.peer.set_measured_memory(self.memory_guard.measured_bytes());
     }
 
-    fn fit_cache(&mut self, buffers: usize) {
-        if let Some(resident) = metrics::resident_bytes() {
+    fn fit_cache(&mut self, now_ms: u64, buffers: usize) {
+        if self.resident.as_ref().is_some_and(|gauge| gauge.is_cache_claimed()) {
+            self.peer.set_resident_memory(usize::MAX);
+        } else if now_ms >= self.cache_fitted_ms + CACHE_FIT_INTERVAL_MS
+            && let Some(resident) = metrics::resident_bytes()
+        {
+            self.cache_fitted_ms = now_ms;
             let burst = burst_margin(self.peer.store().memory().bytes_max).saturating_sub(buffers);
             self.peer.set_resident_memory(resident + burst);
         }

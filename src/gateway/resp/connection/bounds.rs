@@ -70,6 +70,19 @@ impl Connection {
         true
     }
 
+    /// Lets the allocator return the pages of earlier values, if a buffer of this size might not fit beside them. It reuses them only
+    /// if they happen to be adjacent.
+    pub(super) async fn await_free_pages(&self, buffer_bytes: usize) {
+        let Some(gauge) = self.shared.monitor.scripts.grants.gauge() else { return };
+        let Some(delay) = gauge.purge_delay() else { return };
+        gauge.measure();
+        // The value is copied on its way to the disk.
+        if gauge.headroom() < 3 * buffer_bytes {
+            tokio::time::sleep(delay).await;
+            gauge.measure();
+        }
+    }
+
     pub(super) fn release_overdraft(&mut self) {
         self.block_overdraft_since = None;
         self.shared.release_overdraft(self.session.info.id);

@@ -292,6 +292,9 @@ impl Connection {
                     }
 
                     let received = if has_capacity {
+                        if let Some(bytes) = self.input.next_large_buffer() {
+                            Box::pin(self.await_free_pages(bytes)).await;
+                        }
                         self.input.read(&mut self.socket.reader).await
                     } else {
                         self.input.read_ahead(&self.socket.reader)

@@ -46,7 +46,8 @@ use crate::limits::{RESP_LIGHT_SCRIPT_MEMORY_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::ops::redis::arguments::{check_key, require_one_tag};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
-use crate::ops::redis::execution::database::Database;
+use crate::ops::redis::execution::database::{Database, Mode};
+use crate::ops::redis::grants::Grant;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::table::command::{Command, declared_keys};
 use crate::ops::redis::table::property::Flag;
@@ -114,31 +115,49 @@ fn call(
     is_read_only: bool,
     args: &[Bytes],
 ) -> Result<Result<Response, String>, Abort> {
-    let grant = Rc::new(engine.grant(meter.memory_max));
-    let meter = &meter.with_memory_max(grant.bytes);
-
     let keys = declared_keys(args).unwrap_or_default();
-    let caller =
-        Caller { db: db.clone(), grant, serial_address: engine.serial_address().cloned(), keys: keys.into(), is_read_only };
-    let attempt = |lists_arguments| {
+    let attempt = |grant: Rc<Grant>, lists_arguments| {
+        let meter = &meter.with_memory_max(grant.bytes);
+        let serial_address = engine.serial_address().cloned();
+        let caller = Caller { db: db.clone(), grant, serial_address, keys: keys.into(), is_read_only };
         with_interpreter(engine, db, |vm| match vm.compile(entry.script, meter)? {
             Ok(chunk) => vm.run(chunk, entry, &caller, meter, &args[3 + keys.len()..], lists_arguments).map(Ok),
             Err(reason) => Ok(Err(reason)),
         })
     };
 
-    // A script that passes nearly 8,000 arguments to a command overflows the stack, and starts over. At the sharded port, it does
-    // so in the heavy lane.
-    let Some(start) = db.workspace().map(|workspace| workspace.savepoint()) else { return attempt(meter.lane == Lane::Heavy) };
-    let outcome = attempt(false);
-    if let Err(Abort::StackOverflow) = outcome
-        && let Some(mut workspace) = db.workspace()
-    {
-        workspace.roll_back(start);
-        drop(workspace);
-        return attempt(true);
+    // A light script that runs into a limit starts over in the heavy lane.
+    if meter.lane == Lane::Light {
+        return attempt(Rc::new(engine.grant(meter.memory_max)), false);
     }
-    outcome
+
+    let mut lists_arguments = !db.is_serial();
+    let mut has_claimed_cache = false;
+    loop {
+        let undo = savepoint(db);
+        let grant = Rc::new(engine.grant(meter.memory_max));
+        match attempt(grant.clone(), lists_arguments) {
+            // The script has passed nearly 8,000 arguments to a command.
+            Err(Abort::StackOverflow) if !lists_arguments => lists_arguments = true,
+            Err(Abort::OutOfMemory) if !has_claimed_cache && grant.claim_cache() => has_claimed_cache = true,
+            outcome => return outcome,
+        }
+        undo();
+    }
+}
+
+/// Returns a function that undoes the writes from now on.
+fn savepoint(db: &Database<Detached>) -> impl FnOnce() {
+    let serial = db.workspace().map(|workspace| workspace.savepoint());
+    let staged = if let Mode::Staged(staging) = &db.mode { Some((staging, staging.savepoint())) } else { None };
+    move || {
+        if let Some((mut workspace, start)) = db.workspace().zip(serial) {
+            workspace.roll_back(start);
+        }
+        if let Some((staging, start)) = staged {
+            staging.roll_back(start);
+        }
+    }
 }
 
 /// Lends out the thread's interpreter, and keeps it unless `work` is aborted.
