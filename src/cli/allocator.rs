@@ -3,7 +3,7 @@
 use super::options::EffectiveOptions;
 use super::reexec::Reexec;
 use super::{AnyCommand, Cli, Command};
-use crate::limits::{SMALL_MEMORY_BYTES, SMALL_PURGE_DELAY_MS};
+use crate::limits::{SMALL_MEMORY_BYTES, purge_delay_ms};
 use clap::{CommandFactory, FromArgMatches};
 use std::env;
 
@@ -12,8 +12,10 @@ const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
 /// Starts the process of `henge serve` over with a short purge delay, if its `--memory` is small. Call this before anything else.
 pub fn shorten_purge_delay() {
-    if env::var_os(PURGE_DELAY).is_none() && memory_of_peer().is_some_and(|bytes| bytes < SMALL_MEMORY_BYTES) {
-        Reexec::prepare().exec_with(PURGE_DELAY, &SMALL_PURGE_DELAY_MS.to_string());
+    if env::var_os(PURGE_DELAY).is_none()
+        && let Some(delay_ms) = memory_of_peer().and_then(purge_delay_ms)
+    {
+        Reexec::prepare().exec_with(PURGE_DELAY, &delay_ms.to_string());
     }
 }
 

@@ -76,10 +76,21 @@ pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// Below this memory limit, the headroom does not cover the allocator's defaults (bytes).
 #[cfg(feature = "server")]
 pub(crate) const SMALL_MEMORY_BYTES: u64 = 512 << 20;
-/// How long the allocator of such a peer keeps free pages (milliseconds). With its default of a second, a burst of large values
+/// Below this one, it does not cover any pages that the allocator keeps after they have been freed (bytes).
+#[cfg(feature = "server")]
+const TINY_MEMORY_BYTES: u64 = 256 << 20;
+
+/// How long the allocator of a small peer keeps free pages (milliseconds). With its default of a second, a burst of large values
 /// leaves 30 MiB or more resident beside the buffers in use. With none, a download takes new pages for each of its chunks.
 #[cfg(feature = "server")]
-pub(crate) const SMALL_PURGE_DELAY_MS: u64 = 10;
+pub(crate) fn purge_delay_ms(memory_bytes: u64) -> Option<u64> {
+    match memory_bytes {
+        ..TINY_MEMORY_BYTES => Some(0),
+        TINY_MEMORY_BYTES..SMALL_MEMORY_BYTES => Some(10),
+        _ => None,
+    }
+}
+
 /// Approximate memory use with no keys or connections (bytes): code, stacks and initial buffers.
 pub const MEMORY_BYTES_BASELINE: usize = 24 << 20;
 /// Further memory that a peer with a cache sets aside (bytes). Such a peer is always full, so it has no cached records to give up for

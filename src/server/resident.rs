@@ -1,7 +1,7 @@
 //! Measures the resident size of the process, for the driver and for the threads that are about to take much memory.
 
 use super::metrics;
-use crate::limits::{SMALL_MEMORY_BYTES, SMALL_PURGE_DELAY_MS};
+use crate::limits::purge_delay_ms;
 use crate::ops::redis::MemoryGauge;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,8 +9,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
-/// The allocator of a small peer keeps free pages for its purge delay, and takes a few more to return many.
-const SMALL_PURGE_TIME: Duration = Duration::from_millis(4 * SMALL_PURGE_DELAY_MS);
+/// The allocator takes a few times its purge delay to return many pages.
+const PURGE_DELAYS_MAX: u32 = 4;
 /// The core's thread must wake to empty the record cache, and the allocator of a large peer then keeps its pages for a second.
 const CACHE_RELEASE_TIME: Duration = Duration::from_millis(1_500);
 /// How long the record cache stays empty for scripts, so that those of a steady workload rarely wait for it.
@@ -58,10 +58,6 @@ impl ResidentGauge {
         metrics::resident_bytes().inspect(|bytes| self.resident.store(*bytes, Relaxed))
     }
 
-    fn is_small(&self) -> bool {
-        (self.memory_bytes as u64) < SMALL_MEMORY_BYTES
-    }
-
     fn poll_headroom(&self, bytes: usize, deadline: Instant) {
         while self.headroom() < bytes && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
@@ -87,12 +83,12 @@ impl MemoryGauge for ResidentGauge {
     }
 
     fn purge_delay(&self) -> Option<Duration> {
-        self.is_small().then_some(Duration::from_millis(SMALL_PURGE_DELAY_MS))
+        purge_delay_ms(self.memory_bytes as u64).map(Duration::from_millis)
     }
 
     fn await_headroom(&self, bytes: usize) {
-        if self.is_small() {
-            self.poll_headroom(bytes, Instant::now() + SMALL_PURGE_TIME);
+        if let Some(delay) = self.purge_delay() {
+            self.poll_headroom(bytes, Instant::now() + PURGE_DELAYS_MAX * delay);
         }
     }
 

@@ -74,7 +74,7 @@ impl Connection {
     /// if they happen to be adjacent.
     pub(super) async fn await_free_pages(&self, buffer_bytes: usize) {
         let Some(gauge) = self.shared.monitor.scripts.grants.gauge() else { return };
-        let Some(delay) = gauge.purge_delay() else { return };
+        let Some(delay) = gauge.purge_delay().filter(|delay| !delay.is_zero()) else { return };
         gauge.measure();
         // The value is copied on its way to the disk.
         if gauge.headroom() < 3 * buffer_bytes {
