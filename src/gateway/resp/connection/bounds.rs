@@ -9,6 +9,8 @@ use tokio::time::Instant;
 
 /// Polling interval while waiting for the shared buffer budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A peer that is full has no pages to return, so a large value waits for only this many intervals.
+const FREE_PAGE_POLLS_MAX: usize = 8;
 
 /// A timeout that closes the connection.
 struct Timer {
@@ -70,16 +72,17 @@ impl Connection {
         true
     }
 
-    /// Lets the allocator return the pages of earlier values, if a buffer of this size might not fit beside them. It reuses them only
-    /// if they happen to be adjacent.
+    /// Lets a small peer return the pages of earlier values, if a buffer of this size might not fit beside them. After an eviction,
+    /// that includes moving the survivors.
     pub(super) async fn await_free_pages(&self, buffer_bytes: usize) {
-        let Some(gauge) = self.shared.monitor.scripts.grants.gauge() else { return };
-        let Some(delay) = gauge.purge_delay().filter(|delay| !delay.is_zero()) else { return };
-        gauge.measure();
-        // The value is copied on its way to the disk.
-        if gauge.headroom() < 3 * buffer_bytes {
-            tokio::time::sleep(delay).await;
+        let Some(gauge) = self.shared.monitor.scripts.grants.gauge().filter(|gauge| gauge.purge_delay().is_some()) else { return };
+        for _ in 0..FREE_PAGE_POLLS_MAX {
             gauge.measure();
+            // The value is copied on its way to the disk.
+            if gauge.headroom() >= 3 * buffer_bytes {
+                return;
+            }
+            tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
         }
     }
 
