@@ -271,6 +271,10 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::RedisAddresses(port, responder) => drop(responder.send(driver.redis_addresses(port))),
         Query::ChooseMaster(port, scope, responder) => drop(responder.send(driver.choose_master(port, scope))),
         Query::HasSubstitute(port, responder) => drop(responder.send(driver.substitute(port).is_some())),
+        Query::ReportDiversion(port, responder) => {
+            driver.report_diversion(port);
+            _ = responder.send(());
+        }
         Query::ReportReferral(member, responder) => {
             driver.report_referral(member);
             _ = responder.send(());

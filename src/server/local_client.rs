@@ -3,6 +3,7 @@
 //! A frontend sends the coordinator the same requests as a native client, so all frontends have the same guarantees. It never
 //! accesses the peer directly.
 
+use super::ClientRouting;
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
 use super::mailboxes::{Mailboxes, Subscriber};
@@ -36,7 +37,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
 
 /// The name of the frontend that serves the serial databases.
 pub(crate) const SERIAL_FRONTEND: &str = "resp-serial";
@@ -461,9 +461,8 @@ impl LocalClient {
         self.readiness().await?.can(ability)
     }
 
-    /// Tells the other members where this peer serves Redis clients. The result is notified when one of them has sent a Sentinel
-    /// client here. `None` once this peer has stopped.
-    pub(crate) async fn announce_redis_address(&self, address: Option<String>) -> Option<Arc<Notify>> {
+    /// Tells the other members where this peer serves Redis clients. `None` once this peer has stopped.
+    pub(crate) async fn announce_redis_address(&self, address: Option<String>) -> Option<Arc<ClientRouting>> {
         self.port.query(|responder| Query::AnnounceRedisAddress(self.redis_port(), address, responder)).await
     }
 
@@ -481,6 +480,11 @@ impl LocalClient {
     /// True if this peer has stepped back, and a member nearby also serves this Redis frontend.
     pub(crate) async fn has_substitute(&self, frontend: &str) -> bool {
         self.port.query(|responder| Query::HasSubstitute(redis_port_of(frontend), responder)).await.unwrap_or(false)
+    }
+
+    /// Tells this Redis frontend that a load balancer now sends new connections elsewhere, so that the open ones can follow.
+    pub(crate) async fn report_diversion(&self, frontend: &str) {
+        self.port.query(|responder| Query::ReportDiversion(redis_port_of(frontend), responder)).await;
     }
 
     /// Tells a member that a Sentinel client has been sent to it: now, or when the two are linked again.

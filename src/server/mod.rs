@@ -68,6 +68,7 @@ pub(crate) use config::SERIAL_MEMORY_OPTION;
 #[cfg(feature = "cli")]
 pub(crate) use config::Tuning;
 pub use config::{Config, Replacement, ServeError, ServeOptions};
+pub(crate) use driver::ClientRouting;
 pub(crate) use local_client::SERIAL_FRONTEND;
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
 pub(crate) use mailboxes::{Dropped, Subscriber};

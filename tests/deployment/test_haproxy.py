@@ -85,15 +85,24 @@ def test_clients_leave_a_peer_that_stutters() -> None:
     with proxied_cluster(3) as (cluster, proxy), JobQueue(proxy.ports["serial"]) as queue:
         victim = peer_in_use(cluster, proxy)
         with stuttering(victim):
+            wait_until("the clients to move", lambda: victim.name not in proxy.connected_peers("serial"))
             assert_served_by(proxy, [peer for peer in cluster.members if peer is not victim])
             queue.wait_for_progress()
 
-            # Its downloads and uploads may finish.
-            for port in ("s3", "http"):
+            # HAProxy has cut no connection.
+            for port in FRONTENDS:
                 assert [row["status"] for row in proxy.servers(port) if row["svname"] == victim.name] == ["NOLB"]
+
+        # The clients stay where they are when the peer returns.
+        proxy.wait_for({peer.name for peer in cluster.members})
+        newcomer = Caller(proxy.ports["serial"])
+        assert newcomer.call("PING")
+        assert len(proxy.connected_peers("serial") - {victim.name}) == len(proxy.connected_peers("serial")) == 1
 
         jobs = list(queue.acknowledged)
         wait_until("every acknowledged job", lambda: not queue.missing(jobs))
+        # A push without a reply has not run, and no job has come twice.
+        assert [job for job in queue.received if job <= jobs[-1]] == jobs
 
 
 def test_clients_from_before_a_reload_leave_a_frozen_peer() -> None:

@@ -66,6 +66,8 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
     let slow = &peers[victim];
     let other = &peers[(victim + 1) % 3];
     let mut clients = [Redis::connect(slow.resp()).await, Redis::connect(slow.address_of(Frontend::Serial)).await];
+    let mut in_transaction = Redis::connect(slow.address_of(Frontend::Serial)).await;
+    assert_eq!(in_transaction.pipeline(&["MULTI", "INCR count"].map(String::from)).await, ["+OK", "+QUEUED"]);
     let native = cluster.client().await;
     let mut writer = Redis::connect(other.resp()).await;
     let probe = Request::new("GET /healthz").header("Host", "localhost");
@@ -88,6 +90,9 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
             assert_ne!(named_at(peers, index, port).await, victim, "at {port:?} of peer {index}");
         }
     }
+    assert_eq!(in_transaction.call("EXEC").await, "[:1]");
+    assert_eq!(in_transaction.next().await, None);
+
     let status = henge(&["status", "--wide", "--peer", &other.address]).await.stdout;
     assert_contains(&status, &[&format!("{} has stepped back, because it responds much later", slow.name)]);
     let ready = slow.http().get("/readyz/serial").await;

@@ -4,6 +4,7 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::HandlerResult;
 use super::state::AppState;
+use crate::membership::Slowness;
 use crate::message::Quorum;
 use crate::server::{Ability, Obstacle, SERIAL_FRONTEND};
 use axum::extract::{Extension, Request};
@@ -51,12 +52,18 @@ pub(super) async fn port_ready(Extension(state): Extension<AppState>, request: R
     readiness.can(ability).map_err(not_ready)?;
 
     let mut response = text_response("ready\n");
-    // A load balancer closes the Redis connections of a slow peer, so they must have somewhere to go.
-    if let Err(Obstacle::Slow(cause)) = readiness.can(Ability::KeepPace)
-        && (matches!(frontend, "s3" | "http") || state.backend().has_substitute(frontend).await)
-    {
-        response.headers_mut().insert(SLOW, HeaderValue::from_static(cause.name()));
+    let Err(Obstacle::Slow(cause)) = readiness.can(Ability::KeepPace) else { return Ok(response) };
+    if !matches!(frontend, "s3" | "http") {
+        // Redis clients gather at one peer, so they must have another to go to.
+        if !state.backend().has_substitute(frontend).await {
+            return Ok(response);
+        }
+        // A slow disk hardly delays them once the peer has stepped back.
+        if cause == Slowness::Lag {
+            state.backend().report_diversion(frontend).await;
+        }
     }
+    response.headers_mut().insert(SLOW, HeaderValue::from_static(cause.name()));
     Ok(response)
 }
 

@@ -19,8 +19,16 @@ pub(super) struct RedisDirectory {
     others: BTreeMap<(MemberId, RedisPort), String>,
     /// The members that have yet to be told that this peer has sent a Sentinel client to them.
     unreported_referrals: BTreeSet<MemberId>,
-    /// Notified when another member has sent a Sentinel client here. It does not say to which port.
-    referrals: BTreeMap<RedisPort, Arc<Notify>>,
+    routings: BTreeMap<RedisPort, Arc<ClientRouting>>,
+}
+
+/// Tells a Redis frontend where others send its clients.
+#[derive(Default, Debug)]
+pub(crate) struct ClientRouting {
+    /// Another member has sent a Sentinel client here. It does not say to which port.
+    pub referred: Notify,
+    /// A load balancer has been told to send new connections to another peer.
+    pub diverted: Notify,
 }
 
 impl Driver {
@@ -77,8 +85,8 @@ impl Driver {
         }
 
         if addresses.has_referred {
-            for referrals in self.redis.referrals.values() {
-                referrals.notify_one();
+            for routing in self.redis.routings.values() {
+                routing.referred.notify_one();
             }
         }
     }
@@ -93,10 +101,17 @@ impl Driver {
     }
 
     /// See `LocalClient::announce_redis_address`.
-    pub(in crate::server) fn announce_redis_address(&mut self, port: RedisPort, address: Option<String>) -> Arc<Notify> {
+    pub(in crate::server) fn announce_redis_address(&mut self, port: RedisPort, address: Option<String>) -> Arc<ClientRouting> {
         self.redis.own.extend(address.map(|address| (port, address)));
         self.announce_addresses_to_all();
-        self.redis.referrals.entry(port).or_default().clone()
+        self.redis.routings.entry(port).or_default().clone()
+    }
+
+    /// See `LocalClient::report_diversion`.
+    pub(in crate::server) fn report_diversion(&self, port: RedisPort) {
+        if let Some(routing) = self.redis.routings.get(&port) {
+            routing.diverted.notify_one();
+        }
     }
 
     /// See `LocalClient::redis_addresses`.

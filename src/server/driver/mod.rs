@@ -19,6 +19,8 @@ mod slow;
 
 pub(super) use signals::Signals;
 
+pub(crate) use addresses::ClientRouting;
+
 use super::access::{Access, Principal, TokenReplica};
 use super::clock::Clock;
 use super::connection::{BufferBudget, Connection};

@@ -5,12 +5,12 @@ use crate::message::key_group::{KeyGroup, ObjectChanges};
 use crate::message::{DatabaseId, ObjectId, RequestError};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
+use crate::server::ClientRouting;
 use crate::server::survey::KeyCounts;
 use crate::server::{MasterScope, Readiness, Survey, Usage};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::Notify;
 use tokio::sync::oneshot::Sender;
 
 /// A query, with the channel for its answer.
@@ -39,13 +39,15 @@ pub(in crate::server) enum Query {
     /// See `Objects::http_address_of_owner`.
     HttpAddressOfOwner(Bytes, Sender<Option<String>>),
     /// See `LocalClient::announce_redis_address`.
-    AnnounceRedisAddress(RedisPort, Option<String>, Sender<Arc<Notify>>),
+    AnnounceRedisAddress(RedisPort, Option<String>, Sender<Arc<ClientRouting>>),
     /// See `LocalClient::redis_addresses`.
     RedisAddresses(RedisPort, Sender<BTreeMap<MemberId, String>>),
     /// See `LocalClient::choose_master`.
     ChooseMaster(RedisPort, MasterScope, Sender<Option<(MemberId, String)>>),
     /// See `LocalClient::has_substitute`.
     HasSubstitute(RedisPort, Sender<bool>),
+    /// See `LocalClient::report_diversion`.
+    ReportDiversion(RedisPort, Sender<()>),
     /// See `LocalClient::report_referral`.
     ReportReferral(MemberId, Sender<()>),
     /// See `Peer::partitions_to_collect`.

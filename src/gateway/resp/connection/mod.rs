@@ -18,7 +18,7 @@ use super::frontend::{PerThread, Shared, add};
 use super::input::Input;
 use super::large_reads::LargeReads;
 use super::script_host::{Output, ScriptHost};
-use super::sentinel::Arrival;
+use super::sentinel::{Arrival, Dismissal};
 use super::session::Session;
 use super::streamed::StreamedReply;
 use crate::abandonment::{ConnectionWatch, Requester};
@@ -65,8 +65,11 @@ struct Connection {
     deliveries: Deliveries<Instant>,
     /// True while the written pops wait for the result of the client's next request, which may be their record.
     awaits_record: bool,
-    /// Set on the serial port once the peer is stopping. Until then the connection stays open, and serves all but blocking commands.
+    /// Set once the peer moves its clients, or is stopping and has the serial port. Until then the connection stays open, and serves
+    /// all but blocking commands.
     closes_at: Option<Instant>,
+    /// True if the peer is in no hurry, so that the connection closes only between two requests.
+    is_moving: bool,
     /// Set while commands are rejected: the number of refusals that follow the replies in `queue`.
     rejected: Option<u64>,
     /// Bytes that this connection has charged to the shared buffer budget.
@@ -98,10 +101,10 @@ enum Event {
     Invalidated,
     /// The messages in which this peer offers itself to Sentinel clients.
     Switched(Vec<Bytes>),
-    /// Shutdown has begun, or the peer sends its clients elsewhere.
+    /// Shutdown has begun.
     Stopping,
-    /// The peer is no longer ready, and sends its Sentinel clients elsewhere.
-    Evicted,
+    /// The peer sends its clients elsewhere.
+    Dismissed(Dismissal),
     /// Another connection waits for the memory that this one's blocked reply takes.
     OverdraftWanted,
     /// A timer has expired.
@@ -141,6 +144,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         deliveries: Deliveries::default(),
         awaits_record: false,
         closes_at: None,
+        is_moving: false,
         rejected: None,
         buffered_bytes: 0,
         closing: false,
@@ -170,15 +174,18 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
 impl Connection {
     async fn run(&mut self, lifecycle: &LocalClient) -> Result<()> {
         let shared = self.shared.clone();
-        let mut evictions = shared.sentinel.monitor.evictions();
-        let stopping = async {
-            tokio::select! {
-                biased;
-                () = lifecycle.stopping() => Event::Stopping,
-                _ = evictions.changed() => Event::Evicted,
+        let next_ending = || {
+            let dismissal = shared.sentinel.monitor.dismissal();
+            async {
+                tokio::select! {
+                    biased;
+                    () = lifecycle.stopping() => Event::Stopping,
+                    dismissal = dismissal => Event::Dismissed(dismissal),
+                }
             }
         };
-        tokio::pin!(stopping);
+        let ending = next_ending();
+        tokio::pin!(ending);
 
         // A client that always has more to do might never get to the branch of its expulsion.
         while !self.session.info.is_killed() {
@@ -187,6 +194,14 @@ impl Connection {
             }
 
             if self.closes_at.take_if(|due| *due <= Instant::now()).is_some() {
+                if self.is_moving {
+                    ending.set(next_ending());
+                } else {
+                    self.begin_close();
+                }
+            }
+            if self.is_moving && self.closes_at.is_none() && self.is_between_requests() {
+                self.is_moving = false;
                 self.begin_close();
             }
             if self.deliveries.due_at().is_some_and(|due| due <= Instant::now()) {
@@ -251,7 +266,7 @@ impl Connection {
                 result = poll_fn(|context| self.streamed.poll(client, &shared.stats, &mut self.out, context)),
                     if can_buffer && is_streaming => Event::Streamed(result),
                 // Before input: a stopping peer would refuse a command that the client can instead resend to another.
-                event = &mut stopping, if !self.closing && self.closes_at.is_none() => event,
+                event = &mut ending, if !self.closing && self.closes_at.is_none() => event,
                 ready = self.socket.reader.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = self.session.expulsion.as_mut() => return Ok(()),
@@ -331,11 +346,15 @@ impl Connection {
                 Event::CloseCheckDue if self.watch.is_closed() => self.session.commands.stop_waiting(),
                 Event::CloseCheckDue => {}
                 Event::Stopping if self.shared.serial.is_some() => {
-                    self.session.commands.stop_waiting();
-                    self.closes_at = Some(Instant::now() + limits::SERIAL_HANDOVER);
+                    self.is_moving = false;
+                    self.begin_handover(Instant::now() + limits::SERIAL_HANDOVER);
                 }
                 Event::Stopping => self.begin_close(),
-                Event::Evicted => {
+                Event::Dismissed(Dismissal::Move(due)) => {
+                    self.is_moving = true;
+                    self.begin_handover(due);
+                }
+                Event::Dismissed(Dismissal::Eviction) => {
                     // Its workers may have failed to record their latest jobs.
                     self.deliveries = Deliveries::default();
                     self.begin_close();
@@ -388,6 +407,18 @@ impl Connection {
         self.streamed = StreamedReply::default();
         self.blocked_since = None;
         Ok(())
+    }
+
+    /// Takes no more jobs, and leaves the client until `closes_at` to record those that it has.
+    fn begin_handover(&mut self, closes_at: Instant) {
+        self.session.commands.stop_waiting();
+        self.closes_at = Some(closes_at);
+    }
+
+    /// False inside a command or a transaction, which a client library could not resend on a new connection.
+    fn is_between_requests(&self) -> bool {
+        let multi = &self.session.commands.multi;
+        self.input.len() == 0 && !self.input.is_discarding() && !multi.is_open() && !multi.has_watches()
     }
 
     /// The commands that have begun are still answered.

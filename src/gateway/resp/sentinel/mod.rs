@@ -20,6 +20,7 @@ pub(super) use discovery::Arrival;
 use discovery::{Address, Advertiser};
 pub(crate) use discovery::{Discovery, MasterName};
 pub(super) use events::CHANNELS;
+pub(super) use monitor::Dismissal;
 use monitor::Monitor;
 use others::Other;
 use query::{Query, Subcommand};

@@ -1,11 +1,10 @@
-//! Moves Sentinel clients that already have an address, when a peer can no longer serve them.
+//! Moves the clients that already have an address, when a peer can no longer serve them or has stepped back.
 //!
-//! Most clients ask again only after they lose their connection, so a peer that stops being ready or steps back closes its
-//! connections. Jedis keeps an address until it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member
-//! or chooses another master.
+//! Most clients ask again only after they lose their connection, so such a peer closes its connections. Jedis keeps an address until
+//! it gets a `+switch-master` message, so a ready peer publishes one whenever it loses another member or chooses another master.
 
 use super::others::Other;
-use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS};
+use crate::limits::{SENTINEL_CHECK_MS, SENTINEL_FAILED_CHECKS, SERIAL_HANDOVER};
 use crate::ring::MemberId;
 use crate::server::{Ability, LocalClient, MasterScope, Obstacle, Readiness};
 use std::collections::BTreeSet;
@@ -15,9 +14,19 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(SENTINEL_CHECK_MS);
+
+/// How the open connections of a listener must end.
+#[derive(Clone, Copy)]
+pub(in crate::gateway::resp) enum Dismissal {
+    /// The peer is not ready. They finish their commands and close.
+    Eviction,
+    /// The peer has stepped back. They close between two requests after this time, by which workers have recorded their jobs and
+    /// load balancers have chosen another peer.
+    Move(Instant),
+}
 
 pub(in crate::gateway::resp) struct Monitor {
     ability: Ability,
@@ -28,7 +37,9 @@ pub(in crate::gateway::resp) struct Monitor {
     /// Whether a client has been given this peer's address since the last eviction. A data connection does not show how its client
     /// found the peer, so an eviction closes all of them; this spares the listeners that have only standalone clients.
     has_been_named: AtomicBool,
-    evictions: watch::Sender<()>,
+    /// Whether a load balancer has been told to avoid this peer since the last check.
+    has_been_diverted: AtomicBool,
+    dismissals: watch::Sender<Dismissal>,
     switches: watch::Sender<Option<Other>>,
     /// Notified when a subscriber has been sent to the member in `switches`.
     referred: Notify,
@@ -41,15 +52,23 @@ impl Monitor {
             was_ready: AtomicBool::new(false),
             started: Notify::new(),
             has_been_named: AtomicBool::new(false),
-            evictions: watch::Sender::default(),
+            has_been_diverted: AtomicBool::new(false),
+            dismissals: watch::Sender::new(Dismissal::Eviction),
             switches: watch::Sender::default(),
             referred: Notify::new(),
         }
     }
 
-    /// Changes when the open connections must finish their commands and close.
-    pub(in crate::gateway::resp) fn evictions(&self) -> watch::Receiver<()> {
-        self.evictions.subscribe()
+    /// Waits for the next dismissal, or for a move that is not yet due.
+    pub(in crate::gateway::resp) fn dismissal(&self) -> impl Future<Output = Dismissal> {
+        let mut dismissals = self.dismissals.subscribe();
+        if matches!(*dismissals.borrow(), Dismissal::Move(due) if due > Instant::now()) {
+            dismissals.mark_changed();
+        }
+        async move {
+            _ = dismissals.changed().await;
+            *dismissals.borrow()
+        }
     }
 
     /// Changes when subscribers must be offered a master. The value is `None` for this peer.
@@ -76,20 +95,21 @@ impl Monitor {
 
     /// Announces `address` to the other members, and then checks this peer's readiness for as long as it runs.
     pub(in crate::gateway::resp) async fn run(self: Arc<Self>, client: LocalClient, address: Option<String>) -> Infallible {
-        let referrals = client.announce_redis_address(address).await.unwrap_or_default();
+        let routing = client.announce_redis_address(address).await.unwrap_or_default();
         tokio::select! {
-            never = self.follow_referrals(&referrals) => never,
+            never = self.follow(&routing.referred, &self.has_been_named) => never,
+            never = self.follow(&routing.diverted, &self.has_been_diverted) => never,
             never = self.report_referrals(&client) => never,
             never = self.check_periodically(&client) => never,
             never = maintain_rank(&client), if self.ability == Ability::ServeSerial => never,
         }
     }
 
-    /// A client that another member has sent here has never asked this peer, but must be moved like any other.
-    async fn follow_referrals(&self, referrals: &Notify) -> Infallible {
+    /// The clients that another member or a load balancer has sent here have never asked this peer, but must be moved too.
+    async fn follow(&self, events: &Notify, flag: &AtomicBool) -> Infallible {
         loop {
-            referrals.notified().await;
-            self.has_been_named.store(true, Relaxed);
+            events.notified().await;
+            flag.store(true, Relaxed);
             self.start();
         }
     }
@@ -111,7 +131,7 @@ impl Monitor {
         let mut reachable = BTreeSet::new();
         let mut last_master = Other::master(client, MasterScope::Site).await;
         let mut failed_checks = 0_u32;
-        let mut was_displaced = false;
+        let mut has_moved_clients = false;
         loop {
             match self.check(client).await {
                 Ok(readiness) => {
@@ -122,13 +142,18 @@ impl Monitor {
                         self.switches.send_replace(master.clone());
                     }
 
-                    // Only once, since a client that comes back cannot reach the other master, or is no Sentinel client.
-                    let displacement = readiness.can(Ability::KeepPace).err().filter(|_| master.is_some());
-                    if let Some(reason) = displacement.as_ref().filter(|_| !was_displaced) {
-                        self.evict(reason);
+                    // Only once, since a client that comes back cannot reach the other master, or goes by neither.
+                    let is_diverted = self.has_been_diverted.swap(false, Relaxed);
+                    match readiness.can(Ability::KeepPace) {
+                        Err(_) if has_moved_clients => {}
+                        Err(reason) if master.is_some() && (self.has_been_named.swap(false, Relaxed) || is_diverted) => {
+                            has_moved_clients = true;
+                            self.dismiss(Dismissal::Move(Instant::now() + SERIAL_HANDOVER), &reason);
+                        }
+                        Err(_) => {}
+                        Ok(()) => has_moved_clients = false,
                     }
 
-                    was_displaced = displacement.is_some();
                     last_master = master;
                     reachable.clone_from(readiness.reachable());
                     failed_checks = 0;
@@ -137,8 +162,8 @@ impl Monitor {
                 Err(Obstacle::Stopping) => {}
                 Err(reason) => {
                     failed_checks = failed_checks.saturating_add(1);
-                    if failed_checks >= SENTINEL_FAILED_CHECKS {
-                        self.evict(&reason);
+                    if failed_checks >= SENTINEL_FAILED_CHECKS && self.has_been_named.swap(false, Relaxed) {
+                        self.dismiss(Dismissal::Eviction, &reason);
                     }
                 }
             }
@@ -146,12 +171,10 @@ impl Monitor {
         }
     }
 
-    fn evict(&self, reason: &Obstacle) {
-        if self.has_been_named.swap(false, Relaxed) {
-            let reason = format_args!("the peer {reason}");
-            tracing::warn!(%reason, "closing the Redis connections, so that Sentinel clients move to another peer");
-            self.evictions.send_replace(());
-        }
+    fn dismiss(&self, dismissal: Dismissal, reason: &Obstacle) {
+        let reason = format_args!("the peer {reason}");
+        tracing::warn!(%reason, "closing the Redis connections, so that their clients move to another peer");
+        self.dismissals.send_replace(dismissal);
     }
 
     /// True if the latest check has passed. Once there has been a check, they recur.

@@ -99,7 +99,7 @@ impl<B: RedisBackend> Multi<B> {
     }
 
     #[inline]
-    pub(super) fn has_watches(&self) -> bool {
+    pub(crate) fn has_watches(&self) -> bool {
         !self.watches.0.is_empty()
     }
 
