@@ -464,7 +464,7 @@ fn a_writer_that_leaves_the_reclaimer_no_turn_frees_the_backlog_itself() {
     let build = || tree_of(&new_witnesses());
     let copy = || {
         let mut clone = original.clone();
-        (0..750).for_each(|index| _ = clone.remove(index..index + 1));
+        (0..750).for_each(|index| clone.remove(index..index + 1));
         clone
     };
 
