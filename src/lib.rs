@@ -136,10 +136,12 @@ pub mod unstable;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use client::db::{
-    CausalContext, Committed, Db, Error, Scan, Siblings, Swapped, Uploaded, ValueReader, Versioned, builder, connect,
+    CausalContext, Committed, Db, Error, PrefixDeleted, Scan, ScanEntries, ScanEntry, Siblings, Swapped, Uploaded, ValueReader,
+    Versioned, builder, connect,
 };
 #[doc(inline)]
 pub use message::{ETag, Quorum};
+pub use ops::Comparison;
 
 #[cfg(doctest)]
 #[doc = include_str!("../docs/use/client.md")]

@@ -277,6 +277,11 @@ pub(crate) const AMOUNTS_KEPT_MAX: usize = 64;
 pub(crate) const STEADY_CONTACT_MS: u64 = 60_000;
 /// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_BATCH_MAX`], so that reclaiming outpaces writes.
 pub const EXPIRED_PER_BATCH: usize = 256;
+/// Conditions in the filter of a scan. Each parses its path of every document that is examined.
+pub(crate) const FILTER_CONDITIONS_MAX: usize = 8;
+/// A page of a filtered scan ends once it has examined this many keys, or values of this size (bytes).
+pub(crate) const SCAN_EXAMINED_KEYS_MAX: usize = 10_000;
+pub(crate) const SCAN_EXAMINED_BYTES_MAX: usize = 64 << 20;
 /// Maximum keys per scan page.
 pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;
 

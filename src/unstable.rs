@@ -13,7 +13,7 @@ pub use crate::message::browse::{BrowseQuery, BrowseRequest};
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
 };
-pub use crate::message::folders::FolderAsk;
+pub use crate::message::folders::{Direction, FolderAsk};
 pub use crate::message::forwarding::ForwardMessage;
 pub use crate::message::heartbeat::{Cycles, Faults, Heartbeat, Pace, Stage, StageReport};
 pub use crate::message::key_group::{KeyGroup, ObjectChanges};
@@ -28,8 +28,8 @@ pub use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
 pub use crate::ops::journal::JournalSettings;
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{
-    Backend, Change, Guard, Lookup, Page, Read, Renewal, RenewalError, Runtime, Scan, ScanError, Swap, Verdict, Write,
-    WriteOptions, Written, redis,
+    Backend, Change, DeletedPage, Entries, Filter, FilterError, Guard, Lookup, Page, PrefixDelete, Range, Read, Renewal,
+    RenewalError, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
 };
 pub use crate::peer::eviction::EvictionPolicy;
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};

@@ -378,6 +378,8 @@ rules! {
     ScanAsksStuckOwner("scan_asks_stuck_owner", "peer", Gate),
     /// A scan with a larger R resolves a key on which the owners differ by reading only a majority.
     ScanReadsMajority("scan_reads_majority", "peer", Gate),
+    /// A reverse scan begins before `cluster upgrade`.
+    ReverseScanUngated("reverse_scan_ungated", "peer", Gate),
     /// A chunk with a majority waits for an owner that is silent or stalled.
     ChunkWaitsForStuckOwner("chunk_waits_for_stuck_owner", "peer", Gate),
     /// A forwarded write fails if the first owner has no space.
@@ -677,6 +679,14 @@ rules! {
     StaleTypeRefuses("stale_type_refuses", "peer", Gate),
     /// An increment of a plain integer replaces a counter that is its losing sibling.
     SumReplacesCounter("sum_replaces_counter", "coordinator", Gate),
+    /// A filter sees only the part of a document that has no siblings.
+    FilterIgnoresSiblings("filter_ignores_siblings", "ops", Gate),
+    /// A filter is applied to the value of a single replica.
+    FilterAtOneReplica("filter_at_one_replica", "ops", Gate),
+    /// A page of values that ends early continues after the last key that was listed.
+    RangeSkipsUnreadKeys("range_skips_unread_keys", "ops", Gate),
+    /// The delete of a prefix also deletes the keys of S3 buckets.
+    PrefixDeleteTakesBuckets("prefix_delete_takes_buckets", "ops", Gate),
     /// A new expiry with a patch creates a key that has ended.
     RenewalCreatesKey("renewal_creates_key", "ops", Gate),
     /// A new expiry with a patch leaves the expiry of the other fields.

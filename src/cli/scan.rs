@@ -1,4 +1,4 @@
-//! `henge scan`: lists the keys that begin with a prefix, in order.
+//! `henge scan`: lists the keys that begin with a prefix, in order, optionally with their values.
 
 use super::key_path::{Database, sharded_name};
 use super::request_flags::ReadFlags;
@@ -6,8 +6,9 @@ use super::serial_keys::{self, SHARDED_FLAGS, SerialKeys};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Manifest, Value, key_name};
-use crate::ops::{Lookup, Read, Retry, Scan};
+use crate::message::folders::Direction;
+use crate::message::{Found, Manifest, RequestError, Value, key_name};
+use crate::ops::{Entries, Filter, Page, Range, Read, Retry, Scan};
 use crate::system::SystemRuntime;
 use crate::vclock::SignedContext;
 use crate::wire::escaped;
@@ -32,16 +33,25 @@ pub struct Args {
     #[arg(default_value = "")]
     prefix: OsString,
     /// List the keys of the serial Redis port, which have no order
-    #[arg(long, conflicts_with = "after", conflicts_with_all = SHARDED_FLAGS)]
+    #[arg(long, conflicts_with_all = ["after", "before", "reverse", "conditions"], conflicts_with_all = SHARDED_FLAGS)]
     serial: bool,
     #[command(flatten)]
     db: Database,
     /// Stop after this many keys
     #[arg(short, long, value_name = "KEYS")]
     limit: Option<u64>,
-    /// Start after this key
+    /// List only the keys that sort after this one
     #[arg(long, value_name = "KEY", default_value = "")]
     after: String,
+    /// List only the keys that sort before this one
+    #[arg(long, value_name = "KEY")]
+    before: Option<String>,
+    /// List the keys in descending order
+    #[arg(long)]
+    reverse: bool,
+    /// List only the documents that meet this condition, such as 'total>=100' or 'status="open"'; repeat it for up to 8
+    #[arg(long = "where", value_name = "CONDITION")]
+    conditions: Vec<String>,
     /// Also print each value, after a tab (multi-line text as a JSON string)
     #[arg(long, help_heading = "Output")]
     values: bool,
@@ -61,25 +71,25 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
         return SerialKeys { client, database: args.db.id, json }.scan(args.prefix.into_vec().into(), limit, args.values).await;
     }
 
-    let read = args.flags.read_of(Bytes::new())?;
+    let range = range_of(&args, json)?;
     let mut remaining = limit;
-    let prefix = args.db.id.key(sharded_name(&args.prefix)?.as_bytes());
-    let after = args.db.id.key(args.after.as_bytes());
-    let mut rest = Some(Scan { after, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(prefix) });
+    let mut rest = Some(range.scan.clone());
     let mut patience = Duration::ZERO;
 
     while remaining > 0
         && let Some(scan) = rest
     {
-        let scan = Scan { page_keys: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32, ..scan };
-        let page = Retry::for_up_to(patience).run(&SystemRuntime, || async { Ok(scan.page(client).await?) }).await?;
+        let page_keys = remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32;
+        let range = Range { scan: Scan { page_keys, ..scan }, ..range.clone() };
+        let lines = Retry::for_up_to(patience).run(&SystemRuntime, || fetch_lines(&range, &args, client, json)).await?;
         patience = PATIENCE;
-        remaining = remaining.saturating_sub(page.keys.len() as u64);
-        show_page(&args, page.keys, &read, client, json).await?;
-        rest = page.next;
+        remaining = remaining.saturating_sub(lines.count as u64);
+        output::print(&lines.text)?;
+        rest = lines.next;
     }
 
-    let has_no_match = limit > 0 && remaining == limit && args.after.is_empty();
+    let is_narrowed = !args.after.is_empty() || args.before.is_some() || !args.conditions.is_empty();
+    let has_no_match = limit > 0 && remaining == limit && !is_narrowed;
     if has_no_match
         && !json
         && let Some(hint) = serial_keys::hint(client, "scan", args.db.id).await
@@ -89,49 +99,58 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     Ok(())
 }
 
-async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, json: bool) -> Result<(), Exit> {
-    let mut out = Vec::new();
-    if !args.values {
-        for key in keys {
-            match json {
-                true => out.extend(json!({ "key": output::key_text(&key) }).to_string().bytes()),
-                false => push_column(&mut out, key_name(&key)),
-            }
-            out.push(b'\n');
-        }
-        return output::print(&out);
+fn range_of(args: &Args, json: bool) -> Result<Range, Exit> {
+    let mut filter = Filter::default();
+    for condition in &args.conditions {
+        filter.parse(condition).map_err(|error| Exit::new(Exit::USAGE, format!("--where '{condition}': {error}")))?;
     }
 
-    // Fetch in concurrent chunks: sequential round trips would be slow, and a whole page of values could be large.
-    for chunk in keys.chunks(CONCURRENT_READS) {
-        let tasks: Vec<_> = chunk
-            .iter()
-            .map(|key| {
-                let client = client.clone();
-                let read = Read { key: key.clone(), ..read.clone() };
-                tokio::spawn(async move { Retry::for_up_to(PATIENCE).run(&SystemRuntime, || read.send(&client)).await })
-            })
-            .collect();
+    let read = args.flags.read_of(Bytes::new())?;
+    let prefix = args.db.id.key(sharded_name(&args.prefix)?.as_bytes());
+    let bound = |name: &str| if name.is_empty() { Bytes::new() } else { args.db.id.key(name.as_bytes()) };
+    let direction = if args.reverse { Direction::Reverse } else { Direction::Forward };
+    let scan = Scan { r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(prefix) };
+    let scan = scan.between(bound(&args.after), bound(args.before.as_deref().unwrap_or_default()), direction);
 
-        for (key, response) in chunk.iter().zip(tasks) {
-            let response = response.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))??;
-            show_value(key_name(key), response, &mut out, json);
-        }
-        output::print(&out)?;
-        out.clear();
-    }
-    Ok(())
+    // Only JSON lines show a context.
+    let read = Read { wants_context: json && args.values, ..read };
+    Ok(Range { filter, read, ..Range::of(scan) })
 }
 
-/// Maximum concurrent value reads.
-const CONCURRENT_READS: usize = 32;
+/// The output for one page.
+struct Lines {
+    text: Vec<u8>,
+    count: usize,
+    next: Option<Scan>,
+}
 
-/// Appends the line for one key. Skips keys deleted since the page was listed.
-fn show_value(key: &[u8], response: Lookup, out: &mut Vec<u8>, json: bool) {
-    let Lookup::Found(found) = response else { return };
+async fn fetch_lines(range: &Range, args: &Args, client: &Client, json: bool) -> Result<Lines, RequestError> {
+    let mut text = Vec::new();
+    if !args.values && args.conditions.is_empty() {
+        let Page { keys, next } = range.scan.page(client).await?;
+        keys.iter().for_each(|key| show_key(key, &mut text, json));
+        return Ok(Lines { text, count: keys.len(), next });
+    }
+
+    let Entries { entries, next, .. } = range.page(client).await?;
+    for (key, found) in &entries {
+        if args.values { show_value(key_name(key), found, &mut text, json) } else { show_key(key, &mut text, json) }
+    }
+    Ok(Lines { text, count: entries.len(), next })
+}
+
+fn show_key(key: &[u8], out: &mut Vec<u8>, json: bool) {
+    match json {
+        true => out.extend(json!({ "key": output::key_text(key) }).to_string().bytes()),
+        false => push_column(out, key_name(key)),
+    }
+    out.push(b'\n');
+}
+
+fn show_value(key: &[u8], found: &Found, out: &mut Vec<u8>, json: bool) {
     if json {
         let summary = json!({ "key": output::key_text(key), "context": SignedContext::to_text(&found.context) });
-        out.extend(super::get::with_values(&summary, &found).bytes());
+        out.extend(super::get::with_values(&summary, found).bytes());
     } else {
         push_column(out, key);
         out.push(b'\t');

@@ -7,10 +7,11 @@ use super::connection::{Connection, Reader};
 use super::request::encode;
 use super::{ClientError, Connector};
 use crate::limits;
-use crate::message::{Attempt, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Attempt, List, Reply, Request, Transaction, TransactionReply};
 use crate::transport::Writer;
 use crate::wire::{
-    ExtensionKind, Frame, WireError, decode_reply, decode_slow, decode_transaction_reply, encode_slow, encode_transaction,
+    ExtensionKind, Frame, WireError, decode_reply, decode_slow, decode_transaction_reply, encode_reverse_list, encode_slow,
+    encode_transaction,
 };
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
@@ -168,6 +169,11 @@ impl Channel {
     /// Like `call_until`. The channel's protocol must have transactions.
     pub(super) async fn transact(&self, transaction: &Transaction, deadline: Instant) -> Result<TransactionReply, CallError> {
         self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, deadline).await
+    }
+
+    /// Like `call_until`. The channel's protocol must have reverse scans.
+    pub(super) async fn list_in_reverse(&self, list: &List, deadline: Instant) -> Result<Reply, CallError> {
+        self.exchange(|id, out| encode_reverse_list(id, list, out), Caller::Request, deadline).await
     }
 
     async fn exchange<R>(

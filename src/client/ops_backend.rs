@@ -1,6 +1,7 @@
 //! Runs operations over the network.
 
 use super::Client;
+use crate::message::folders::Direction;
 use crate::message::{PlainReply, PlainRequest, TransactionRequest, TransactionResult};
 use crate::ops::Backend;
 use crate::system::SystemRuntime;
@@ -9,7 +10,11 @@ impl Backend for Client {
     type Runtime = SystemRuntime;
 
     async fn call(&self, request: PlainRequest) -> PlainReply {
-        self.request_with_manifests(&mut request.into()).await.into()
+        match request {
+            // Boxed, so that it does not enlarge the future of every other request.
+            PlainRequest::Scan { list, direction: Direction::Reverse, .. } => Box::pin(self.list_in_reverse(list)).await.into(),
+            request => self.request_with_manifests(&mut request.into()).await.into(),
+        }
     }
 
     async fn transact(&self, transaction: TransactionRequest) -> TransactionResult {

@@ -1,11 +1,37 @@
 //! Scans that need only one key of each *folder*: the keys that are equal up to the first delimiter after the scan's prefix.
+//! Also the direction of a scan.
 
 use super::ScanAsk;
 use crate::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
+use std::cmp::Ordering;
 
 /// The first protocol version with [`FolderAsk`].
 pub(crate) const PROTOCOL_FOLDERS: u16 = 6;
+/// The first protocol version with [`Direction::Reverse`].
+pub(crate) const PROTOCOL_REVERSE: u16 = 9;
+
+/// The order in which a scan lists keys. Its cursor is the last key that it has passed, or empty at its start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Direction {
+    /// Ascending byte order.
+    #[default]
+    Forward,
+    /// Descending byte order. Such a scan has no folders.
+    Reverse,
+}
+
+impl Direction {
+    /// Compares two keys or cursors. The one that a scan reaches first is less.
+    pub(crate) fn compare(self, one: &[u8], other: &[u8]) -> Ordering {
+        if self == Direction::Forward || one.is_empty() || other.is_empty() { one.cmp(other) } else { other.cmp(one) }
+    }
+
+    /// True if a scan at this cursor has yet to reach the key.
+    pub(crate) fn is_ahead(self, key: &[u8], cursor: &[u8]) -> bool {
+        self.compare(key, cursor).is_gt()
+    }
+}
 
 /// Like a [`ScanAsk`], but the replica may skip the rest of a folder after a key that has not expired.
 #[derive(Clone, PartialEq, Debug)]
@@ -16,14 +42,17 @@ pub struct FolderAsk {
     pub delimiter: Bytes,
     /// The coordinator's time, in Unix milliseconds. With another, a key that it takes as expired could stand for its folder.
     pub wall_ms: u64,
+    /// The order of the keys, in which they follow the scan's `after`.
+    pub direction: Direction,
 }
 
 /// The keys that a page may have.
 #[derive(Clone, Debug)]
 pub(crate) struct ScanRange {
     pub prefix: Bytes,
-    /// Exclusive.
+    /// The cursor at which the page begins.
     pub after: Bytes,
+    pub direction: Direction,
     /// Empty if there are no folders.
     pub delimiter: Bytes,
 }

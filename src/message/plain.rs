@@ -2,6 +2,7 @@
 //!
 //! These types can grow, unlike those of native clients. `released` translates between the two.
 
+use super::folders::Direction;
 use super::{
     Description, Explained, Form, Found, List, Listed, Missing, PlainRead, PlainWrite, Receipt, RequestError, RingTable, Status,
     Why,
@@ -24,6 +25,8 @@ pub enum PlainRequest {
         /// Unless this is empty, the reply may leave out the keys that equal an earlier one up to the first delimiter after the
         /// prefix.
         delimiter: Bytes,
+        /// The order of the keys, in which they follow the list's `after`.
+        direction: Direction,
     },
     /// Explains the result of reading a key.
     Why(Why),

@@ -2,6 +2,8 @@
 //!
 //! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
 
+#[cfg(feature = "server")]
+use super::bucket_key::{BucketKey, Role};
 use super::operation::{Action, Edit, Operation};
 use super::{
     Body, Change, Condition, Expiry, FailureKind, KeySnapshot, Part, RequestError, RestoreMode, TransactionOutcome, may_use_reserve,
@@ -170,6 +172,13 @@ impl KeyStep {
         } else {
             Ok(())
         }
+    }
+
+    /// The name of the bucket, if the step only asks whether that exists.
+    #[cfg(feature = "server")]
+    pub fn probed_bucket(&self) -> Option<&str> {
+        let is_probe = self.write.is_none() && !self.wants_value && self.conditions.is_empty() && self.part == Part::Whole;
+        BucketKey::of(&self.key).filter(|key| is_probe && key.role == Role::Configuration).map(|key| key.bucket)
     }
 
     /// The whole value that it writes, if any.

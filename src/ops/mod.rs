@@ -9,12 +9,16 @@
 
 mod attempts;
 mod backend;
+pub(crate) mod buckets;
+mod filter;
 mod increment;
 #[cfg(feature = "server")]
 pub(crate) mod journal;
 #[cfg(feature = "server")]
 pub(crate) mod libraries;
 pub(crate) mod patch;
+mod prefix_delete;
+mod range;
 mod read;
 #[cfg(feature = "server")]
 pub mod redis;
@@ -24,12 +28,15 @@ mod retry;
 #[cfg(feature = "server")]
 pub mod s3;
 mod scan;
+pub(crate) mod siblings;
 pub(crate) mod snapshot;
 mod swap;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "server")]
+pub(crate) mod transact;
 mod upload;
 mod write;
 
@@ -37,6 +44,9 @@ pub(crate) use crate::message::Part;
 pub use crate::message::plain_write::Change;
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
+pub use filter::{Comparison, Filter, FilterError};
+pub use prefix_delete::{DeletedPage, PrefixDelete};
+pub use range::{Entries, Range};
 pub(crate) use read::{Consistency, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub use renewal::{Renewal, RenewalError};

@@ -2,15 +2,19 @@
 
 use super::{Backend, unexpected};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{DatabaseId, FailureKind, List, PlainReply, PlainRequest, Quorum, RequestError};
+use crate::message::folders::Direction;
+use crate::message::{DatabaseId, FailureKind, List, Listed, PlainReply, PlainRequest, Quorum, RequestError};
 use bytes::Bytes;
 
 /// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
 #[derive(Clone, Debug)]
 pub struct Scan {
     pub prefix: Bytes,
-    /// Exclusive; empty to start at the first key.
+    /// The scan lists the keys that follow this one in its direction, or all if it is empty.
     pub after: Bytes,
+    /// The scan ends before this key, unless it is empty.
+    pub end: Bytes,
+    pub direction: Direction,
     pub page_keys: u32,
     pub r: Quorum,
     /// The timeout of each page; 0 for the default.
@@ -37,7 +41,26 @@ pub enum ScanError {
 impl Scan {
     /// A majority scan with the largest pages.
     pub fn of(prefix: Bytes) -> Scan {
-        Scan { prefix, after: Bytes::new(), page_keys: SCAN_PAGE_KEYS_MAX as u32, r: Quorum::Default, deadline_ms: 0 }
+        let page_keys = SCAN_PAGE_KEYS_MAX as u32;
+        Scan {
+            prefix,
+            after: Bytes::new(),
+            end: Bytes::new(),
+            direction: Direction::Forward,
+            page_keys,
+            r: Quorum::Default,
+            deadline_ms: 0,
+        }
+    }
+
+    /// Lists only the keys that sort between these two, in either direction. An empty one is no bound.
+    pub fn between(self, lower: Bytes, upper: Bytes, direction: Direction) -> Scan {
+        let (after, end) = if direction == Direction::Forward { (lower, upper) } else { (upper, lower) };
+        Scan { after, end, direction, ..self }
+    }
+
+    fn is_before_end(&self, key: &[u8]) -> bool {
+        self.end.is_empty() || self.direction.is_ahead(&self.end, key)
     }
 
     /// Fetches the page at this position. It may be repeated after a failure.
@@ -47,14 +70,17 @@ impl Scan {
 
     /// Like [`Scan::page`], but may leave out the keys that equal an earlier one up to the first delimiter after the prefix.
     pub(crate) async fn folders(&self, backend: &impl Backend, delimiter: Bytes) -> Result<Page, ScanError> {
-        let Scan { prefix, after, page_keys: limit, r, deadline_ms } = self.clone();
+        let Scan { prefix, after, direction, page_keys: limit, r, deadline_ms, .. } = self.clone();
         let list = List { prefix, after, limit, r, deadline_ms };
 
-        match backend.call(PlainRequest::Scan { list, delimiter }).await {
-            PlainReply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),
-            PlainReply::Listed(listed) => {
-                let next = listed.more.then(|| Scan { after: listed.resume_after, ..self.clone() });
-                Ok(Page { keys: listed.keys, next })
+        match backend.call(PlainRequest::Scan { list, delimiter, direction }).await {
+            PlainReply::Listed(listed) if listed.more && !direction.is_ahead(&listed.resume_after, &self.after) => {
+                Err(ScanError::Stalled)
+            }
+            PlainReply::Listed(Listed { mut keys, more, resume_after }) => {
+                keys.truncate(keys.partition_point(|key| self.is_before_end(key)));
+                let next = (more && self.is_before_end(&resume_after)).then(|| Scan { after: resume_after, ..self.clone() });
+                Ok(Page { keys, next })
             }
             other => Err(ScanError::Failed(unexpected(other))),
         }

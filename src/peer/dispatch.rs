@@ -15,7 +15,7 @@ use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::broken::mutant;
 use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
-use crate::message::folders::FolderAsk;
+use crate::message::folders::{Direction, FolderAsk};
 use crate::message::lock::LockedCall;
 use crate::message::{Lsn, Message, OperationId, PlainRequest, RequestError};
 use crate::ring::{MemberId, PartitionId};
@@ -168,9 +168,11 @@ impl Peer {
                 self.chunk_reads.on_request(from, fetch.operation, &fetch.key);
                 self.replica.on_fetch(cx, from, fetch, None)
             }
-            Message::ScanAsk(scan) => {
-                self.replica.on_scan_request(cx, from, &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms })
-            }
+            Message::ScanAsk(scan) => self.replica.on_scan_request(
+                cx,
+                from,
+                &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms, direction: Direction::Forward },
+            ),
             Message::Forward(_) | Message::Forwarded(_) => self.on_message(now, from, generation, message.into(), outbox),
             Message::Applied(applied) if let Some(error) = applied.refusal() => {
                 for id in &applied.operations {

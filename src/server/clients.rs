@@ -17,6 +17,7 @@ use crate::abandonment::ConnectionWatch;
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::browse::BrowseRequest;
+use crate::message::folders::Direction;
 use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::released::PROTOCOL_DISMISSAL;
 use crate::message::{FailureKind, PlainRequest, Quorum, Reply, RequestError, TransactionRequest};
@@ -26,9 +27,10 @@ use crate::transport::linger;
 use crate::wire::extension::browse::{decode_browse_request, encode_browse_reply};
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_access_request,
-    decode_admin_request, decode_request, decode_slow, decode_stream_request, decode_transaction, encode_access_reply,
-    encode_reply, encode_stream_reply,
+    decode_admin_request, decode_request, decode_reverse_list, decode_slow, decode_stream_request, decode_transaction,
+    encode_access_reply, encode_reply, encode_stream_reply,
 };
+use bytes::Bytes;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -294,6 +296,13 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     } else if ExtensionKind::BrowseRequest.matches(frame, protocol) {
         match decode_browse_request(frame) {
             Ok(request) => return Some(NextAction::Browse(frame.id(), Box::new(request))),
+            Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
+        }
+    } else if ExtensionKind::ReverseList.matches(frame, protocol) {
+        match decode_reverse_list(frame) {
+            Ok(list) => {
+                submit(driver, Call::Request(PlainRequest::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse }))
+            }
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else if ExtensionKind::Slow.matches(frame, protocol) {

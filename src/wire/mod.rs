@@ -50,7 +50,7 @@ pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 #[doc(hidden)]
 pub use extension::channels::{decode_channels, encode_channels};
 #[doc(hidden)]
-pub use extension::folders::{decode_folders, encode_folders};
+pub use extension::folders::{decode_folders, decode_reverse_list, encode_folders, encode_reverse_list};
 pub(crate) use extension::forwarding::{decode_forwarding, encode_forwarding};
 #[doc(hidden)]
 pub use extension::fragment::{Reassembly, encode_fragment};

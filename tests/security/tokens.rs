@@ -175,3 +175,21 @@ async fn no_token_expires_while_an_older_peer_could_accept_it() {
     succeeds(run("cluster upgrade --yes").await);
     assert_contains(&succeeds(run("token create brief --rights read --ttl 1h").await).stderr, &["expires in 1 h"]);
 }
+
+/// Its token cannot read the key that says whether `acme` is a bucket.
+#[tokio::test]
+async fn a_tenant_deletes_only_its_own_prefix() {
+    let site = Site::formed("security-prefix", 1).await;
+    site.token("reader", "--rights read --prefix acme/").await;
+    site.token("tenant", "--rights write --prefix acme/ --prefix files/mine/").await;
+    for key in ["acme/1", "acme/2", "acme2", ".buckets/files", "files/mine/1"] {
+        succeeds(site.as_token("admin", 0, &format!("put {key} value")).await);
+    }
+
+    fails(&site.as_token("reader", 0, "del --prefix acme/ --yes").await, 4, "permission denied");
+    fails(&site.as_token("tenant", 0, "del --prefix acme --yes").await, 4, "permission denied");
+    fails(&site.as_token("tenant", 0, "get .buckets/files").await, 4, "permission denied");
+    assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix acme/ --yes").await).stdout, &["deleted 2 keys"]);
+    assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix files/mine/ --yes").await).stdout, &["not 1 key of S3"]);
+    assert_eq!(succeeds(site.as_token("admin", 0, "scan").await).stdout, ".buckets/files\nacme2\nfiles/mine/1\n");
+}

@@ -14,6 +14,7 @@ pub(super) mod survey;
 mod tests;
 mod wait;
 
+use super::confirm::confirm;
 use super::status::verdict::{self, CanStopArgs, WaitArgs};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Connector;
@@ -24,7 +25,6 @@ use intent::Intent;
 use plan::Plan;
 use propose::propose;
 use serde_json::json;
-use std::io::{IsTerminal, Write};
 use survey::Survey;
 use wait::wait;
 
@@ -174,19 +174,6 @@ async fn change(intent: &Intent, flags: ChangeFlags, global: &GlobalArgs) -> Res
 
     let text = if matches!(intent, Intent::Cancel) { "The change is cancelled." } else { "The change is complete." };
     print(text, json!({ "event": "finished", "epoch": epoch }))
-}
-
-fn confirm() -> Result<(), Exit> {
-    if !std::io::stdin().is_terminal() {
-        return Err(Exit::new(Exit::USAGE, "cannot ask for confirmation without a terminal; pass --yes; nothing was changed"));
-    }
-
-    let mut answer = String::new();
-    let asked = write!(std::io::stderr(), "Proceed? [y/N] ").and_then(|()| std::io::stdin().read_line(&mut answer));
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" if asked.is_ok() => Ok(()),
-        _ => Err(Exit::new(Exit::REFUSED, "not confirmed; nothing was changed")),
-    }
 }
 
 async fn status(waits: bool, global: &GlobalArgs) -> Result<(), Exit> {

@@ -4,6 +4,7 @@
 pub mod builder;
 mod conditional;
 mod connect;
+mod delete_prefix;
 mod error;
 mod get_stream;
 mod put_stream;
@@ -16,10 +17,11 @@ mod write;
 
 pub use conditional::Committed;
 pub use connect::connect;
+pub use delete_prefix::PrefixDeleted;
 pub use error::Error;
 pub use put_stream::Uploaded;
 pub use read::Versioned;
-pub use scan::Scan;
+pub use scan::{Scan, ScanEntries, ScanEntry};
 pub use siblings::{CausalContext, Siblings};
 pub use swap::Swapped;
 pub use value_reader::ValueReader;
@@ -185,7 +187,7 @@ impl Db {
         TransactionBuilder { db: self.clone(), transaction: Transaction::new(operations) }
     }
 
-    /// Lists the keys that start with `prefix`, in byte order, fetching pages on demand.
+    /// Lists the keys that start with `prefix`, in byte order, fetching pages on demand. A [`Scan`] can also return and filter values.
     ///
     /// ```no_run
     /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {

@@ -1,9 +1,14 @@
-//! Paging over keys.
+//! Paging over keys and their values.
 
-use super::{Db, Error, copy, timeout_ms};
-use crate::message::Quorum;
-use crate::ops::{self, ScanError};
+use super::siblings::{to_bytes, whole_values};
+use super::{CausalContext, Db, Error, copy, timeout_ms};
+use crate::message::folders::Direction;
+use crate::message::{ETag, Found, Quorum};
+use crate::ops::{self, Comparison, Range, ScanError, check_no_object, invalid};
+use crate::vclock::Path;
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -15,52 +20,161 @@ use std::time::Duration;
 #[non_exhaustive]
 pub struct Scan {
     db: Db,
-    position: ops::Scan,
-    page: VecDeque<Bytes>,
+    range: Range,
+    /// Why an option is invalid.
+    refusal: Option<String>,
+    /// A key has its value only if the filter or the caller needs that.
+    page: VecDeque<(Bytes, Option<Found>)>,
     more: bool,
+}
+
+/// A cursor over keys and their values, from [`Scan::values`] or [`Scan::entries`].
+#[derive(Debug)]
+#[must_use = "nothing is sent until `next` is awaited"]
+#[non_exhaustive]
+pub struct ScanEntries<T> {
+    scan: Scan,
+    decode: fn(Bytes) -> Result<T, Error>,
+}
+
+/// A key with its value, as a quorum read found it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ScanEntry<T> {
+    /// The key.
+    pub key: Bytes,
+    /// One value normally, and [several](crate::Siblings::values) after conflicting writes.
+    pub values: Vec<T>,
+    /// Pass this to `if_match` to write only if the key is unchanged.
+    pub etag: ETag,
+    /// Pass this to a write to supersede exactly these values.
+    pub context: CausalContext,
 }
 
 impl Scan {
     pub(super) fn new(db: &Db, prefix: Bytes) -> Self {
-        Scan { db: db.clone(), position: ops::Scan::of(prefix), page: VecDeque::new(), more: true }
+        Scan { db: db.clone(), range: Range::of(ops::Scan::of(prefix)), refusal: None, page: VecDeque::new(), more: true }
     }
 
-    /// Starts after this key, to resume an earlier scan.
+    /// Lists only the keys that sort after this one. That resumes an earlier scan.
     pub fn after(mut self, key: impl AsRef<[u8]>) -> Self {
-        self.position.after = copy(key);
+        let scan = &mut self.range.scan;
+        *if scan.direction == Direction::Forward { &mut scan.after } else { &mut scan.end } = copy(key);
+        self
+    }
+
+    /// Lists only the keys that sort before this one. That resumes an earlier scan in [`reverse`](Scan::reverse).
+    pub fn before(mut self, key: impl AsRef<[u8]>) -> Self {
+        let scan = &mut self.range.scan;
+        *if scan.direction == Direction::Forward { &mut scan.end } else { &mut scan.after } = copy(key);
+        self
+    }
+
+    /// Lists the same keys in descending order. A cluster of 0.6.0 refuses that until it has been upgraded.
+    pub fn reverse(mut self) -> Self {
+        let scan = &mut self.range.scan;
+        if std::mem::replace(&mut scan.direction, Direction::Reverse) == Direction::Forward {
+            std::mem::swap(&mut scan.after, &mut scan.end);
+        }
+        self
+    }
+
+    /// Lists only the documents whose field at a dotted path compares like this with a number, a string, a boolean or null. Up to
+    /// eight conditions must all hold, each for any sibling. The client reads every value under the prefix in order to test it.
+    pub fn filter(mut self, path: &str, comparison: Comparison, value: impl Serialize) -> Self {
+        let mut add = || -> Result<(), Box<dyn std::error::Error>> {
+            Ok(self.range.filter.add(Path::parse(path)?, comparison, &serde_json::to_string(&value)?)?)
+        };
+        if let Err(error) = add() {
+            self.refusal = Some(format!("invalid filter on {path:?}: {error}"));
+        }
         self
     }
 
     /// Sets the number of keys per request, from 1 to the default of 1,000. Peers reject other sizes.
     pub fn page_size(mut self, keys: u32) -> Self {
-        self.position.page_keys = keys;
+        self.range.scan.page_keys = keys;
         self
     }
 
     /// Sets the read quorum, R. The default is a majority.
     pub fn quorum(mut self, quorum: Quorum) -> Self {
-        self.position.r = quorum;
+        self.range.scan.r = quorum;
         self
     }
 
-    /// Overrides the timeout for each page, up to 60 s.
+    /// Overrides the timeout for each request, up to 60 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.position.deadline_ms = timeout_ms(timeout);
+        self.range.scan.deadline_ms = timeout_ms(timeout);
         self
+    }
+
+    /// Also reads each value, like [`Db::get`].
+    pub fn values(self) -> ScanEntries<Bytes> {
+        ScanEntries::new(self, Ok)
+    }
+
+    /// Also reads and deserializes each value, like [`Db::get_json`].
+    pub fn entries<T: DeserializeOwned>(self) -> ScanEntries<T> {
+        ScanEntries::new(self, |json| Ok(serde_json::from_slice(&json)?))
     }
 
     /// Returns the next key, or `None` at the end. After an error or cancellation, another call resumes at the same position.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        self.fill_page(!self.range.filter.is_empty()).await?;
+        Ok(self.page.pop_front().map(|(key, _)| key))
+    }
+
+    async fn fill_page(&mut self, needs_values: bool) -> Result<(), Error> {
+        if let Some(reason) = &self.refusal {
+            return Err(invalid(reason).into());
+        }
+
         // An empty page need not be the last one.
         while self.page.is_empty() && self.more {
-            let page = self.position.page(&self.db.client).await.map_err(|error| match error {
-                ScanError::Failed(failure) => failure.into(),
-                ScanError::Stalled => Error::Protocol(error.to_string()),
-            })?;
-            self.page = page.keys.into();
-            self.more = page.next.is_some();
-            self.position = page.next.unwrap_or_else(|| self.position.clone());
+            let next = if needs_values {
+                let page = self.range.page(&self.db.client).await.map_err(scan_error)?;
+                self.page.extend(page.entries.into_iter().map(|(key, found)| (key, Some(found))));
+                page.next
+            } else {
+                let page = self.range.scan.page(&self.db.client).await.map_err(scan_error)?;
+                self.page.extend(page.keys.into_iter().map(|key| (key, None)));
+                page.next
+            };
+
+            self.more = next.is_some();
+            if let Some(next) = next {
+                self.range.scan = next;
+            }
         }
-        Ok(self.page.pop_front())
+        Ok(())
+    }
+}
+
+impl<T> ScanEntries<T> {
+    fn new(mut scan: Scan, decode: fn(Bytes) -> Result<T, Error>) -> Self {
+        if !scan.page.is_empty() {
+            scan.refusal = Some("ask a scan for values before its first key".to_string());
+        }
+        scan.range.read.wants_context = true;
+        ScanEntries { scan, decode }
+    }
+
+    /// Returns the next entry, or `None` at the end. After a failed request or cancellation, another call resumes at the same
+    /// position. A value that is not a `T`, or is above 1 MiB, fails only its own call.
+    pub async fn next(&mut self) -> Result<Option<ScanEntry<T>>, Error> {
+        self.scan.fill_page(true).await?;
+        let Some((key, Some(found))) = self.scan.page.pop_front() else { return Ok(None) };
+
+        check_no_object(&found)?;
+        let values = whole_values(&found, "")?.iter().map(to_bytes).map(self.decode).collect::<Result<_, _>>()?;
+        Ok(Some(ScanEntry { key, values, etag: ETag::of(&found.dots, false), context: CausalContext(found.context) }))
+    }
+}
+
+fn scan_error(error: ScanError) -> Error {
+    match error {
+        ScanError::Failed(failure) => failure.into(),
+        ScanError::Stalled => Error::Protocol(error.to_string()),
     }
 }

@@ -4,7 +4,7 @@
 //! for more in proportion to what it has contributed.
 
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::folders::ScanRange;
+use crate::message::folders::{Direction, ScanRange};
 use crate::message::{ScanItem, ScanPage};
 use bytes::Bytes;
 
@@ -42,7 +42,7 @@ impl Listing {
 
         // An older member lists all keys of a folder.
         for item in page.items {
-            if item.key > cursor && item.key.starts_with(&range.prefix) {
+            if range.direction.is_ahead(&item.key, &cursor) && item.key.starts_with(&range.prefix) {
                 cursor = if is_visible(&item, wall_ms) { range.cursor_behind(&item.key) } else { item.key.clone() };
                 self.items.push(item);
             }
@@ -51,9 +51,9 @@ impl Listing {
     }
 
     /// The number of keys that this member probably has between its cursor and the end of a full page, if it may have any.
-    pub fn shortfall(&self, candidates: &[Candidate], limit: usize) -> Option<usize> {
+    pub fn shortfall(&self, candidates: &[Candidate], limit: usize, direction: Direction) -> Option<usize> {
         let cursor = self.cursor.as_ref()?;
-        let covered = &candidates[..candidates.partition_point(|candidate| candidate.key <= cursor)];
+        let covered = &candidates[..candidates.partition_point(|candidate| !direction.is_ahead(&candidate.key, cursor))];
         let visible = covered.iter().filter(|candidate| candidate.is_visible).count();
 
         let is_short = visible < limit && covered.len() < SCAN_PAGE_KEYS_MAX;
@@ -76,13 +76,13 @@ pub(super) fn merge<'a>(
     wall_ms: u64,
 ) -> Vec<Candidate> {
     let mut items: Vec<&ScanItem> = listings.flat_map(|listing| &listing.items).collect();
-    items.sort_by_key(|item| &item.key);
+    items.sort_by(|one, other| range.direction.compare(&one.key, &other.key));
 
     let mut candidates = Vec::new();
     let mut cursor = Bytes::new();
     for copies in items.chunk_by(|a, b| a.key == b.key) {
         let key = &copies[0].key;
-        if *key <= cursor {
+        if !range.direction.is_ahead(key, &cursor) {
             continue;
         }
 

@@ -7,7 +7,7 @@ mod tests;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::folders::{FolderAsk, ScanRange};
+use crate::message::folders::{Direction, FolderAsk, ScanRange};
 use crate::message::{Message, OperationId, ScanAsk, ScanPage};
 use crate::ring::MemberId;
 use bytes::Bytes;
@@ -48,7 +48,7 @@ pub struct Scan {
 pub enum ScanStep {
     /// The owners disagree on these keys. Read them and pass each result to `on_read`.
     Read(Vec<Bytes>),
-    /// The finished page, in key order.
+    /// The finished page, in the order of the scan.
     Page {
         /// The live keys.
         keys: Vec<Bytes>,
@@ -77,7 +77,7 @@ impl Scan {
         me: MemberId,
     ) -> Result<Scan, (u16, usize)> {
         let mut scan = Scan {
-            range: ScanRange { prefix, after, delimiter: Bytes::new() },
+            range: ScanRange { prefix, after, direction: Direction::Forward, delimiter: Bytes::new() },
             wall_ms: None,
             limit,
             partitions: partitions.into_iter().collect(),
@@ -100,6 +100,11 @@ impl Scan {
     pub(crate) fn set_delimiter(&mut self, delimiter: Bytes, wall_ms: u64) {
         self.range.delimiter = delimiter;
         self.wall_ms = Some(wall_ms);
+    }
+
+    /// Call this before the first [`Scan::send`].
+    pub(crate) fn set_direction(&mut self, direction: Direction) {
+        self.range.direction = direction;
     }
 
     /// Starts over with the best owners.
@@ -153,7 +158,8 @@ impl Scan {
                 partitions: listing.partitions.clone(),
                 prefix: self.range.prefix.clone(),
             };
-            Some((*member, FolderAsk { scan, delimiter: self.range.delimiter.clone(), wall_ms: self.wall_ms.unwrap_or(0) }))
+            let ScanRange { delimiter, direction, .. } = self.range.clone();
+            Some((*member, FolderAsk { scan, delimiter, wall_ms: self.wall_ms.unwrap_or(0), direction }))
         })
     }
 
@@ -187,7 +193,7 @@ impl Scan {
         if self.refills < REFILLS_MAX {
             self.refills += 1;
             for listing in self.listings.values_mut() {
-                listing.wanted = listing.shortfall(&candidates, self.limit);
+                listing.wanted = listing.shortfall(&candidates, self.limit, self.range.direction);
             }
             if self.is_listing() {
                 return Outcome::Again;
@@ -254,7 +260,7 @@ impl Scan {
 
     /// Records the result of reading a key on which the owners disagreed.
     pub fn on_read(&mut self, key: &Bytes, is_live: bool) -> Outcome<ScanStep> {
-        if let Ok(at) = self.candidates.binary_search_by_key(&key, |candidate| &candidate.key) {
+        if let Ok(at) = self.candidates.binary_search_by(|candidate| self.range.direction.compare(&candidate.key, key)) {
             self.candidates[at].is_live = Some(is_live);
         }
         if self.candidates.iter().any(|candidate| candidate.is_live.is_none()) {
@@ -277,8 +283,11 @@ impl Scan {
 
     fn fill_page(&mut self, candidates: Vec<Candidate>) {
         // The listings are comparable only up to the earliest end of a truncated one.
-        let cutoff = self.listings.values().filter_map(|listing| listing.cursor.as_ref()).min();
-        let mut candidates = candidates.into_iter().take_while(|candidate| cutoff.is_none_or(|cutoff| candidate.key <= cutoff));
+        let direction = self.range.direction;
+        let cursors = self.listings.values().filter_map(|listing| listing.cursor.as_ref());
+        let cutoff = cursors.min_by(|one, other| direction.compare(one, other));
+        let is_covered = |candidate: &Candidate| cutoff.is_none_or(|cutoff| !direction.is_ahead(&candidate.key, cutoff));
+        let mut candidates = candidates.into_iter().take_while(is_covered);
 
         // Expired keys do not count towards the limit.
         let mut visible = 0;

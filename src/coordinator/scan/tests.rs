@@ -44,7 +44,7 @@ impl Model {
 
     fn answer(&self, member: MemberId, FolderAsk { scan, delimiter, .. }: FolderAsk) -> ScanPage {
         let delimiter = if member.0 < self.older.into() { Bytes::new() } else { delimiter };
-        let range = ScanRange { prefix: scan.prefix, after: scan.after.clone(), delimiter };
+        let range = ScanRange { prefix: scan.prefix, after: scan.after.clone(), direction: Direction::Forward, delimiter };
         let mut page = ScanPage { operation: scan.operation, items: vec![], more: false, complete: true, incomplete: vec![] };
         let mut cursor = scan.after;
         for (key, state) in &self.keys {
@@ -116,7 +116,8 @@ fn the_pages_have_only_live_keys_and_miss_no_key_or_folder() {
         }
         prop_assert!(listed.is_sorted_by(|a, b| a < b) && listed.iter().all(|key| model.is_live(key)));
 
-        let range = ScanRange { prefix: Bytes::new(), after: Bytes::new(), delimiter: delimiter.into() };
+        let range =
+            ScanRange { prefix: Bytes::new(), after: Bytes::new(), direction: Direction::Forward, delimiter: delimiter.into() };
         let entry = |key: &Bytes| range.folder_of(key).unwrap_or(key).to_vec();
         let expected = BTreeSet::from_iter(model.keys.keys().filter(|key| model.is_live(key)).map(entry));
         prop_assert_eq!(BTreeSet::from_iter(listed.iter().map(entry)), expected);

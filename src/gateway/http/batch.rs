@@ -1,8 +1,8 @@
-//! `/batch/get` and `/batch/put`: multi-key requests. Batches are not atomic; each entry has its own result.
+//! `/batch/get`, `/batch/put` and `/batch/delete`: multi-key requests. Batches are not atomic; each entry has its own result.
 
-use super::batch_body::{parse_keys, parse_puts};
-use super::body::read_body;
-use super::conditional::reject_preconditions;
+use super::batch_body::{parse_deletes, parse_keys, parse_puts};
+use super::body::{BufferedBody, read_body};
+use super::conditional::{etag_text, reject_preconditions};
 use super::context::CONTEXT;
 use super::meter::note_keys;
 use super::pool::NO_ROOM;
@@ -16,7 +16,8 @@ use crate::auth::Action;
 use crate::base::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Found, Manifest, RequestError, Value};
+use crate::message::{ETag, Found, Manifest, RequestError, Value};
+use crate::ops::buckets::Buckets;
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::vclock::SignedContext;
 use axum::body::to_bytes;
@@ -32,7 +33,7 @@ const SMALL_RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// The result of one entry.
 #[derive(Serialize)]
-struct EntryResult {
+pub(super) struct EntryResult {
     key: KeyJson,
     status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,6 +56,8 @@ struct EntryResult {
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    etag: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<ProblemBody>,
 }
 
@@ -76,6 +79,7 @@ impl EntryResult {
             hidden: None,
             stood_in: None,
             context: None,
+            etag: None,
             problem: None,
         }
     }
@@ -84,11 +88,14 @@ impl EntryResult {
         EntryResult { problem: Some(problem.body()), ..EntryResult::new(key, problem.status()) }
     }
 
-    fn written(key: &[u8], context: &[u8]) -> EntryResult {
-        EntryResult { context: Some(SignedContext::to_text(context)), ..EntryResult::new(key, StatusCode::CREATED) }
+    fn written(key: &[u8], status: StatusCode, result: Result<Written, RequestError>) -> EntryResult {
+        match result.and_then(Written::into_receipt) {
+            Ok(receipt) => EntryResult { context: Some(SignedContext::to_text(&receipt.context)), ..EntryResult::new(key, status) },
+            Err(failure) => EntryResult::failed(key, &failure.into()),
+        }
     }
 
-    fn found(key: &[u8], found: &Found, lww: bool) -> EntryResult {
+    pub(super) fn found(key: &[u8], found: &Found, lww: bool) -> EntryResult {
         let status = if found.conflicts.is_empty() { StatusCode::OK } else { StatusCode::MULTIPLE_CHOICES };
         EntryResult {
             kind: found.value.as_ref().map(kind_of),
@@ -99,6 +106,7 @@ impl EntryResult {
             hidden: lww.then_some(found.hidden),
             stood_in: Some(found.stood_in).filter(|count| *count > 0),
             context: Some(SignedContext::to_text(&found.context)),
+            etag: Some(etag_text(ETag::of(&found.dots, lww))),
             ..EntryResult::new(key, status)
         }
     }
@@ -207,6 +215,37 @@ impl<'a> Reading<'a> {
 }
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    let (puts, _body) = parse_writes(&state, request, parse_puts).await?;
+    let backend = state.backend();
+    let results = puts.into_iter().map(|put| async move {
+        let key = put.key.clone();
+        EntryResult::written(&key, StatusCode::CREATED, put.send(backend).await)
+    });
+    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(results).await }))
+}
+
+pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    let (deletes, _body) = parse_writes(&state, request, parse_deletes).await?;
+    let backend = state.backend();
+    let keys = Vec::from_iter(deletes.iter().map(|delete| delete.key.clone()));
+    let buckets = &Buckets::of(backend, &keys).await?;
+
+    let results = deletes.into_iter().map(|delete| async move {
+        let key = delete.key.clone();
+        if buckets.own(&key) {
+            return EntryResult::failed(&key, &Problem::new(Kind::BelongsToS3, "the key was not deleted"));
+        }
+        EntryResult::written(&key, StatusCode::NO_CONTENT, delete.send(backend).await)
+    });
+    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(results).await }))
+}
+
+/// Returns the authorized writes of a request with the options of its query, and the body, whose reservation covers them.
+async fn parse_writes(
+    state: &AppState,
+    request: Request,
+    parse: fn(&[u8]) -> Result<Vec<Write>, Problem>,
+) -> Result<(Vec<Write>, BufferedBody), Problem> {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &["w", "strict", "deadline"])?;
     let w = query.quorum("w")?;
@@ -214,23 +253,14 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let deadline_ms = query.deadline_ms()?;
     check_headers(&parts.headers)?;
 
-    let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let puts = parse_puts(&buffered.bytes)?;
-    let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
-    note_keys(keys.iter().map(|key| &key[..]));
-    authorize_all(&state, keys.iter().map(|key| Action::Write(key)))?;
+    let buffered = read_body(state, &parts.headers, body, BATCH_BYTES_MAX).await?;
+    let writes = parse(&buffered.bytes)?;
+    note_keys(writes.iter().map(|write| &write.key[..]));
+    authorize_all(state, writes.iter().map(|write| Action::Write(&write.key)))?;
 
-    let to_outcome = |index: usize, result: Result<Written, RequestError>| match result.and_then(Written::into_receipt) {
-        Ok(receipt) => EntryResult::written(&keys[index], &receipt.context),
-        Err(failure) => EntryResult::failed(&keys[index], &failure.into()),
-    };
-    let writes = puts.into_iter().map(|put| {
-        let options = WriteOptions { w, strict, deadline_ms, wants_context: true, ..put.options };
-        let backend = state.backend();
-        let write = Write { options, ..put };
-        async move { write.send(backend).await }
-    });
-    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(writes, to_outcome).await }))
+    let with_options =
+        |write: Write| Write { options: WriteOptions { w, strict, deadline_ms, wants_context: true, ..write.options }, ..write };
+    Ok((writes.into_iter().map(with_options).collect(), buffered))
 }
 
 /// Refuses the whole batch if the token does not allow one of its entries.
@@ -241,15 +271,11 @@ fn authorize_all<'a>(state: &AppState, actions: impl Iterator<Item = Action<'a>>
     Ok(())
 }
 
-/// Runs the requests with bounded concurrency and returns the results in request order. `to_outcome` converts each response as it
-/// arrives.
-async fn run_concurrently<F: Future>(
-    requests: impl Iterator<Item = F>,
-    mut to_outcome: impl FnMut(usize, F::Output) -> EntryResult,
-) -> Vec<EntryResult> {
+/// Runs the requests with bounded concurrency and returns the results in request order.
+async fn run_concurrently(requests: impl Iterator<Item = impl Future<Output = EntryResult>>) -> Vec<EntryResult> {
     let mut outcomes = Vec::new();
     for_each_concurrent(BATCH_IN_FLIGHT_MAX, requests, |index, result| {
-        outcomes.push((index, to_outcome(index, result)));
+        outcomes.push((index, result));
         true
     })
     .await;
@@ -283,7 +309,7 @@ fn encoded_bytes(bytes: &[u8]) -> usize {
     }
 }
 
-fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
+pub(super) fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
     reject_preconditions(headers)?;
     if headers.contains_key(CONTEXT) {
         return Err(Problem::new(Kind::BadContext, "a batch cannot have a shared context").next("give each entry its own context"));

@@ -1,10 +1,10 @@
-//! The JSON bodies of `/batch/get` and `/batch/put`.
+//! The JSON bodies of batches, and the parts that other bodies share with them.
 
 use super::context::parse_context;
 use super::key_path::check_key;
 use super::problem::{Kind, Problem};
 use crate::limits::{BATCH_ENTRIES_MAX, LONG_TTL_MS_MAX};
-use crate::message::{Body, Expiry};
+use crate::message::{Body, Expiry, is_reserved_name};
 use crate::ops::{Change, Write, WriteOptions};
 use crate::vclock::strip_bom;
 use base64::Engine;
@@ -17,33 +17,59 @@ use std::collections::BTreeSet;
 
 /// The keys of a `/batch/get`.
 pub(super) fn parse_keys(body: &[u8]) -> Result<Vec<Bytes>, Problem> {
-    parse_object::<GetBatch>(strip_bom(body))?.keys.parse(parse_key)
+    parse_object::<GetBatch>(strip_bom(body))?.keys.parse(BATCH_ENTRIES_MAX, parse_key)
 }
 
 /// The writes of a `/batch/put`, without the options that the query sets.
 pub(super) fn parse_puts(body: &[u8]) -> Result<Vec<Write>, Problem> {
+    parse_writes(body, |entry| entry_to_put(parse_object(entry)?))
+}
+
+/// The writes of a `/batch/delete`, likewise.
+pub(super) fn parse_deletes(body: &[u8]) -> Result<Vec<Write>, Problem> {
+    parse_writes(body, |entry| {
+        let DeleteEntry { key, context } = parse_object(entry)?;
+        let key = parse_key(&key)?;
+        if is_reserved_name(&key) {
+            return Err(Problem::new(Kind::BadKey, "the key is reserved for henge's own keys and the other databases"));
+        }
+        let context = context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
+        Ok(Write { key, change: Change::DELETE_KEY, options: WriteOptions { context, ..WriteOptions::default() } })
+    })
+}
+
+fn parse_writes(body: &[u8], parse_entry: fn(&[u8]) -> Result<Write, Problem>) -> Result<Vec<Write>, Problem> {
     let mut keys = BTreeSet::new();
-    parse_object::<PutBatch>(strip_bom(body))?.entries.parse(|entry| {
-        let put = entry_to_put(parse_object(entry.get().as_bytes())?)?;
-        if !keys.insert(put.key.clone()) {
+    parse_object::<WriteBatch>(strip_bom(body))?.entries.parse(BATCH_ENTRIES_MAX, |entry| {
+        let write = parse_entry(entry.get().as_bytes())?;
+        if !keys.insert(write.key.clone()) {
             let problem = bad_body("an earlier entry has the same key, and entries are not written in order");
             return Err(problem.next("give each key once"));
         }
-        Ok(put)
+        Ok(write)
     })
 }
 
 /// The unparsed elements of an array. Those past the limit are only counted: millions of tiny ones would take many times the
 /// memory that was reserved for the body.
 #[derive(Default)]
-struct Entries {
+pub(super) struct Entries {
     kept: Vec<Box<RawValue>>,
     count: usize,
 }
 
 impl Entries {
-    fn parse<T>(self, mut parse: impl FnMut(&RawValue) -> Result<T, Problem>) -> Result<Vec<T>, Problem> {
-        check_count(self.count)?;
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Requires: `count_max` is at most that of a batch.
+    pub(super) fn parse<T>(
+        self,
+        count_max: usize,
+        mut parse: impl FnMut(&RawValue) -> Result<T, Problem>,
+    ) -> Result<Vec<T>, Problem> {
+        check_count(self.count, count_max)?;
         (1..).zip(self.kept).map(|(number, entry)| parse(&entry).map_err(|problem| problem.in_entry(number))).collect()
     }
 }
@@ -86,7 +112,7 @@ struct GetBatch {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PutBatch {
+struct WriteBatch {
     entries: Entries,
 }
 
@@ -110,44 +136,57 @@ struct PutEntry {
     ttl: Option<Box<RawValue>>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeleteEntry {
+    key: Box<RawValue>,
+    #[serde(default, deserialize_with = "present")]
+    context: Option<String>,
+}
+
 /// Treats `null` as a value, not as an absent member.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
 
-fn check_count(entries: usize) -> Result<(), Problem> {
-    match entries {
-        0 => Err(bad_body("the batch is empty").next("give at least one entry")),
-        1..=BATCH_ENTRIES_MAX => Ok(()),
-        count => {
-            Err(Problem::new(Kind::TooLarge, format!("the batch has {count} entries, and at most {BATCH_ENTRIES_MAX} are allowed"))
-                .next("split the batch"))
-        }
+fn check_count(count: usize, count_max: usize) -> Result<(), Problem> {
+    if count == 0 {
+        return Err(bad_body("the request has no entries").next("give at least one entry"));
     }
+    if count > count_max {
+        let detail = format!("the request has {count} entries, and at most {count_max} are allowed");
+        return Err(Problem::new(Kind::TooLarge, detail).next("split the request"));
+    }
+    Ok(())
 }
 
 /// Parses a JSON object. serde alone would also fill a struct from an array, and read the key `["user"]` as base64.
-fn parse_object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
+pub(super) fn parse_object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
     let parsed = match json.trim_ascii_start().first() {
         Some(b'{') => serde_json::from_slice(json).map_err(|error| bad_body(&error.to_string())),
         _ => Err(bad_body("expected a JSON object")),
     };
-    parsed.map_err(|problem| problem.next("see docs/use/http.md or /openapi.json for the batch format"))
+    parsed.map_err(|problem| problem.next("see docs/use/http.md or /openapi.json for the format"))
 }
 
-fn bad_body(detail: &str) -> Problem {
+pub(super) fn bad_body(detail: &str) -> Problem {
     Problem::new(Kind::BadBody, detail)
 }
 
-fn parse_key(json: &RawValue) -> Result<Bytes, Problem> {
-    let json = json.get().as_bytes();
-    let key = match json.first() {
-        Some(b'"') => serde_json::from_slice::<String>(json).map_err(|error| bad_body(&error.to_string()))?.into_bytes(),
-        Some(b'{') => decode_base64(&parse_object::<Base64>(json)?.base64)?,
-        _ => return Err(bad_body(r#"a key is a string or {"base64": "..."}"#)),
-    };
+pub(super) fn parse_key(json: &RawValue) -> Result<Bytes, Problem> {
+    let key = parse_bytes(json, "key")?;
     check_key(&key).map_err(|error| Problem::new(Kind::BadKey, error.to_string()).next("a key must be 1 to 4096 bytes"))?;
     Ok(key.into())
+}
+
+/// Parses a string, or binary data. `noun` names it in an error.
+pub(super) fn parse_bytes(json: &RawValue, noun: &str) -> Result<Vec<u8>, Problem> {
+    let json = json.get().as_bytes();
+    match json.first() {
+        Some(b'"') => Ok(serde_json::from_slice::<String>(json).map_err(|error| bad_body(&error.to_string()))?.into_bytes()),
+        Some(b'{') => decode_base64(&parse_object::<Base64>(json)?.base64),
+        _ => Err(bad_body(&format!(r#"a {noun} is a string or {{"base64": "..."}}"#))),
+    }
 }
 
 fn decode_base64(base64: &str) -> Result<Vec<u8>, Problem> {
@@ -156,37 +195,50 @@ fn decode_base64(base64: &str) -> Result<Vec<u8>, Problem> {
 
 /// Converts an entry to a write. The caller fills in the batch-wide options.
 fn entry_to_put(entry: PutEntry) -> Result<Write, Problem> {
-    let typed = |bytes: Bytes| {
-        let content_type = entry.content_type.as_deref().unwrap_or_default();
-        Body::of_type(content_type, bytes).map_err(|error| bad_body(&format!("content_type: {error}")))
-    };
-    let body = match (entry.json, entry.text, entry.base64) {
-        (Some(_), ..) if entry.content_type.is_some() => {
-            return Err(bad_body("content_type applies only to text and base64; json is always application/json"));
-        }
-        (Some(json), None, None) => Body::Json(Bytes::from(json.get().to_string())),
-        (None, Some(text), None) => typed(text.into())?,
-        (None, None, Some(base64)) => typed(decode_base64(&base64)?.into())?,
-        _ => return Err(bad_body("an entry must have exactly one of json, text and base64")),
-    };
-
-    let expiry = match entry.ttl.as_deref().map(RawValue::get) {
-        None => Expiry::Never,
-        Some(r#""keep""#) => Expiry::Keep,
-        Some(json) => match json.parse::<u64>() {
-            Ok(seconds @ 1..) if seconds <= LONG_TTL_MS_MAX / 1_000 => Expiry::After(seconds * 1_000),
-            _ => {
-                return Err(bad_body(&format!(
-                    r#"ttl must be "keep", or a number of seconds from 1 to {}"#,
-                    LONG_TTL_MS_MAX / 1_000
-                )));
-            }
-        },
-    };
-
-    let key = parse_key(&entry.key)?;
-    let context = entry.context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
+    let PutEntry { key, json, text, base64, content_type, context, ttl } = entry;
+    let body = ValueFields { json, text, base64, content_type }.into_body()?;
+    let expiry = parse_ttl(ttl.as_deref())?;
+    let key = parse_key(&key)?;
+    let context = context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
     Ok(Write { key, change: Change::Put(body), options: WriteOptions { context, expiry, ..WriteOptions::default() } })
+}
+
+/// The members of an entry that give its value.
+pub(super) struct ValueFields {
+    pub json: Option<Box<RawValue>>,
+    pub text: Option<String>,
+    pub base64: Option<String>,
+    pub content_type: Option<String>,
+}
+
+impl ValueFields {
+    pub(super) fn into_body(self) -> Result<Body, Problem> {
+        let typed = |bytes: Bytes| {
+            let content_type = self.content_type.as_deref().unwrap_or_default();
+            Body::of_type(content_type, bytes).map_err(|error| bad_body(&format!("content_type: {error}")))
+        };
+        match (self.json, self.text, self.base64) {
+            (Some(_), ..) if self.content_type.is_some() => {
+                Err(bad_body("content_type applies only to text and base64; json is always application/json"))
+            }
+            (Some(json), None, None) => Ok(Body::Json(Bytes::from(json.get().to_string()))),
+            (None, Some(text), None) => typed(text.into()),
+            (None, None, Some(base64)) => typed(decode_base64(&base64)?.into()),
+            _ => Err(bad_body("an entry must have exactly one of json, text and base64")),
+        }
+    }
+}
+
+pub(super) fn parse_ttl(json: Option<&RawValue>) -> Result<Expiry, Problem> {
+    const SECONDS_MAX: u64 = LONG_TTL_MS_MAX / 1_000;
+    match json.map(RawValue::get) {
+        None => Ok(Expiry::Never),
+        Some(r#""keep""#) => Ok(Expiry::Keep),
+        Some(json) => match json.parse::<u64>() {
+            Ok(seconds @ 1..=SECONDS_MAX) => Ok(Expiry::After(seconds * 1_000)),
+            _ => Err(bad_body(&format!(r#"ttl must be "keep", or a number of seconds from 1 to {SECONDS_MAX}"#))),
+        },
+    }
 }
 
 #[cfg(test)]
@@ -201,7 +253,7 @@ mod tests {
     fn entries_past_the_limit_are_counted_but_not_kept() {
         let entries: Entries = serde_json::from_str(&format!("{:?}", vec!["a"; 5_000])).unwrap();
         assert_eq!((entries.kept.len(), entries.count), (BATCH_ENTRIES_MAX, 5_000));
-        assert_eq!(entries.parse(parse_key).unwrap_err().status(), 413);
+        assert_eq!(entries.parse(BATCH_ENTRIES_MAX, parse_key).unwrap_err().status(), 413);
         let full = format!(r#"{{"keys": {:?}}}"#, vec!["a"; BATCH_ENTRIES_MAX]);
         assert_eq!(parse_keys(full.as_bytes()).unwrap().len(), BATCH_ENTRIES_MAX);
     }

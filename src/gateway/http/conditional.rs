@@ -10,7 +10,12 @@ use std::ops::Range;
 
 /// The `ETag` header. It is strong: each dot identifies one immutable write, so equal dots imply equal bytes.
 pub(super) fn etag_header(etag: ETag) -> HeaderValue {
-    header_value(&format!("\"{etag}\""))
+    header_value(&etag_text(etag))
+}
+
+/// A tag in a JSON body has its quotes too, so that it can be copied to `If-Match`.
+pub(super) fn etag_text(etag: ETag) -> String {
+    format!("\"{etag}\"")
 }
 
 /// The value of `If-Match` or `If-None-Match`.
@@ -132,12 +137,12 @@ pub(super) fn precondition_failed(current: Option<ETag>) -> Problem {
     }
 }
 
-/// Rejects the preconditions of a batch, which has no ETag and is not atomic.
+/// Rejects the preconditions of a request for several keys, which has no ETag.
 pub(super) fn reject_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
     // If-Modified-Since applies only to GET and HEAD (section 13.1.3).
     let conditions = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
     let Some(name) = conditions.iter().find(|name| headers.contains_key(*name)) else { return Ok(()) };
-    Err(Problem::new(Kind::NoPreconditions, format!("{name} is not supported on batches; nothing was done")))
+    Err(Problem::new(Kind::NoPreconditions, format!("{name} is not supported on requests for several keys; nothing was done")))
 }
 
 /// The result of evaluating a `Range` header.

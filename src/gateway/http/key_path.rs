@@ -2,9 +2,11 @@
 //! requiring UTF-8.
 
 use super::problem::{Kind, Problem};
+use super::query::Query;
 use crate::limits::KEY_BYTES_MAX;
 use crate::vclock::Path;
 use bytes::Bytes;
+use std::fmt::Display;
 
 /// A key and a document path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +42,17 @@ pub(super) fn parse_document_url(url_path: &str) -> Result<KeyPath, Problem> {
     let names = segments.map(name).collect::<Result<Vec<String>, Problem>>()?;
     let path = Path::from_segments(names).map_err(|error| Problem::new(Kind::BadPath, error.to_string()))?;
     Ok(KeyPath { key, path })
+}
+
+impl KeyPath {
+    /// Appends the dotted path of the `path` parameter. A generated client cannot put several segments into a URL's path.
+    pub(super) fn with_query(self, query: &Query) -> Result<KeyPath, Problem> {
+        let refuse = |reason: &dyn Display| Problem::new(Kind::BadPath, reason.to_string()).next("write path=NAME.NAME in UTF-8");
+        let text = String::from_utf8(query.bytes("path")).map_err(|error| refuse(&error))?;
+        let rest = Path::parse(&text).map_err(|error| refuse(&error))?;
+        let path = rest.segments().try_fold(self.path, |path, name| path.push(&name)).map_err(|error| refuse(&error))?;
+        Ok(KeyPath { path, ..self })
+    }
 }
 
 fn key(text: &str) -> Result<Bytes, Problem> {

@@ -4,6 +4,7 @@ use super::body::read_start;
 use super::key_path::{KeyPath, key_after_prefix};
 use super::meter::note_keys;
 use super::problem::{Kind, Problem};
+use super::query::Query;
 use super::read::{ReadTarget, read};
 use super::representation::require_plain_body;
 use super::routes::HandlerResult;
@@ -23,7 +24,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     note_keys([&key[..]]);
     // A redirect reads nothing, so this is its only check.
     state.authorize(Action::Read(&key))?;
-    let target = ReadTarget { key, path: String::new(), document: false };
+    let target = ReadTarget { place: KeyPath { key, path: Path::ROOT }, document: false };
     read(&state, target, request.method(), request.uri(), request.headers()).await
 }
 
@@ -32,7 +33,8 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let key = key_after_prefix(PREFIX, parts.uri.path())?;
     note_keys([&key[..]]);
     state.authorize(Action::Write(&key))?;
-    let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
+    let head =
+        WriteRequest::parse(&Query::parse(parts.uri.query(), &["w", "ttl", "strict", "receipt", "deadline"])?, &parts.headers)?;
     require_plain_body(&parts.headers)?;
     store(&state, &KeyPath { key, path: Path::ROOT }, &head, &parts.headers, body).await
 }
@@ -45,7 +47,8 @@ pub(super) async fn patch(Extension(state): Extension<AppState>, request: Reques
     let key = key_after_prefix(PREFIX, parts.uri.path())?;
     note_keys([&key[..]]);
     state.authorize(Action::Write(&key))?;
-    let head = WriteRequest::for_renewal(parts.uri.query(), &parts.headers)?;
+    let head =
+        WriteRequest::parse(&Query::parse(parts.uri.query(), &["w", "expire", "strict", "receipt", "deadline"])?, &parts.headers)?;
     let expiry = head.key_expiry.ok_or_else(|| Problem::new(Kind::BadQuery, "the parameter expire is missing").next(USAGE))?;
 
     match read_start(&state, &parts.headers, &mut body, 0).await? {
@@ -63,6 +66,7 @@ pub(super) async fn patch(Extension(state): Extension<AppState>, request: Reques
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let key = key_after_prefix(PREFIX, request.uri().path())?;
     note_keys([&key[..]]);
-    let head = WriteRequest::for_delete(request.uri().query(), request.headers())?;
+    let head =
+        WriteRequest::parse(&Query::parse(request.uri().query(), &["w", "strict", "receipt", "deadline"])?, request.headers())?;
     write(&state, &KeyPath { key, path: Path::ROOT }, &head, Change::DELETE_KEY, StatusCode::NO_CONTENT).await
 }

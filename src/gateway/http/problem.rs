@@ -24,6 +24,7 @@ pub(super) enum Kind {
     NotFound,
     MethodNotAllowed,
     NotADocument,
+    BelongsToS3,
     TooManySiblings,
     LengthRequired,
     PreconditionFailed,
@@ -122,9 +123,9 @@ impl Kind {
                 status: StatusCode::NOT_FOUND,
                 name: "no-such-place",
                 title: "Unknown route",
-                next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /overview, /cluster, /ring, \
-                       /why/KEY, /serial/keys, /serial/queues, /serial/value, /metrics, /healthz, /readyz, /readyz/PORT and \
-                       /openapi.json",
+                next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /batch/delete, /transact, /status, \
+                       /overview, /cluster, /ring, /why/KEY, /serial/keys, /serial/queues, /serial/value, /metrics, /healthz, \
+                       /readyz, /readyz/PORT and /openapi.json",
             },
             NotFound => Metadata {
                 status: StatusCode::NOT_FOUND,
@@ -143,6 +144,12 @@ impl Kind {
                 name: "not-a-document",
                 title: "The value is not a document",
                 next: "read it at /kv/KEY, or replace it by a document with PUT and Content-Type: application/json",
+            },
+            BelongsToS3 => Metadata {
+                status: StatusCode::CONFLICT,
+                name: "belongs-to-s3",
+                title: "The key belongs to an S3 bucket",
+                next: "delete it with an S3 client",
             },
             TooManySiblings => Metadata {
                 status: StatusCode::CONFLICT,
@@ -256,12 +263,14 @@ pub(super) struct Problem {
     kind: Kind,
     detail: String,
     next: Option<String>,
+    /// The index of a transaction's operation whose condition was false.
+    operation: Option<usize>,
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl Problem {
     pub(super) fn new(kind: Kind, detail: impl Into<String>) -> Problem {
-        Problem { kind, detail: detail.into(), next: None, headers: Vec::new() }
+        Problem { kind, detail: detail.into(), next: None, operation: None, headers: Vec::new() }
     }
 
     /// Overrides the default next step.
@@ -270,10 +279,22 @@ impl Problem {
         self
     }
 
+    /// Overrides the next step after a write whose outcome is unknown.
+    pub(super) fn next_if_unknown(self, next: &str) -> Problem {
+        if self.kind == Kind::OutcomeUnknown { self.next(next) } else { self }
+    }
+
     /// Attributes the rejection of a whole batch to entry `number` (one-based).
     pub(super) fn in_entry(mut self, number: usize) -> Problem {
         self.detail = format!("entry {number}: {}; no entry was processed", self.detail);
         self
+    }
+
+    /// Attributes the failure of a transaction to the operation with this index.
+    pub(super) fn in_operation(mut self, index: usize) -> Problem {
+        self.detail = format!("the condition of the operation at index {index} is false: {}; nothing was written", self.detail);
+        self.operation = Some(index);
+        self.next("read the keys again, and repeat the transaction with their ETags")
     }
 
     pub(super) fn with(mut self, name: HeaderName, value: HeaderValue) -> Problem {
@@ -303,11 +324,12 @@ impl Problem {
             status: status.as_u16(),
             detail: self.detail.clone(),
             next: self.next.clone().unwrap_or_else(|| next.to_string()),
+            operation: self.operation,
         }
     }
 }
 
-/// A problem body: the RFC 9457 members, followed by the `next` extension.
+/// A problem body: the RFC 9457 members, followed by the extensions.
 #[derive(Serialize, Debug)]
 pub(super) struct ProblemBody {
     #[serde(rename = "type")]
@@ -316,6 +338,8 @@ pub(super) struct ProblemBody {
     status: u16,
     detail: String,
     next: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<usize>,
 }
 
 impl IntoResponse for Problem {

@@ -4,8 +4,13 @@ use super::key_path::percent_decode;
 use super::problem::{Kind, Problem};
 use crate::limits::{LONG_TTL_MS_MAX, REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX};
 use crate::message::{Expiry, Quorum};
-use crate::ops::{Consistency, Read};
+use crate::ops::{Consistency, Filter, Read};
 use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use std::fmt::Display;
+
+/// The only parameter that may be given more than once.
+pub(super) const WHERE: &str = "where";
 
 /// A parsed query string without unknown or duplicate parameters.
 #[derive(Debug)]
@@ -28,7 +33,7 @@ impl Query {
                 };
                 return Err(bad_query(format!("unknown query parameter {name:?}")).next(next));
             }
-            if pairs.iter().any(|(other, _)| *other == name) {
+            if name != WHERE && pairs.iter().any(|(other, _)| *other == name) {
                 return Err(bad_query(format!("{name} is given twice")).next("give it once"));
             }
 
@@ -55,6 +60,28 @@ impl Query {
     /// A parameter's decoded bytes; empty if absent.
     pub(super) fn bytes(&self, name: &str) -> Vec<u8> {
         self.find(name).and_then(|value| value.clone()).unwrap_or_default()
+    }
+
+    /// The conditions of the `where` parameters.
+    pub(super) fn filter(&self) -> Result<Filter, Problem> {
+        const USAGE: &str = r#"write a path, one of = != < <= > >=, and a JSON value, such as total>=100 or status="open""#;
+        let mut filter = Filter::default();
+        for (number, (_, value)) in (1..).zip(self.pairs.iter().filter(|(name, _)| name == WHERE)) {
+            let refuse = |reason: &dyn Display| bad_query(format!("condition {number} is invalid: {reason}")).next(USAGE);
+            let text = str::from_utf8(value.as_deref().unwrap_or_default()).map_err(|error| refuse(&error))?;
+            filter.parse(text).map_err(|error| refuse(&error))?;
+        }
+        Ok(filter)
+    }
+
+    /// The query string without these parameters. Each of the others comes after an ampersand.
+    pub(super) fn encode_without(&self, omitted: &[&str]) -> String {
+        let kept = self.pairs.iter().filter(|(name, _)| !omitted.contains(&name.as_str()));
+        let encode = |(name, value): &(String, Option<Vec<u8>>)| match value {
+            Some(value) => format!("&{name}={}", percent_encode(value, NON_ALPHANUMERIC)),
+            None => format!("&{name}"),
+        };
+        kept.map(encode).collect()
     }
 
     /// The decoded bytes of a parameter that must be present, but may be empty.

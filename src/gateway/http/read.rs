@@ -7,13 +7,14 @@ use super::conditional::{
 use super::connection::Streamed;
 use super::context::{request_context, set_context_header};
 use super::download::start_body;
+use super::key_path::KeyPath;
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::redirect::redirect;
 use super::representation::{Content, Representation};
 use super::routes::HandlerResult;
 use super::state::AppState;
-use super::transaction;
+use super::{siblings, transaction};
 use crate::gateway::json::{ConflictJson, ValueJson};
 use crate::message::{Conflict, ETag, Found, Manifest, Quorum, Value};
 use crate::ops::{Consistency, Lookup, Part, Read};
@@ -24,7 +25,6 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use serde::Serialize;
 use std::ops::Range;
 
@@ -37,9 +37,7 @@ const TTL: HeaderName = HeaderName::from_static("henge-ttl");
 
 /// The target of a read.
 pub(super) struct ReadTarget {
-    pub(super) key: Bytes,
-    /// The path in the client's syntax; empty for the whole key.
-    pub(super) path: String,
+    pub(super) place: KeyPath,
     /// True if raw byte values must be rejected.
     pub(super) document: bool,
 }
@@ -47,12 +45,13 @@ pub(super) struct ReadTarget {
 /// Performs a read and builds the response.
 pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
     let known: &[&str] = match target.document {
-        true => &["r", "strict", "lww", "linearizable", "deadline"],
+        true => &["r", "strict", "lww", "linearizable", "deadline", "path", "siblings"],
         false => &["r", "strict", "lww", "linearizable", "deadline", "object", "redirect"],
     };
     let query = Query::parse(uri.query(), known)?;
-    let is_whole = target.path.is_empty();
-    let mut read = Read { part: Part::Path(target.path), ..query.read_of(target.key)? };
+    let KeyPath { key, path } = target.place.with_query(&query)?;
+    let is_whole = path.is_root();
+    let mut read = Read { part: Part::Path(path.to_text()), ..query.read_of(key)? };
     read.session = request_context(headers)?;
 
     if query.flag("redirect")? {
@@ -61,6 +60,10 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
     if read.consistency == Consistency::Linearizable {
         // A majority meets `r=one`.
         transaction::check_options("r", std::mem::take(&mut read.r), &read.session)?;
+    }
+
+    if query.flag("siblings")? {
+        return siblings::respond(&read, &send(state, &read).await?);
     }
 
     let document = target.document;
@@ -76,6 +79,11 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
         request.read.r = Quorum::Default;
     }
     request.attempt().await
+}
+
+async fn send(state: &AppState, read: &Read) -> Result<Lookup, Problem> {
+    let problem = if read.consistency == Consistency::Linearizable { transaction::problem } else { Problem::from };
+    read.send(state.backend()).await.map_err(problem)
 }
 
 /// A validated GET or HEAD.
@@ -94,8 +102,7 @@ struct ReadRequest<'a> {
 
 impl ReadRequest<'_> {
     async fn attempt(&mut self) -> HandlerResult {
-        let problem = if self.read.consistency == Consistency::Linearizable { transaction::problem } else { Problem::from };
-        match self.read.send(self.state.backend()).await.map_err(problem)? {
+        match send(self.state, &self.read).await? {
             Lookup::Found(Found { value: Some(value @ (Value::Bytes(_) | Value::Typed(_))), .. }) if self.document => {
                 Err(not_a_document(&value))
             }
@@ -189,7 +196,7 @@ pub(super) fn ttl_seconds(found: &Found) -> Option<u64> {
     found.expires_at().unix_ms().map(|at_ms| at_ms.saturating_sub(wall_ms()).div_ceil(1_000).max(1))
 }
 
-fn not_a_document(value: &Value) -> Problem {
+pub(super) fn not_a_document(value: &Value) -> Problem {
     let detail = match Manifest::of(value) {
         Some(manifest) => format!("the value is a large object of {} bytes, stored unparsed even if it is JSON", manifest.length),
         None => "the value was stored as bytes, without Content-Type: application/json".to_string(),

@@ -6,7 +6,7 @@ use super::meter::note_principal;
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
 use super::state::AppState;
-use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial};
+use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial, transact};
 use crate::gateway::authenticator::Authenticator;
 use crate::server::{AuthenticationError, LocalClient};
 use axum::Router;
@@ -44,18 +44,20 @@ pub(super) struct App {
 impl App {
     pub(super) fn new(authenticator: Authenticator, allowed_hosts: Vec<AllowedHost>) -> App {
         let kv = || get(kv::get).put(kv::put).patch(kv::patch).delete(kv::delete);
-        let doc: fn() -> MethodRouter = || get(doc::get).put(doc::put).patch(doc::patch).delete(doc::delete);
+        let doc: fn() -> MethodRouter = || get(doc::get).put(doc::put).patch(doc::patch).post(doc::post).delete(doc::delete);
         let router = Router::new()
             .route("/kv/", kv())
             .route("/kv/{*key}", kv())
             .route("/doc/", doc())
             .route("/doc/{*place}", doc())
-            .route("/keys", get(keys::keys))
+            .route("/keys", get(keys::list).delete(keys::delete))
             .route("/serial/keys", get(serial::keys))
             .route("/serial/queues", get(serial::queues))
             .route("/serial/value", get(serial::value))
             .route("/batch/get", post(batch::get))
             .route("/batch/put", post(batch::put))
+            .route("/batch/delete", post(batch::delete))
+            .route("/transact", post(transact::post))
             .route("/status", get(diagnostics::status))
             .route("/cluster", get(diagnostics::cluster))
             .route("/ring", get(diagnostics::ring))

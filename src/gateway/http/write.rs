@@ -34,27 +34,7 @@ pub(super) struct WriteRequest {
 }
 
 impl WriteRequest {
-    /// Parses the options of a put, which may have a TTL.
-    pub(super) fn for_write(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
-        WriteRequest::parse(Query::parse(query, &["w", "ttl", "strict", "receipt", "deadline"])?, headers)
-    }
-
-    /// Parses the options of a patch, which may have a TTL or a new expiry for its key.
-    pub(super) fn for_patch(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
-        WriteRequest::parse(Query::parse(query, &["w", "ttl", "expire", "strict", "receipt", "deadline"])?, headers)
-    }
-
-    /// Parses the options of a request that only changes the expiry of its key.
-    pub(super) fn for_renewal(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
-        WriteRequest::parse(Query::parse(query, &["w", "expire", "strict", "receipt", "deadline"])?, headers)
-    }
-
-    /// Parses the options of a delete.
-    pub(super) fn for_delete(query: Option<&str>, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
-        WriteRequest::parse(Query::parse(query, &["w", "strict", "receipt", "deadline"])?, headers)
-    }
-
-    fn parse(query: Query, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
+    pub(super) fn parse(query: &Query, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
         let options = WriteOptions {
             guard: Guard::of(write_conditions(headers)?),
             context: request_context(headers)?,

@@ -1,5 +1,6 @@
 //! Plain requests as those of native clients.
 
+use crate::message::folders::Direction;
 use crate::message::{
     Change, Expire, Get, Part, PatchBody, PlainRead, PlainRequest, PlainWrite, Put, Remove, Request, Update, WriteExpiry,
 };
@@ -37,7 +38,7 @@ impl From<Request> for PlainRequest {
                 let write = PlainWrite::new(key, Change::of(patch), expiry);
                 Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
             }
-            Request::List(list) => PlainRequest::Scan { list, delimiter: Bytes::new() },
+            Request::List(list) => PlainRequest::Scan { list, delimiter: Bytes::new(), direction: Direction::Forward },
             Request::Why(why) => PlainRequest::Why(why),
             Request::Ring => PlainRequest::Ring,
             Request::Status => PlainRequest::Status,
@@ -55,7 +56,10 @@ impl From<PlainRequest> for Request {
                 Request::Get(Get { key, path: part.to_text(), r, session, last_writer_wins, deadline_ms, wants_context })
             }
             PlainRequest::Write(write) => request_of(write),
-            PlainRequest::Scan { list, .. } => Request::List(list),
+            PlainRequest::Scan { list, direction, .. } => {
+                assert_eq!(direction, Direction::Forward, "a reverse scan has a frame of its own");
+                Request::List(list)
+            }
             PlainRequest::Why(why) => Request::Why(why),
             PlainRequest::Ring => Request::Ring,
             PlainRequest::Status => Request::Status,

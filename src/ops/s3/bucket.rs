@@ -15,10 +15,10 @@ use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
-use crate::message::{Body, Condition, ETag, Found, RequestError, Typed, Value};
+use crate::message::{Body, Condition, ETag, Found, Typed, Value};
 use crate::object::Backend as _;
 use crate::ops::attempts::{Attempts, Backoff};
-use crate::ops::{Backend, Change, Consistency, Guard, Part, Read, Runtime, Verdict, Write, WriteOptions};
+use crate::ops::{Change, Consistency, Guard, Read, Runtime, Verdict, Write, WriteOptions};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -289,15 +289,6 @@ impl<B: S3Backend> Bucket<B> {
 
         Err(unknown.unwrap_or_else(|| Code::SlowDown.because("other requests keep changing the bucket; try again")))
     }
-}
-
-/// True if the bucket's key has any value. A damaged configuration can be replaced, so its objects still count as such.
-pub(crate) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, RequestError> {
-    let key = format!("{BUCKETS_ROOT}{name}");
-
-    // A quorum can miss a bucket whose creation is still being applied, and which already has objects.
-    let read = Read { consistency: Consistency::Linearizable, part: Part::SUMMARY, last_writer_wins: true, ..Read::of(key.into()) };
-    Ok(read.send(backend).await?.into_found().is_some())
 }
 
 fn too_long(name: &[u8]) -> Error {

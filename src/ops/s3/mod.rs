@@ -22,7 +22,6 @@ mod write;
 pub use attributes::{Attributes, EntityTag, Headers, Metadata};
 pub use backend::{Payload, S3Backend, Sizes};
 pub(super) use bucket::CACHE_WAIT;
-pub(crate) use bucket::bucket_exists;
 pub use bucket::{Bucket, Buckets};
 pub use checksum::{Algorithm, Checksum, ChecksumKind, Digester, Digests};
 pub use completion::{Completion, PartClaim};

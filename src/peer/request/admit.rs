@@ -43,7 +43,7 @@ impl Requests {
         let admitted = match request {
             PlainRequest::Read(read) => self.admit_read(cx, replica, to, read, lookup, locked),
             PlainRequest::Write(write) => self.admit_write(cx, replica, to, write, lookup, locked),
-            PlainRequest::Scan { list, delimiter } => self.start_scan(cx, replica, to, &list, delimiter),
+            PlainRequest::Scan { list, delimiter, direction } => self.start_scan(cx, replica, to, &list, delimiter, direction),
             PlainRequest::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
             _ => unreachable!("admin requests are handled by the peer"),
         };

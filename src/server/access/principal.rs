@@ -66,7 +66,11 @@ impl Principal {
 
     /// Authorizes every step of a transaction.
     pub(crate) fn authorize_transaction(&self, transaction: &TransactionRequest) -> Result<(), RequestError> {
-        transaction.steps.iter().try_for_each(|step| self.authorize(Action::of_step(step)))
+        transaction.steps.iter().try_for_each(|step| match step.probed_bucket() {
+            // A token must be able to tell whether its own keys are S3's, in order to spare them.
+            Some(bucket) if self.may(Action::Locate(format!("{bucket}/").as_bytes())) => Ok(()),
+            _ => self.authorize(Action::of_step(step)),
+        })
     }
 
     /// Like `authorize`, to decide what a reply shows.

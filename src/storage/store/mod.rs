@@ -9,6 +9,7 @@ pub(super) mod hints;
 mod install;
 pub(super) mod jobs;
 mod last_read;
+mod listing;
 mod maintenance;
 mod memory;
 mod meta;

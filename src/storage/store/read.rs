@@ -1,12 +1,11 @@
-//! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
+//! The store's read path: entries and dots, and the LSNs that reads depend on.
 
 use super::last_read::Afterwards;
-use super::{ListedKey, Store, StoreError};
+use super::{Store, StoreError};
 use crate::base::prefetch::{prefetch, prefetch_bytes};
 use crate::broken::mutant;
-use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::folders::{FolderAsk, ScanRange, cursor_behind_folder};
-use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_reserved_name};
+use crate::limits::INPUTS_PER_BATCH_MAX;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::cache::is_chunk;
 use crate::storage::index::{AMOUNT, PLAIN, location_of};
@@ -17,12 +16,6 @@ use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{Dot, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
-
-/// Bounds the step of a listing of large folders, each of which takes a seek in every partition.
-const SEEKS_PER_PAGE_MAX: usize = 32_768;
 
 /// A lookup hint for a key. Safe to use even when stale; it speeds up access until a key is added to or removed from the partition.
 #[derive(Clone, Copy, Default, Debug)]
@@ -40,13 +33,6 @@ struct Lookup<'a> {
     key: &'a [u8],
     /// Whether the value will be read too.
     is_read: bool,
-}
-
-/// Whether a listing includes chunks and control records.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum InternalKeys {
-    Listed,
-    Skipped,
 }
 
 impl Store {
@@ -308,86 +294,6 @@ impl Store {
             Some((slot, _)) => (slot.hash, self.read_barrier(partition, location_of(slot)).max(self.last_delta(partition, key))),
             None => (0, self.absent(partition, key).1),
         }
-    }
-
-    /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
-    /// internal keys, and expired keys that have not been dropped yet.
-    pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<ListedKey>, bool) {
-        self.list_while(partitions, prefix, after, InternalKeys::Listed, |_| None, |listed| listed.len() < limit)
-    }
-
-    /// Like [`Store::list`], but without internal keys. Expired keys do not count towards `limit`, up to a full page. Otherwise a
-    /// scan with a small limit would need a round trip for every few expired keys.
-    pub(crate) fn scan_page(&self, request: &FolderAsk) -> (Vec<ListedKey>, bool) {
-        let FolderAsk { scan: request, delimiter, wall_ms } = request;
-        let range = ScanRange { prefix: request.prefix.clone(), after: request.after.clone(), delimiter: delimiter.clone() };
-        let is_visible = |listed: &ListedKey| !listed.hidden_at().has_passed(*wall_ms);
-        let skip_folder =
-            |listed: &ListedKey| range.folder_of(&listed.key).filter(|_| is_visible(listed)).map(cursor_behind_folder);
-
-        let mut visible = 0;
-        self.list_while(&request.partitions, &request.prefix, &request.after, InternalKeys::Skipped, skip_folder, |listed| {
-            visible += u32::from(listed.last().is_some_and(is_visible));
-            visible < request.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
-        })
-    }
-
-    /// Merges the partitions' keys in order. `wants_more` is called once before each key, with the keys so far. `skip` is
-    /// called after it, and may return a cursor at which to continue.
-    fn list_while(
-        &self,
-        partitions: &[u16],
-        prefix: &[u8],
-        after: &[u8],
-        internal: InternalKeys,
-        skip: impl Fn(&ListedKey) -> Option<Bytes>,
-        mut wants_more: impl FnMut(&[ListedKey]) -> bool,
-    ) -> (Vec<ListedKey>, bool) {
-        let after = (!after.is_empty()).then_some(after);
-        let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.index.has(*partition));
-        let partitions: Vec<PartitionId> = partitions.collect();
-        let states: Vec<_> = partitions.iter().map(|partition| self.index.partition(*partition)).collect();
-        let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
-
-        // A scan stays in the database of its prefix.
-        let skips_reserved = internal == InternalKeys::Skipped && DatabaseId::of(prefix).is_default();
-
-        // A min-heap of each partition's next key.
-        let mut next = |at: usize, cursor: Option<&[u8]>| {
-            if cursor.is_some() {
-                scans[at] = states[at].trie().scan(prefix, cursor);
-            }
-
-            let (mut key, mut slot) = scans[at].next()?;
-            if skips_reserved && is_reserved_name(&key) {
-                let last_reserved = [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
-                scans[at] = states[at].trie().scan(prefix, Some(&last_reserved));
-                (key, slot) = scans[at].next()?;
-            }
-            Some(Reverse((key, at, slot.hash)))
-        };
-        let mut heads: BinaryHeap<_> = (0..states.len()).filter_map(|at| next(at, None)).collect();
-
-        let mut listed = Vec::new();
-        let mut seeks = 0;
-        while wants_more(&listed)
-            && seeks < SEEKS_PER_PAGE_MAX
-            && let Some(Reverse((key, at, hash))) = heads.pop()
-        {
-            heads.extend(next(at, None));
-            let hidden_ms =
-                self.index.expiry(partitions[at], &key).map_or(ExpiresAt::NEVER, |expiry| expiry.hidden_at()).to_stored();
-            let last = ListedKey { key, hash, hidden_ms };
-
-            if let Some(cursor) = skip(&last) {
-                while let Some(Reverse((_, at, _))) = heads.peek_mut().filter(|head| head.0.0 <= cursor).map(PeekMut::pop) {
-                    heads.extend(next(at, Some(&cursor)));
-                    seeks += 1;
-                }
-            }
-            listed.push(last);
-        }
-        (listed, !heads.is_empty())
     }
 
     fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Lsn) {

@@ -32,6 +32,7 @@ mod merkle;
 mod nibbles;
 mod node;
 mod remove;
+mod reverse_scan;
 mod scan;
 mod slab;
 
@@ -47,6 +48,7 @@ pub use check::InvariantViolation;
 pub(in crate::storage) use codec::TrieDecoder;
 pub use merkle::Children;
 pub use nibbles::Nibbles;
+pub(in crate::storage) use reverse_scan::ReverseScan;
 pub use scan::Scan;
 
 /// Largest scratch path retained between updates, in nodes. Longer paths are rare and would waste memory.

@@ -81,6 +81,15 @@ pub(super) fn child_from(kind: Kind, node: &[u8], from: u8) -> Option<(u8, Handl
     }
 }
 
+/// The last child whose byte is at most `up_to`.
+pub(super) fn child_up_to(kind: Kind, node: &[u8], up_to: u8) -> Option<(u8, Handle)> {
+    let byte = match kind {
+        Kind::NODE4 | Kind::NODE16 => node[BODY..BODY + children(kind, node)].iter().copied().rfind(|byte| *byte <= up_to),
+        _ => (0..=up_to).rfind(|byte| child_offset(kind, node, *byte).is_some()),
+    }?;
+    Some((byte, child(kind, node, byte)))
+}
+
 /// All children in order.
 pub(super) fn each_child(kind: Kind, node: &[u8]) -> impl Iterator<Item = (u8, Handle)> {
     let mut from = Some(0);

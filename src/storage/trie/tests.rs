@@ -246,6 +246,11 @@ fn scan_matches_an_ordered_map_range() {
             prop_assert_eq!((&key, slot), (&expected.0, Some(expected.1)));
         }
         prop_assert_eq!((scan.next_into(&mut key), scan.next_into(&mut key)), (None, None));
+
+        let to = after.as_ref().map_or(Bound::Unbounded, |before| Bound::Excluded(before.clone()));
+        let range = model.range((Bound::Unbounded, to)).rev().filter(|(key, _)| key.starts_with(&prefix));
+        let expected: Vec<(Vec<u8>, Slot)> = range.map(|(key, slot)| (key.clone(), *slot)).collect();
+        prop_assert_eq!(Vec::from_iter(trie.scan_in_reverse(&prefix, after.as_deref())), expected);
         Ok(())
     });
 }

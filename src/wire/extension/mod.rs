@@ -29,7 +29,7 @@ use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::browse::PROTOCOL_BROWSE;
 use crate::message::channel::PROTOCOL_CHANNELS;
-use crate::message::folders::PROTOCOL_FOLDERS;
+use crate::message::folders::{PROTOCOL_FOLDERS, PROTOCOL_REVERSE};
 use crate::message::forwarding::PROTOCOL_FORWARDING;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS, PROTOCOL_PACE, Pace};
 use crate::message::key_group::PROTOCOL_RETIRED;
@@ -71,6 +71,8 @@ pub enum ExtensionKind {
     StreamReply = 44,
     /// The result of a read of the serial databases, on a client connection.
     BrowseReply = 45,
+    /// A request for keys in descending order, on a client connection.
+    ReverseList = 46,
     /// A [`Control`] message, on a link.
     Control = 96,
     /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
@@ -91,7 +93,7 @@ pub enum ExtensionKind {
     Batch = 104,
     /// A batch of reads for an owner, or its answers, on a link.
     Values = 105,
-    /// A scan with a delimiter, on a link.
+    /// A scan with a delimiter or in reverse, on a link.
     Folders = 106,
     /// Objects whose chunks are becoming garbage, on a link.
     Retired = 107,
@@ -125,6 +127,7 @@ impl ExtensionKind {
         Self::TransactionReply,
         Self::StreamReply,
         Self::BrowseReply,
+        Self::ReverseList,
         Self::Control,
         Self::Consensus,
         Self::HttpAddress,
@@ -163,6 +166,7 @@ impl ExtensionKind {
             Self::BrowseRequest | Self::BrowseReply => protocol >= PROTOCOL_BROWSE,
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Folders => protocol >= PROTOCOL_FOLDERS,
+            Self::ReverseList => protocol >= PROTOCOL_REVERSE,
             Self::Retired => protocol >= PROTOCOL_RETIRED,
             Self::Channels => protocol >= PROTOCOL_CHANNELS,
             Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
@@ -187,7 +191,7 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values | Self::Slow => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
-            Self::BrowseRequest => REQUEST_FRAME_BYTES_MAX,
+            Self::BrowseRequest | Self::ReverseList => REQUEST_FRAME_BYTES_MAX,
             Self::BrowseReply => FRAME_BYTES_MAX,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,

@@ -9,7 +9,7 @@ use crate::membership::{
     Status,
 };
 use crate::message::channel::{ChannelEnvelope, ChannelMessage, Published, Topic};
-use crate::message::folders::FolderAsk;
+use crate::message::folders::{Direction, FolderAsk};
 use crate::message::heartbeat::{Cycles, Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
 use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
@@ -307,7 +307,18 @@ fn appended_fields_are_ignored_and_malformed_frames_rejected() {
 #[test]
 fn a_scan_of_folders_matches_the_golden_file() {
     let scan = ScanAsk { operation: OperationId(7), partitions: vec![3], prefix: "p".into(), after: "a".into(), limit: 2 };
-    assert_golden(ExtensionKind::Folders, &[FolderAsk { scan, delimiter: "/".into(), wall_ms: 9 }], encode_folders, decode_folders);
+    let folders = FolderAsk { scan, delimiter: "/".into(), wall_ms: 9, direction: Direction::Forward };
+    let reverse = FolderAsk { delimiter: "".into(), direction: Direction::Reverse, ..folders.clone() };
+    assert_golden(ExtensionKind::Folders, &[folders, reverse], encode_folders, decode_folders);
+}
+
+#[test]
+fn a_reverse_list_matches_the_golden_file() {
+    use super::folders::{decode_reverse_list, encode_reverse_list};
+    use crate::message::{List, Quorum};
+
+    let list = List { prefix: "p".into(), after: "a".into(), limit: 2, r: Quorum::Default, deadline_ms: 3 };
+    assert_golden(ExtensionKind::ReverseList, &[list], |list, out| encode_reverse_list(7, list, out), decode_reverse_list);
 }
 
 #[test]

@@ -6,15 +6,15 @@ use super::quorums::Quorums;
 use crate::auth::{BucketKey, Role};
 use crate::base::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::{DatabaseId, RequestError};
+use crate::message::DatabaseId;
+use crate::ops::buckets::Buckets;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::unsupported::FLUSHALL_IN_BLOCK;
-use crate::ops::s3::{CACHE_WAIT, UploadId, bucket_exists, is_written_by_s3};
+use crate::ops::s3::{CACHE_WAIT, UploadId, is_written_by_s3};
 use crate::ops::{Backend, Page, Runtime, Scan};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 /// The keys that a flush deletes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +76,7 @@ async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Fl
 
     // Reading the buckets after each page also finds one that was created during the flush.
     let Page { keys, mut next } = page;
-    let buckets = existing_buckets(&*db.backend, &keys).await?;
+    let buckets = Buckets::of(&*db.backend, &keys).await?;
     let spared = |key| BucketKey::of(key).filter(|key| buckets.contains(key.bucket));
 
     // Skip the rest of a bucket, so that its size costs nothing. UTF-8 never has the byte 0xff, and other names are merely listed.
@@ -88,31 +88,6 @@ async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Fl
     }
 
     Ok(Page { keys: keys.iter().filter(|key| spared(key).is_none()).cloned().collect(), next })
-}
-
-/// The names of the buckets that these keys belong to.
-async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Result<BTreeSet<&'a str>, RequestError> {
-    let candidates: BTreeSet<&str> = keys.iter().filter_map(|key| BucketKey::of(key)).map(|key| key.bucket).collect();
-    let reads = candidates.into_iter().map(async |name| (name, bucket_exists(backend, name).await));
-
-    let mut buckets = BTreeSet::new();
-    let mut failed = None;
-    for_each_concurrent(RESP_CONCURRENT_KEYS, reads, |_, (name, exists)| {
-        match exists {
-            Ok(true) => {
-                buckets.insert(name);
-            }
-            Ok(false) => {}
-            Err(failure) => {
-                let message = format!("cannot tell whether the keys under {name}/ are S3 objects: {}", failure.message);
-                failed = Some(RequestError { message, ..failure });
-            }
-        }
-        failed.is_none()
-    })
-    .await;
-
-    failed.map_or(Ok(buckets), Err)
 }
 
 async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: FlushScope) -> Result<(), Response> {
@@ -136,9 +111,11 @@ async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: FlushScope
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, TransactionOutcome, TransactionResult};
+    use crate::message::{
+        ETag, FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, RequestError, TransactionOutcome, TransactionResult,
+    };
     use crate::ops::redis::Policy;
-    use crate::ops::testing::{MockBackend, backend, found, run};
+    use crate::ops::testing::{MockBackend, backend, run};
 
     fn database(backend: &MockBackend) -> Database<MockBackend> {
         Database::with_policy(backend.clone(), Policy::default())
@@ -151,7 +128,7 @@ mod tests {
     }
 
     fn bucket(exists: bool) -> TransactionResult {
-        let result = KeyResult { previous: exists.then(|| found("{}", 0)), ..KeyResult::default() };
+        let result = KeyResult { previous_etag: exists.then(|| ETag::of(&[], false)), ..KeyResult::default() };
         Ok(TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false })
     }
 

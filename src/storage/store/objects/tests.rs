@@ -1,7 +1,7 @@
 //! Internal keys stay hidden, and chunks cost little to write, read and delete.
 
 use crate::limits::OBJECT_CHUNK_BYTES;
-use crate::message::folders::FolderAsk;
+use crate::message::folders::{Direction, FolderAsk};
 use crate::message::{INTERNAL_PREFIX, Manifest, ObjectId, OperationId, ScanAsk, SyncMode};
 use crate::ring::PartitionId;
 use crate::storage::testing::harness::{Harness, WALL_MS, idle_for_a_minute, reopen_with_default_limits};
@@ -66,10 +66,20 @@ fn scans_skip_internal_keys_from_any_prefix_and_cursor() {
     for (prefix, after) in bounds.iter().flat_map(|prefix| bounds.iter().map(move |after| (prefix, after))) {
         let request =
             ScanAsk { operation: OperationId(1), partitions: vec![0, 1], prefix: prefix.clone(), after: after.clone(), limit: 2 };
-        let (page, more) = harness.store.scan_page(&FolderAsk { scan: request.clone(), delimiter: Bytes::new(), wall_ms: WALL_MS });
+        let (page, more) = harness.store.scan_page(&FolderAsk {
+            scan: request.clone(),
+            direction: Direction::Forward,
+            delimiter: Bytes::new(),
+            wall_ms: WALL_MS,
+        });
         let expected: Vec<&Bytes> = visible.iter().filter(|key| key.starts_with(prefix) && *key > after).collect();
         assert!(page.iter().map(|listed| &listed.key[..]).eq(expected.iter().take(2).map(|key| &key[..])), "{request:?}");
         assert_eq!(more, expected.len() > 2, "{request:?}");
+
+        let reverse = FolderAsk { scan: request, direction: Direction::Reverse, delimiter: Bytes::new(), wall_ms: WALL_MS };
+        let expected = visible.iter().rev().filter(|key| key.starts_with(prefix) && (*key < after || after.is_empty()));
+        let (page, _) = harness.store.scan_page(&reverse);
+        assert!(page.iter().map(|listed| &listed.key[..]).eq(expected.take(2).map(|key| &key[..])), "{reverse:?}");
     }
     let list = |after: &[u8]| harness.store.list_internal(HOME, after, 3).into_iter().map(|(key, _)| key).collect::<Vec<_>>();
     assert_eq!(list(b""), [0, 1, 2].map(chunk));

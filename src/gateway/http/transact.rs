@@ -1,0 +1,148 @@
+//! `/transact`: tests and changes the keys of one hash tag atomically.
+
+use super::batch::check_headers;
+use super::batch_body::{Entries, ValueFields, bad_body, parse_key, parse_object, parse_ttl, present};
+use super::body::read_body;
+use super::conditional::{etag_text, precondition_failed};
+use super::meter::note_keys;
+use super::problem::{Kind, Problem};
+use super::query::Query;
+use super::read::json_response;
+use super::routes::HandlerResult;
+use super::state::AppState;
+use super::transaction;
+use crate::gateway::json::KeyJson;
+use crate::limits::{BATCH_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::message::operation::Edit;
+use crate::message::{Body, Condition, ETag, Expiry, KeyResult};
+use crate::ops::Change;
+use crate::ops::transact::{Step, transact};
+use crate::vclock::{Path, strip_bom};
+use axum::extract::{Extension, Request};
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+const AFTER_UNKNOWN: &str =
+    "GET a key with ?linearizable to check; repeat the request only if one of its conditions fails once it has taken effect";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Transaction {
+    operations: Entries,
+}
+
+/// Any conditions, and at most one change.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Operation {
+    key: Box<RawValue>,
+    #[serde(default)]
+    path: String,
+    #[serde(default, deserialize_with = "present")]
+    if_match: Option<String>,
+    #[serde(default)]
+    if_absent: bool,
+    #[serde(default, deserialize_with = "present")]
+    json: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "present")]
+    text: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    base64: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    content_type: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    merge: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "present")]
+    increment: Option<i64>,
+    #[serde(default)]
+    delete: bool,
+    #[serde(default, deserialize_with = "present")]
+    ttl: Option<Box<RawValue>>,
+}
+
+#[derive(Serialize)]
+struct Committed {
+    results: Vec<OperationResult>,
+    /// Absent if nothing was written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fencing_token: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct OperationResult {
+    key: KeyJson,
+    /// The tag at the operation's path afterwards, if there is a value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etag: Option<String>,
+    /// The result of an increment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sum: Option<i64>,
+}
+
+pub(super) async fn post(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    let (parts, body) = request.into_parts();
+    let deadline_ms = Query::parse(parts.uri.query(), &["deadline"])?.deadline_ms()?;
+    check_headers(&parts.headers)?;
+
+    let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
+    let steps = parse_steps(&buffered.bytes)?;
+    note_keys(steps.iter().map(|step| &step.key[..]));
+
+    let outcome = transact(state.backend(), &steps, deadline_ms).await;
+    let outcome = outcome.map_err(|failure| transaction::problem(failure).next_if_unknown(AFTER_UNKNOWN))?;
+    if let (Some(_), Some(last)) = (outcome.failed_condition, outcome.results.last()) {
+        return Err(precondition_failed(last.previous_etag).in_operation(outcome.results.len() - 1));
+    }
+
+    let describe = |(step, result): (&Step, &KeyResult)| OperationResult {
+        key: KeyJson::new(&step.key),
+        etag: result.etag.map(etag_text),
+        sum: result.number,
+    };
+    let results = steps.iter().zip(&outcome.results).map(describe).collect();
+    Ok(json_response(StatusCode::OK, &Committed { results, fencing_token: Some(outcome.fencing_token).filter(|token| *token > 0) }))
+}
+
+fn parse_steps(body: &[u8]) -> Result<Vec<Step>, Problem> {
+    let operations = parse_object::<Transaction>(strip_bom(body))?.operations;
+    operations.parse(TRANSACTION_OPERATIONS_MAX, |json| parse_object::<Operation>(json.get().as_bytes())?.into_step())
+}
+
+impl Operation {
+    fn into_step(self) -> Result<Step, Problem> {
+        let Operation { key, path, if_match, if_absent, json, text, base64, content_type, merge, increment, delete, ttl } = self;
+        let key = parse_key(&key)?;
+        Path::parse(&path).map_err(|error| bad_body(&error.to_string()))?;
+
+        let required = if_match.map(|tag| match tag.parse::<ETag>() {
+            Ok(etag) => Ok(Condition::Matches(vec![etag])),
+            Err(_) if tag == "*" => Ok(Condition::Present),
+            Err(_) => Err(bad_body("if_match must be an ETag or *")),
+        });
+        let conditions = required.transpose()?.into_iter().chain(if_absent.then_some(Condition::Absent)).collect();
+
+        let has_value = json.is_some() || text.is_some() || base64.is_some() || content_type.is_some();
+        let change = match (has_value, merge, increment, delete) {
+            (false, None, None, false) => None,
+            (true, None, None, false) => match (ValueFields { json, text, base64, content_type }).into_body()? {
+                body if path.is_empty() => Some(Change::Put(body)),
+                Body::Json(json) => Some(Change::Set { path: path.clone(), json }),
+                _ => return Err(bad_body("a path can only be set to json")),
+            },
+            (false, Some(_), None, false) if !path.is_empty() => {
+                return Err(bad_body("merge takes no path: nest the patch instead"));
+            }
+            (false, Some(patch), None, false) => Some(Change::Merge(patch.get().to_string().into())),
+            (false, None, Some(amount), false) => Some(Change::Increment { path: path.clone(), amount }),
+            (false, None, None, true) => Some(Change::Delete { path: path.clone() }),
+            _ => return Err(bad_body("an operation has at most one of json, text, base64, merge, increment and delete")),
+        };
+
+        let expiry = parse_ttl(ttl.as_deref())?;
+        if expiry != Expiry::Never && !matches!(change, Some(Change::Put(_) | Change::Set { .. } | Change::Merge(_))) {
+            return Err(Problem::new(Kind::BadBody, "ttl applies only to json, text, base64 and merge"));
+        }
+        Ok(Step { key, path, conditions, edit: change.map(|change| Edit { change, expiry }) })
+    }
+}

@@ -1,0 +1,36 @@
+//! Compares JSON numbers exactly. As floats, two ids of 64 bits could be equal.
+
+use std::cmp::Ordering;
+
+/// The number 0.`digits` × 10^`exponent`, with a sign.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Number {
+    /// How it compares with zero.
+    sign: Ordering,
+    exponent: i128,
+    /// Without leading or trailing zeros.
+    digits: String,
+}
+
+impl Number {
+    /// Requires: the text is a JSON number. An exponent beyond 64 bits counts as the nearest one that fits.
+    pub fn of(json: &str) -> Number {
+        let (sign, magnitude) = json.strip_prefix('-').map_or((Ordering::Greater, json), |rest| (Ordering::Less, rest));
+        let (mantissa, exponent) = magnitude.split_once(['e', 'E']).unwrap_or((magnitude, "0"));
+        let exponent = exponent.parse().unwrap_or(if exponent.starts_with('-') { i64::MIN } else { i64::MAX });
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+
+        let all = [whole, fraction].concat();
+        let significant = all.trim_start_matches('0');
+        if significant.is_empty() {
+            return Number { sign: Ordering::Equal, exponent: 0, digits: String::new() };
+        }
+        let exponent = i128::from(exponent) + significant.len() as i128 - fraction.len() as i128;
+        Number { sign, exponent, digits: significant.trim_end_matches('0').to_string() }
+    }
+
+    pub fn compare(&self, other: &Number) -> Ordering {
+        let magnitude = (self.exponent, &self.digits).cmp(&(other.exponent, &other.digits));
+        self.sign.cmp(&other.sign).then(if self.sign == Ordering::Less { magnitude.reverse() } else { magnitude })
+    }
+}

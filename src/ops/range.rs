@@ -1,0 +1,161 @@
+//! Scans with values: lists keys, reads each with a quorum, and filters the results.
+//!
+//! The owners cannot filter, because documents merge by field. If one has `x=1` and another `y=2`, only their merge meets both.
+
+use super::{Backend, Consistency, Filter, Read, Scan, ScanError};
+use crate::base::concurrent::for_each_concurrent;
+use crate::broken::mutant;
+use crate::limits::{
+    BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX, SCAN_PAGE_KEYS_MAX,
+};
+use crate::message::{Found, Quorum, RequestError, Value};
+use bytes::Bytes;
+
+/// The keys that are read together at first. Later rounds double, as far as the sizes of the values allow.
+const FIRST_ROUND_KEYS: usize = 16;
+
+/// The position of a scan with values. It returns every key that matches throughout, and only values that match.
+#[derive(Clone, Debug)]
+pub struct Range {
+    /// Its `page_keys` limits the entries of a page.
+    pub scan: Scan,
+    pub filter: Filter,
+    /// The options of each read, apart from the scan's quorum and timeout.
+    pub read: Read,
+    /// A page ends once its values have this size.
+    pub page_bytes: usize,
+}
+
+/// A page of a [`Range`]. An empty one need not be the last.
+#[derive(Debug, Default)]
+pub struct Entries {
+    pub entries: Vec<(Bytes, Found)>,
+    /// The keys that were read for it.
+    pub examined: usize,
+    /// The rest of the scan, if any.
+    pub next: Option<Scan>,
+}
+
+/// The result of reading one key.
+struct Examined {
+    bytes: usize,
+    /// `None` if the key does not match, or has been deleted since it was listed.
+    matched: Option<Found>,
+}
+
+/// A page that is being filled. Sizes are in bytes.
+#[derive(Default)]
+struct Progress {
+    page: Entries,
+    kept_bytes: usize,
+    examined_bytes: usize,
+    largest_bytes: usize,
+}
+
+impl Range {
+    /// All values of a scan, in the largest pages.
+    pub fn of(scan: Scan) -> Range {
+        Range { scan, filter: Filter::default(), read: Read::default(), page_bytes: BATCH_RESPONSE_BYTES_MAX }
+    }
+
+    /// Fetches the page at this position. It may be repeated after a failure.
+    pub async fn page(&self, backend: &impl Backend) -> Result<Entries, ScanError> {
+        let mut progress = Progress::default();
+        let mut position = self.scan.clone();
+        loop {
+            // An invalid page size is left for the peer to refuse.
+            let is_selective = !self.filter.is_empty() && position.page_keys > 0;
+            let page_keys = if is_selective { position.page_keys.max(SCAN_PAGE_KEYS_MAX as u32) } else { position.page_keys };
+            let listed = Scan { page_keys, ..position.clone() }.page(backend).await?;
+
+            let mut count = self.examine(backend, &listed.keys, &mut progress).await.map_err(ScanError::Failed)?;
+            mutant!(RangeSkipsUnreadKeys, count = listed.keys.len());
+            position.after = match listed.next {
+                _ if count < listed.keys.len() => listed.keys[count - 1].clone(),
+                Some(next) => next.after,
+                None => return Ok(progress.page),
+            };
+
+            // A listing of only expired keys would add nothing to the limits.
+            if self.filter.is_empty() || listed.keys.is_empty() || self.is_full(&progress) {
+                return Ok(Entries { next: Some(position), ..progress.page });
+            }
+        }
+    }
+
+    fn is_full(&self, progress: &Progress) -> bool {
+        progress.page.entries.len() >= self.scan.page_keys as usize
+            || progress.kept_bytes >= self.page_bytes.max(1)
+            || progress.page.examined >= SCAN_EXAMINED_KEYS_MAX
+            || progress.examined_bytes >= SCAN_EXAMINED_BYTES_MAX
+    }
+
+    /// Examines the keys in order until the page is full, and returns their number. That is at least one, if there is any.
+    async fn examine(&self, backend: &impl Backend, keys: &[Bytes], progress: &mut Progress) -> Result<usize, RequestError> {
+        let mut count = 0;
+        while count < keys.len() && !self.is_full(progress) {
+            // Values that arrive after the page has filled are wasted, and take memory meanwhile.
+            let room = self.page_bytes.saturating_sub(progress.kept_bytes);
+            let round_keys = progress.page.examined.max(FIRST_ROUND_KEYS).min(room / progress.largest_bytes.max(1) + 1);
+            let round = &keys[count..keys.len().min(count + round_keys)];
+
+            for Examined { bytes, matched } in self.read_all(backend, round, room).await? {
+                if self.is_full(progress) {
+                    break;
+                }
+                if let Some(found) = matched {
+                    progress.page.entries.push((keys[count].clone(), found));
+                    progress.kept_bytes += bytes;
+                }
+                progress.page.examined += 1;
+                progress.examined_bytes += bytes;
+                progress.largest_bytes = progress.largest_bytes.max(bytes);
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    /// Reads the first key, and those after it that arrive before the matches exceed `room` bytes.
+    async fn read_all(&self, backend: &impl Backend, keys: &[Bytes], room: usize) -> Result<Vec<Examined>, RequestError> {
+        let reads = (0..keys.len()).map(|index| self.read_one(backend, keys[index].clone()));
+        let mut results = Vec::from_iter(keys.iter().map(|_| None));
+        let mut kept_bytes = 0;
+        for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |index, result| {
+            let has_failed = result.is_err();
+            if kept_bytes <= room || index == 0 {
+                if let Ok(Examined { bytes, matched: Some(_) }) = &result {
+                    kept_bytes += bytes;
+                }
+                results[index] = Some(result);
+            }
+            results[0].is_none() || (kept_bytes <= room && !has_failed)
+        })
+        .await;
+        results.into_iter().map_while(|result| result).collect()
+    }
+
+    async fn read_one(&self, backend: &impl Backend, key: Bytes) -> Result<Examined, RequestError> {
+        let mut read = Read { key, deadline_ms: self.scan.deadline_ms, ..self.read.clone() };
+        read.set_quorum(self.scan.r);
+        if !self.filter.is_empty() {
+            // A fallback node's stale value could hide a key that matches, and nothing would tell the caller.
+            read.require(Consistency::Strict);
+            mutant!(FilterAtOneReplica, read.r = Quorum::Exactly(1));
+        }
+
+        let found = read.send(backend).await?.into_found();
+        let bytes = read.key.len() + found.as_ref().map_or(0, bytes_of);
+        Ok(Examined { bytes, matched: found.filter(|found| self.filter.matches(found)) })
+    }
+}
+
+fn bytes_of(found: &Found) -> usize {
+    let value_bytes = |value: &Value| match value {
+        Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),
+        Value::Typed(typed) => typed.as_packed().len(),
+        Value::Set(members) => members.iter().map(|member| member.len() + 1).sum(),
+    };
+    let values = found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values));
+    values.map(value_bytes).sum::<usize>() + found.context.len() + size_of_val(&found.dots[..])
+}
