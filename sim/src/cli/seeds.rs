@@ -153,7 +153,7 @@ struct ForcedFeatures {
     /// Adds the geo commands and MSETEX to every race of Redis commands.
     #[arg(long)]
     geo: bool,
-    /// Adds increments of plain integers and renewals of sessions to every seed with Redis clients.
+    /// Adds increments of plain integers, renewals of sessions and range operations to every seed with Redis clients.
     #[arg(long)]
     values: bool,
     /// Skews the wall clocks in every seed.

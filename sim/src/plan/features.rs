@@ -42,7 +42,7 @@ pub enum Feature {
     FieldTtls,
     /// Racing Redis clients also send the geo commands and MSETEX.
     Geo,
-    /// Beside the Redis clients, native ones increment plain integers and renew the expiry of whole keys.
+    /// Beside the Redis clients, native ones increment plain integers, renew the expiry of whole keys, and work on prefixes.
     Values,
     /// Machines get a slow disk, stutter or have lossy links, unless the run is calm. A healthy run stays one.
     Slow,

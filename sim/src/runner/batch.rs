@@ -257,6 +257,7 @@ impl Summary {
         row("messages to subscribers", stats.deliveries.to_string());
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("native values", format!("{} increments of integers, {} renewals", stats.integer_increments, stats.renewals));
+        row("ranges", format!("{} filtered scans, {} deletes of a prefix", stats.filtered_scans, stats.prefix_deletes));
         row("slow peers", format!("{} have stepped back", stats.step_backs));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
@@ -319,6 +320,8 @@ impl Stats {
         self.swaps_and_patches += other.swaps_and_patches;
         self.integer_increments += other.integer_increments;
         self.renewals += other.renewals;
+        self.filtered_scans += other.filtered_scans;
+        self.prefix_deletes += other.prefix_deletes;
         self.step_backs += other.step_backs;
         self.scans += other.scans;
         self.uploads += other.uploads;

@@ -68,6 +68,8 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("swap or patch", stats.swaps_and_patches),
         ("increment of a plain integer", stats.integer_increments),
         ("renewal of a session", stats.renewals),
+        ("scan with a filter", stats.filtered_scans),
+        ("delete of a prefix", stats.prefix_deletes),
         ("peer that steps back", stats.step_backs),
         ("scan", stats.scans),
         ("write with a TTL", stats.expiring),

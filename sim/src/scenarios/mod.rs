@@ -24,6 +24,7 @@ mod objects;
 mod ordering;
 mod peeks;
 mod prior_reads;
+mod ranges;
 mod redis;
 mod replica_repair;
 mod replication_factor;

@@ -14,7 +14,7 @@ use henge::limits::EXPIRY_GRACE_MS;
 use henge::membership::Command;
 use henge::message::{KeyOperation, List, Put, Quorum, Reply, Request, Transaction};
 use henge::object::Backend;
-use henge::unstable::{Call, PlainRequest};
+use henge::unstable::{Call, Direction, PlainRequest};
 use std::num::NonZeroU64;
 
 /// Longer than a link stays busy.
@@ -89,7 +89,9 @@ pub(super) fn stale_owner_lists_folders(seed: u64, print_trace: bool) -> Vec<Vio
     let keys = world.run_task(0, async |task| {
         let mut list = List { prefix: "{f}".into(), after: Bytes::new(), limit: 10, r: Quorum::Default, deadline_ms: 0 };
         let mut keys = Vec::new();
-        let folders = |list: &List| Call::Request(PlainRequest::Scan { list: list.clone(), delimiter: "/".into() });
+        let folders = |list: &List| {
+            Call::Request(PlainRequest::Scan { list: list.clone(), delimiter: "/".into(), direction: Direction::Forward })
+        };
         while let Reply::Listed(page) = task.call_locally(folders(&list)).await.into_reply() {
             keys.extend(page.keys);
             list.after = page.resume_after;

@@ -108,6 +108,10 @@ pub struct Stats {
     pub integer_increments: u64,
     /// Acknowledged renewals of the expiry of a whole key.
     pub renewals: u64,
+    /// Completed scans with a filter.
+    pub filtered_scans: u64,
+    /// Completed deletes of a prefix.
+    pub prefix_deletes: u64,
     /// The times that a slow peer has stepped back.
     pub step_backs: u64,
     /// Scans that the Redis oracle checked.

@@ -14,13 +14,14 @@ use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
     decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_consensus,
     decode_control, decode_folders, decode_frontend_addresses, decode_heartbeat, decode_hello, decode_lock, decode_message,
-    decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_retired, decode_stream_data,
-    decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values,
-    encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
-    encode_authenticated, encode_channels, encode_consensus, encode_control, encode_folders, encode_fragment,
+    decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_retired, decode_reverse_list,
+    decode_stream_data, decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction,
+    decode_transaction_reply, decode_values, encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request,
+    encode_authenticate, encode_authenticated, encode_channels, encode_consensus, encode_control, encode_folders, encode_fragment,
     encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock, encode_message, encode_partial_fetch, encode_proof,
-    encode_refused, encode_reply, encode_request, encode_retired, encode_stream_data, encode_stream_reply, encode_stream_request,
-    encode_token_sync, encode_transaction, encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
+    encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list, encode_stream_data, encode_stream_reply,
+    encode_stream_request, encode_token_sync, encode_transaction, encode_transaction_reply, encode_values, take_frame,
+    take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -86,6 +87,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("values", || frames_of_kinds(105..=105), check_values, list_memory_max),
         body("browsing", || [31..=31, 45..=45].map(frames_of_kinds).concat(), check_browsing, result_memory_max),
         body("folders", || frames_of_kinds(106..=106), check_folders, list_memory_max),
+        body("reverse-lists", || frames_of_kinds(46..=46), check_reverse_list, list_memory_max),
         body("retired", || frames_of_kinds(107..=107), check_retired, list_memory_max),
         body("channels", || frames_of_kinds(108..=108), check_channels, list_memory_max),
         body("forwarding", || frames_of_kinds(109..=109), check_forwarding, result_memory_max),
@@ -440,6 +442,10 @@ fn check_writes(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_folders(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_folders, |_, message, out: &mut BytesMut| encode_folders(message, out))
+}
+
+fn check_reverse_list(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    check_frame(input, probe, decode_reverse_list, encode_reverse_list)
 }
 
 fn check_retired(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

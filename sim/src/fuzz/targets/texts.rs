@@ -1,14 +1,18 @@
-//! Text targets: documents, patches, paths, `load` lines and text-encoded contexts.
+//! Text targets: documents, patches, paths, filters, `load` lines and text-encoded contexts.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
 use bytes::Bytes;
 use henge::cli::load_lines::parse_line;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
+use henge::message::Found;
+use henge::unstable::{Filter, FilterError};
 use henge::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, Kind, Leaf, Path, PreparedEdit, SignedContext, Timestamp, Value, leaves_from_json,
     merge_patch, pack, prepare_edit, render, set, unpack,
 };
+
+const CONDITION_DICTIONARY: &[&[u8]] = &[b"=", b"!=", b"<", b">=", b" ", b".", b"\\", b"\"", b"-0", b"e9", b"null", b"\xc3\xa4"];
 
 const JSON_DICTIONARY: &[&[u8]] = &[
     b"{",
@@ -98,6 +102,7 @@ pub(super) fn targets() -> Vec<Target> {
         target("documents", documents, JSON_DICTIONARY, check_document, leaves_memory_max),
         target("patches", documents, JSON_DICTIONARY, check_patch, leaves_memory_max),
         target("paths", paths, PATH_DICTIONARY, check_path, |bytes| 512 + 8 * bytes),
+        target("filters", conditions, CONDITION_DICTIONARY, check_condition, |bytes| 2_048 + 64 * bytes),
         // An object member takes as few as five bytes of input, but needs a `String` and a tree slot in memory.
         target("load", load_lines, LINE_DICTIONARY, check_line, |bytes| 2_048 + 48 * bytes),
         target("tokens", tokens, &[b"-", b"_", b"=", b" ", b"AAAA"], check_token, |bytes| 256 + 2 * bytes),
@@ -121,6 +126,28 @@ fn documents() -> Vec<Vec<u8>> {
 
 fn paths() -> Vec<Vec<u8>> {
     lines(include_str!("../../../corpus/paths.txt")).into_iter().chain([b"a\0b\x01\x01\0".to_vec(), b"\0".to_vec()]).collect()
+}
+
+fn conditions() -> Vec<Vec<u8>> {
+    lines("a>=100\nb.0 = \"x\"\nb.1.c!=null\na\\=b\\.c<-1.5e-3\n=true\n")
+}
+
+/// A refusal has a position inside the text, and an accepted condition can be tested.
+fn check_condition(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let text = String::from_utf8_lossy(input);
+    let mut filter = Filter::default();
+    match probe.decode(|| filter.parse(&text)) {
+        Err(FilterError::Malformed { position, reason }) if (1..=text.chars().count() + 1).contains(&position) => {
+            Ok(Outcome::Rejected(outcome_class(&reason, &[])))
+        }
+        Err(error) => Err(format!("{text:?} was refused without a valid position: {error}")),
+        Ok(()) => {
+            let value = Some(Value::Json(r#"{"a":100,"b":["x",{"c":false}]}"#.into()));
+            let (conflicts, context, dots) = Default::default();
+            let found = Found { value, conflicts, hidden: 0, context, answered: 1, agreed: 1, dots, stood_in: 0, expiry_ms: 0 };
+            Ok(Outcome::Accepted(filter.matches(&found).into()))
+        }
+    }
 }
 
 fn load_lines() -> Vec<Vec<u8>> {

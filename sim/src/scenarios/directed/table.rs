@@ -10,7 +10,7 @@ use crate::scenarios::{
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, slow, tracking, values};
+use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -706,6 +706,22 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::BlockAppliedInSteps],
     },
     Directed { name: "a scan asks all replicas", run: frontends::scan_of_all_replicas, detects: &[Rule::ScanReadsMajority] },
+    Directed {
+        name: "a filter meets divergent replicas",
+        run: ranges::filter_meets_divergent_replicas,
+        detects: &[Rule::FilterAtOneReplica, Rule::FilterIgnoresSiblings],
+    },
+    Directed { name: "scans equal the model", run: ranges::scans_equal_the_model, detects: &[Rule::RangeSkipsUnreadKeys] },
+    Directed {
+        name: "a reverse scan precedes the upgrade",
+        run: ranges::reverse_scan_awaits_the_upgrade,
+        detects: &[Rule::ReverseScanUngated],
+    },
+    Directed {
+        name: "a prefix delete meets a bucket",
+        run: ranges::prefix_delete_meets_a_bucket,
+        detects: &[Rule::PrefixDeleteTakesBuckets],
+    },
     Directed {
         name: "a key is created again under skew",
         run: lifetimes::key_is_created_again_under_skew,

@@ -11,9 +11,9 @@ use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, CheckedTime, DatabaseId, LockId, LockNeed, LockRequest, LockedCall,
-    PlainReply, PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall,
-    UpdateReply,
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, CheckedTime, DatabaseId, Direction, LockId, LockNeed, LockRequest,
+    LockedCall, PlainReply, PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult,
+    UpdateCall, UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -121,13 +121,16 @@ impl Frontend {
 impl Backend for Frontend {
     type Runtime = Frontend;
 
-    /// A request takes the path of a native client's, which may delay it, unless that would lose its delimiter.
+    /// A request takes the path of a native client's, which may delay it, unless a released request cannot express it.
     fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
-        let released = Request::from(request.clone());
-        let key = written_key(&released).cloned();
-        let response = match &request {
-            PlainRequest::Scan { delimiter, .. } if !delimiter.is_empty() => self.task.call_locally(Call::Request(request)),
-            _ => self.task.send(self.task.listener.client, calls::Call::Request(released), |response| response),
+        let released = match &request {
+            PlainRequest::Scan { delimiter, direction, .. } if !delimiter.is_empty() || *direction == Direction::Reverse => None,
+            _ => Some(Request::from(request.clone())),
+        };
+        let key = released.as_ref().and_then(written_key).cloned();
+        let response = match released {
+            Some(released) => self.task.send(self.task.listener.client, calls::Call::Request(released), |response| response),
+            None => self.task.call_locally(Call::Request(request)),
         };
         async move { self.observe(key, response.await.into_reply().into()) }
     }

@@ -1,5 +1,5 @@
 //! The Redis workload, which runs the real commands of `henge`'s operations layer as tasks in the simulated peers.
-//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments and renewals.
+//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments, renewals and range operations.
 
 mod additions;
 mod atomic;
@@ -13,6 +13,7 @@ mod inquiries;
 pub(crate) mod native;
 mod numbers;
 mod races;
+pub(crate) mod ranges;
 mod sessions;
 mod timeouts;
 
@@ -36,6 +37,7 @@ use henge::message::Reply;
 use henge::unstable::redis::Response;
 use numbers::Number;
 use races::Races;
+use ranges::DeletedTenant;
 use sessions::SessionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -74,6 +76,7 @@ pub(super) struct Redis {
     shared_keys: Vec<Rc<SharedKey>>,
     numbers: Vec<Rc<Number>>,
     sessions: Vec<Rc<SessionKey>>,
+    tenants: Vec<DeletedTenant>,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
     current_models: BTreeMap<usize, usize>,
@@ -91,6 +94,7 @@ enum Role {
     Channels,
     Incrementing,
     Renewing,
+    Ranging,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -120,6 +124,7 @@ impl World {
             (Role::PlainRacing, if !plan.is_healthy && plan.adding_clients > 0 && self.plan.has_exact_clocks() { 3 } else { 0 }),
             (Role::Incrementing, if self.plan.has_native_values && plan.adding_clients > 0 { 3 } else { 0 }),
             (Role::Renewing, if self.plan.has_native_values && self.has_lasting_ttls() { plan.adding_clients } else { 0 }),
+            (Role::Ranging, u64::from(self.plan.has_native_values && plan.adding_clients > 0)),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -144,6 +149,7 @@ impl World {
             Role::Atomic | Role::Adding | Role::Idioms | Role::Incrementing | Role::Renewing => {
                 plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX)
             }
+            Role::Ranging => rng.log_uniform(plan.period, 4 * plan.period),
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
             Role::Channels => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Racing => {
@@ -179,6 +185,7 @@ impl World {
             Role::Idioms => self.start_ledger_request(node, rng, on_end),
             Role::Incrementing => self.start_increment(node, rng, on_end),
             Role::Renewing => self.start_renewal(node, rng, on_end),
+            Role::Ranging => self.start_tenant(node, rng, on_end),
         }
     }
 
@@ -198,6 +205,7 @@ impl World {
         self.audit_ledger();
         self.audit_numbers();
         self.audit_sessions();
+        self.audit_tenants();
         self.audit_abandoned_writes();
     }
 

@@ -1,0 +1,109 @@
+//! Directed runs for scans with values, in reverse or with a filter, and for deletes of a prefix.
+
+use super::directed::{SECOND, start, wait};
+use super::ring_changes::{expect, finish};
+use super::transactions::{self, block_applies};
+use crate::oracle::Violation;
+use crate::plan::Plan;
+use crate::plan::redis::RedisPlan;
+use crate::world::World;
+use crate::world::redis::Frontend;
+use crate::world::redis::ranges::{delete_prefix, entries_of};
+use bytes::Bytes;
+use henge::message::{Body, FailureKind, Quorum};
+use henge::unstable::{Change, Direction, Filter, Range, Scan, Write, WriteOptions};
+
+fn start_cluster(seed: u64, peers: usize, is_upgraded: bool, print_trace: bool) -> World {
+    start(Plan { is_upgraded, redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)
+}
+
+fn write(world: &mut World, peer: usize, key: &str, change: Change, w: Quorum) {
+    let write = Write { key: key.to_string().into(), change, options: WriteOptions { w, ..WriteOptions::default() } };
+    let is_written = world.run_task(peer, async move |task| write.send(&Frontend::new(task)).await.is_ok());
+    expect(world, "scenario", is_written == Some(true), &format!("the write of {key} has failed"));
+}
+
+fn put(world: &mut World, key: &str) {
+    write(world, 0, key, Change::Put(Body::Json("{}".into())), Quorum::All);
+}
+
+fn keys_of(world: &mut World, range: Range) -> Option<Result<Vec<String>, FailureKind>> {
+    let entries = world.run_task(0, async move |task| entries_of(&Frontend::new(task), range).await)?;
+    Some(entries.map(|entries| entries.into_iter().map(|(key, _)| key).collect()).map_err(|failure| failure.kind))
+}
+
+fn expect_keys(world: &mut World, range: Range, expected: &[String]) {
+    let keys = keys_of(world, range.clone());
+    expect(world, "scan", keys == Some(Ok(expected.to_vec())), &format!("{range:?} has returned {keys:?}, not {expected:?}"));
+}
+
+/// Each owner alone has one field of a document, and its own value of another.
+pub(super) fn filter_meets_divergent_replicas(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 3, true, print_trace);
+    block_applies(&mut world, |from, to, _| from != to);
+    for peer in 0..3 {
+        let patch = format!(r#"{{"field{peer}":1,"status":{peer}}}"#);
+        write(&mut world, peer, "order", Change::Merge(patch.into()), Quorum::Exactly(1));
+    }
+
+    let mut filter = Filter::default();
+    for condition in ["field0=1", "field1=1", "field2=1", "status=0", "status=2"] {
+        filter.parse(condition).expect("a condition");
+    }
+    expect_keys(&mut world, Range { filter, ..Range::of(Scan { r: Quorum::All, ..Scan::of("order".into()) }) }, &["order".into()]);
+    finish(world)
+}
+
+/// Both directions equal the model, between any bounds and in any pages, although one owner has missed some puts and deletes.
+pub(super) fn scans_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 5, true, print_trace);
+    let names = Vec::from_iter((0..40).map(|number| format!("k{}", number * 7)));
+    for name in names.iter().step_by(2).map(String::as_str).chain(["j", "l"]) {
+        put(&mut world, name);
+    }
+
+    block_applies(&mut world, |_, to, _| to == 4);
+    let mut model = Vec::new();
+    for (number, name) in names.iter().enumerate() {
+        let is_deleted = number % 3 == 0;
+        let change = if is_deleted { Change::Delete { path: String::new() } } else { Change::Put(Body::Json("{}".into())) };
+        write(&mut world, 0, name, change, Quorum::Default);
+        model.extend((!is_deleted).then(|| name.clone()));
+    }
+    model.sort();
+
+    for (lower, upper, page_keys, page_bytes) in
+        [("", "", 1_000, 50), ("", "", 1, 1 << 20), ("k14", "k28", 3, 1), ("a", "k2", 7, 99)]
+    {
+        let is_inside = |key: &&String| key.as_str() > lower && (upper.is_empty() || key.as_str() < upper);
+        let mut expected = Vec::from_iter(model.iter().filter(is_inside).cloned());
+        for direction in [Direction::Forward, Direction::Reverse] {
+            let scan = Scan { page_keys, ..Scan::of("k".into()) }.between(lower.into(), upper.into(), direction);
+            expect_keys(&mut world, Range { page_bytes, ..Range::of(scan) }, &expected);
+            expected.reverse();
+        }
+    }
+    finish(world)
+}
+
+pub(super) fn reverse_scan_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 3, false, print_trace);
+    let scan = Scan::of("k".into()).between(Bytes::new(), Bytes::new(), Direction::Reverse);
+    let keys = keys_of(&mut world, Range::of(scan));
+    expect(&mut world, "scan", keys == Some(Err(FailureKind::BadRequest)), &format!("a reverse scan has returned {keys:?}"));
+    world.violations
+}
+
+pub(super) fn prefix_delete_meets_a_bucket(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 3, true, print_trace);
+    let kept = [".buckets/acme-files", "acme-files/1", "acme-files/2", "acmf"].map(String::from);
+    for key in kept.iter().map(String::as_str).chain(["acme", "acme/1", "acme:1"]) {
+        put(&mut world, key);
+    }
+
+    let counts = world.run_task(1, async |task| delete_prefix(&Frontend::new(task), "acme", 2).await.ok()).flatten();
+    expect(&mut world, "scan", counts == Some((3, 2)), &format!("the delete has deleted and skipped {counts:?} keys"));
+    wait(&mut world, SECOND);
+    expect_keys(&mut world, Range::of(Scan::of(Bytes::new())), &kept);
+    world.violations
+}
