@@ -60,6 +60,7 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Read, "HEAD /doc/{key}", "/doc/a:d", ""),
     (Need::Read, "GET /doc/{key}/{path}", "/doc/a:d/n", ""),
     (Need::Read, "HEAD /doc/{key}/{path}", "/doc/a:d/n", ""),
+    (Need::Read, "GET /doc/{key}", "/doc/a:d?path=n&siblings", ""),
     (Need::Read, "GET /serial/keys", "/serial/keys?prefix=a:j", ""),
     (Need::Read, "GET /serial/queues", "/serial/queues?prefix=a:j", ""),
     (Need::Read, "GET /serial/value", "/serial/value?key=a:k", ""),
@@ -68,6 +69,11 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Read, "GET /keys", "/keys?prefix=a:", ""),
     (Need::ReadAll, "GET /keys", "/keys?prefix=a", ""),
     (Need::ReadAll, "GET /keys", "/keys?after=a:", ""),
+    (Need::Read, "GET /keys", "/keys?prefix=a:&values&reverse", ""),
+    (Need::ReadAll, "GET /keys", "/keys?prefix=a&where=n.m=1", ""),
+    (Need::ReadAll, "GET /keys", "/keys?after=a:&before=a:z&values&reverse", ""),
+    (Need::Read, "POST /transact", "/transact", r#"{"operations":[{"key":"both:{t}"},{"key":"a:{t}","if_match":"*"}]}"#),
+    (Need::Write, "POST /transact", "/transact", r#"{"operations":[{"key":"both:{t}","json":1},{"key":"a:{t}","increment":1}]}"#),
     (Need::Read, "POST /batch/get", "/batch/get", r#"{"keys":["both:k","a:k"]}"#),
     (Need::Write, "POST /batch/put", "/batch/put", r#"{"entries":[{"key":"both:k","text":"x"},{"key":"a:k","text":"x"}]}"#),
     (Need::Write, "PUT /kv/{key}", "/kv/a:k", "1"),
@@ -77,8 +83,12 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Write, "PATCH /doc/{key}", "/doc/a:d", r#"{"n":2}"#),
     (Need::Write, "PUT /doc/{key}/{path}", "/doc/a:d/n", "{}"),
     (Need::Write, "PATCH /doc/{key}/{path}", "/doc/a:d/n", r#"{"m":2}"#),
+    (Need::Write, "POST /doc/{key}", "/doc/a:d?path=count", r#"{"increment":1}"#),
+    (Need::Write, "POST /doc/{key}/{path}", "/doc/a:d/tags", r#"{"add":["x"]}"#),
     (Need::Write, "DELETE /doc/{key}/{path}", "/doc/a:d/n", ""),
     (Need::Write, "DELETE /doc/{key}", "/doc/a:d", ""),
+    (Need::Write, "POST /batch/delete", "/batch/delete", r#"{"entries":[{"key":"both:k"},{"key":"a:k"}]}"#),
+    (Need::Write, "DELETE /keys", "/keys?prefix=a:d", ""),
 ];
 
 /// Commands are separated by commas. A key that starts with `both:` is open to every token, and must not change either.
@@ -206,7 +216,7 @@ pub fn all() -> Vec<Operation> {
         let method = name.split(' ').next().unwrap();
         // Conditional writes take another path, as does a body that is announced as large.
         let mut requests = vec![http::Request::new(&format!("{method} {target}")).headers(&[JSON]).body(*body)];
-        if *need == Need::Write && method != "POST" {
+        if *need == Need::Write && method != "POST" && *name != "DELETE /keys" {
             requests.push(requests[0].clone().header("If-Match", "*"));
         }
         for request in requests.into_iter().map(Message::Http) {
@@ -269,9 +279,9 @@ fn native() -> Vec<Operation> {
         operation(need, "Transaction".into(), frame(|out| wire::encode_transaction(1, &Transaction::new(steps), out)))
     };
     let write = |key| KeyOperation::new(key).then(Mutation::Put(Body::Bytes("x".into()), Expiry::Never));
-    let list = |prefix: &'static str| {
-        Request::List(List { prefix: Bytes::from(prefix), after: Bytes::from(""), limit: 9, r: Quorum::Default, deadline_ms: 0 })
-    };
+    let list =
+        |prefix: &'static str| List { prefix: prefix.into(), after: Bytes::new(), limit: 9, r: Quorum::Default, deadline_ms: 0 };
+    let reverse = |need, list: List| operation(need, "ReverseList".into(), frame(|out| wire::encode_reverse_list(1, &list, out)));
     let remove = Remove {
         key: Bytes::from("a:k"),
         path: String::new(),
@@ -296,8 +306,10 @@ fn native() -> Vec<Operation> {
         plain(Need::AnyToken, Request::Describe),
         plain(Need::Read, Request::Get(get("a:k"))),
         plain(Need::Read, Request::Why(Why { key: Bytes::from("a:k"), path: String::new(), deadline_ms: 0 })),
-        plain(Need::Read, list("a:")),
-        plain(Need::ReadAll, list("")),
+        plain(Need::Read, Request::List(list("a:"))),
+        plain(Need::ReadAll, Request::List(list(""))),
+        reverse(Need::Read, list("a:")),
+        reverse(Need::ReadAll, list("")),
         plain(Need::Write, Request::Put(put("a:k", bytes(b"x")))),
         plain(Need::Write, Request::Update(Update::increment(Bytes::from("a:n"), "", 1))),
         plain(Need::Write, Request::Expire(Expire::of(Bytes::from("a:k"), 1))),
