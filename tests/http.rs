@@ -2,6 +2,7 @@
 
 mod access;
 mod conditional;
+mod generated_client;
 mod objects;
 mod proxy;
 mod semantics;
