@@ -106,33 +106,69 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     for _ in &endpoints {
         proxy.put("/kv/a", "2").await.assert_status(201, "");
     }
+
+    // An increment that has reached no peer goes to another. This nginx has yet to learn which peer is down.
+    let unaware = Nginx::start("http-proxy-unaware", RECIPE, &endpoints).await;
+    for _ in &endpoints {
+        unaware.endpoint.send_json("POST", "/doc/page/views", r#"{"increment":1}"#).await.assert_status(204, "");
+    }
+    assert_eq!(direct.get("/doc/page/views").await.json(), json!(3));
     cluster.check_events();
 }
 
+/// How often nginx sends a request to three peers that each close the connection without responding.
+async fn attempts(method: &str, path: &str, headers: &[(&str, &str)]) -> usize {
+    let upstream = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let upstreams = vec![Endpoint(upstream.local_addr().unwrap().to_string()); 3];
+    // The recipe must not depend on the http block around it.
+    let config = format!("proxy_next_upstream error timeout non_idempotent;\n{RECIPE}");
+    // Each request needs a new nginx, because one avoids the peers that have failed.
+    let nginx = Nginx::start("http-proxy-resend", &config, &upstreams).await;
+
+    let mut requests = 0;
+    let close_without_responding = async {
+        loop {
+            upstream.accept().await.unwrap().0.read_u8().await.unwrap();
+            requests += 1;
+        }
+    };
+    let body = (method == "POST").then_some(&b"{}"[..]);
+    let response = tokio::select! {
+        response = nginx.endpoint.request(method, path, headers, body) => response,
+        never = close_without_responding => never,
+    };
+    assert_eq!(response.status, 502, "{method} {path}");
+    requests
+}
+
 #[tokio::test]
-async fn the_recipe_never_resends_conditional_writes_or_the_deletion_of_an_array_element() {
+async fn the_recipe_resends_only_requests_that_cannot_count_twice() {
     if !tools::available("nginx", &["-v"]) {
         return;
     }
-    let upstream = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let upstreams = vec![Endpoint(upstream.local_addr().unwrap().to_string()); 3];
-    let nginx = Nginx::start("http-proxy-resend", RECIPE, &upstreams).await;
     for (method, path, headers) in [
-        ("DELETE", "/doc/u/tags/0", &[][..]),
-        ("PUT", "/kv/a", &[("If-None-Match", "*")]),
+        ("PUT", "/kv/a", &[("If-None-Match", "*")][..]),
         ("DELETE", "/kv/a", &[("If-Match", "*")]),
+        ("POST", "/doc/u/views", &[JSON]),
+        ("POST", "/doc/u?path=views", &[JSON]),
+        ("POST", "/transact", &[JSON]),
+        ("DELETE", "/doc/u/tags/0", &[]),
+        ("DELETE", "/doc/u/tags/1%30?w=all", &[]),
+        // nginx itself reads this path as /0.
+        ("DELETE", "/doc/%2E%2E/0", &[]),
+        ("DELETE", "/doc/u?path=tags.0", &[]),
+        ("DELETE", "/doc/u/tags?w=all&path=12&strict", &[]),
+        ("DELETE", "/doc/u?%70ath=tags%2e%30", &[]),
     ] {
-        let mut requests = 0;
-        let close_without_responding = async {
-            loop {
-                upstream.accept().await.unwrap().0.read_u8().await.unwrap();
-                requests += 1;
-            }
-        };
-        let response = tokio::select! {
-            response = nginx.endpoint.request(method, path, headers, None) => response,
-            never = close_without_responding => never,
-        };
-        assert_eq!((response.status, requests), (502, 1), "{method} {path}");
+        assert_eq!(attempts(method, path, headers).await, 1, "{method} {path}");
+    }
+    for (method, path) in [
+        ("GET", "/doc/u/tags/0"),
+        ("DELETE", "/kv/a/0"),
+        ("DELETE", "/doc/7"),
+        ("DELETE", "/doc/u?path=home.line2&deadline=5000"),
+        ("DELETE", "/keys?prefix=a"),
+    ] {
+        assert_eq!(attempts(method, path, &[]).await, 3, "{method} {path}");
     }
 }
