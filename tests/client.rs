@@ -7,6 +7,8 @@ mod quick_start;
 #[path = "../examples/shopping_cart.rs"]
 mod shopping_cart;
 
+mod http_examples;
+
 use crate::harness::{Cluster, Folder, Peer, until};
 use henge::message::FailureKind;
 use henge::{Bytes, CausalContext, Db, Error, Quorum, Scan};

@@ -1,0 +1,195 @@
+"""A client for henge's documents over HTTP, to be copied into an application. It needs only Python 3.11.
+
+It fails over between peers, and follows the retry rules at the end of "Errors" in docs/use/http.md. Each request opens its own
+connection: a kept one may have been closed by the peer, which would leave the outcome of an increment unknown.
+"""
+
+import base64
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import Any
+from urllib.parse import quote, urlencode, urlsplit
+
+Key = str | bytes
+Json = Any
+
+
+@dataclass(frozen=True)
+class Siblings:
+    """The concurrent values of a key. There is usually one, and none if the key is missing."""
+
+    values: list[Json]
+    # A put or delete with this context replaces exactly these values.
+    context: str
+    # For `if_match` in a transaction. A missing key has none.
+    etag: str | None
+
+
+class HengeError(Exception):
+    """A failed request. `status` is None without a response, and `problem` is henge's description of the error, if any.
+
+    If `outcome_unknown` is true, the write may have taken effect or may still do so. That can also hold for a 412, since a
+    repeated transaction fails its own condition if the first attempt has applied.
+    """
+
+    def __init__(self, message: str, status: int | None = None, problem: Json = None, *, outcome_unknown: bool = False) -> None:
+        super().__init__(message)
+        self.status = status
+        self.problem = problem
+        self.outcome_unknown = outcome_unknown
+
+
+class Client:
+    """`peers` are URLs such as http://127.0.0.1:7501. For https with a private CA, set SSL_CERT_FILE.
+
+    `timeout` is the longest wait for a peer to connect or send, in seconds. It should exceed the peers' own deadline of 5 s.
+    """
+
+    def __init__(self, peers: Sequence[str], *, token: str | None = None, timeout: float = 10) -> None:
+        self._peers = [urlsplit(peer) for peer in peers]
+        if not self._peers or any(peer.scheme not in ("http", "https") or not peer.hostname for peer in self._peers):
+            raise ValueError(f"peers must be a list of URLs such as http://127.0.0.1:7501, not {peers!r}")
+        self._token = token
+        self._timeout = timeout
+        self._preferred = 0
+
+    def get(self, key: Key) -> Siblings:
+        """Reads all concurrent values of a key, as whole documents."""
+        found = self._request("GET", _document(key) + "?siblings", repeatable=True)
+        return Siblings(found["values"], found["context"], found.get("etag"))
+
+    def put(self, key: Key, value: Json, context: str | None = None) -> None:
+        """Stores a document. With the context of a read, writes that the read has not seen are kept as siblings."""
+        self._request("PUT", _document(key), _encode(value), context, repeatable=True)
+
+    def update(self, key: Key, merge: Callable[[list[Json]], Json]) -> Json:
+        """Replaces a key's siblings by `merge(siblings)`, and returns that. A concurrent write becomes a new sibling.
+
+        The same change can appear in several siblings, so merge by union or maximum, and not by sum.
+        """
+        siblings = self.get(key)
+        value = merge(siblings.values)
+        self.put(key, value, siblings.context)
+        return value
+
+    def delete(self, key: Key, context: str | None = None) -> None:
+        """Deletes a key or, with the context of a read, only the values of that read."""
+        self._request("DELETE", _document(key), context=context, repeatable=True)
+
+    def increment(self, key: Key, amount: int = 1, *, path: Sequence[str] = ()) -> None:
+        """Adds to the counter at a path, such as ["views"]. It is never repeated once its outcome is unknown."""
+        self._request("POST", _document(key, path), _encode({"increment": amount}), repeatable=False)
+
+    def change_set(self, key: Key, *, add: Sequence[Key] = (), remove: Sequence[Key] = (), path: Sequence[str] = ()) -> None:
+        """Adds and removes members of the set at a path."""
+        self._request("POST", _document(key, path), _encode({"add": add, "remove": remove}), repeatable=True)
+
+    def scan(
+        self, prefix: Key, *, where: Iterable[str] = (), reverse: bool = False, page_size: int = 100
+    ) -> Iterator[tuple[Key, list[Json]]]:
+        """Yields each key with this prefix, in order, and its siblings. `where` has conditions such as "total>=100".
+
+        A key is bytes only if it is not UTF-8. Pages are fetched as they are needed, and are not a snapshot.
+        """
+        query = [("prefix", prefix), ("values", "true"), ("reverse", str(reverse).lower()), ("limit", str(page_size))]
+        query += [("where", condition) for condition in where]
+        for page in self._pages("GET", "/keys?" + urlencode(query)):
+            for entry in page["entries"]:
+                key = entry["key"] if isinstance(entry["key"], str) else base64.b64decode(entry["key"]["base64"])
+                # A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
+                values = self.get(key).values if "conflicts" in entry else [entry["value"]]
+                if values:
+                    yield key, values
+
+    def delete_prefix(self, prefix: Key) -> int:
+        """Deletes the keys with this prefix, and returns their number, which is too low if a response was lost.
+
+        This is not atomic. After any error, some keys may be gone: call it again.
+        """
+        return sum(page["deleted"] for page in self._pages("DELETE", "/keys?" + urlencode({"prefix": prefix})))
+
+    def transact(self, operations: Sequence[Mapping[str, Json]], *, guarded: bool = False) -> Json:
+        """Runs all of the operations or none, and returns henge's response. A false condition raises an error with status 412.
+
+        Set `guarded` only if the transaction makes one of its own conditions false, as by creating a key with `if_absent`. It
+        then cannot apply twice, and is repeated if its outcome is unknown.
+        """
+        return self._request("POST", "/transact", _encode({"operations": operations}), repeatable=guarded)
+
+    def _pages(self, method: str, target: str | None) -> Iterator[Json]:
+        # A page may be empty although more follow.
+        while target is not None:
+            page = self._request(method, target, repeatable=True)
+            yield page
+            target = page["next"]
+
+    def _request(
+        self, method: str, target: str, body: bytes | None = None, context: str | None = None, *, repeatable: bool
+    ) -> Json:
+        """Tries each peer at most once. After an unknown outcome, only a `repeatable` request goes on to the next."""
+        headers = {"Connection": "close"}
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        if context:
+            headers["Henge-Context"] = context
+        if self._token:
+            headers["Authorization"] = f"Bearer {self._token}"
+
+        first = self._preferred
+        attempts = 0
+        was_unknown = False
+        while True:
+            index = (first + attempts) % len(self._peers)
+            attempts += 1
+            try:
+                return self._send(index, method, target, body, headers)
+            except HengeError as error:
+                is_peer_at_fault = error.status is None or error.status >= 500
+                if is_peer_at_fault:
+                    self._preferred = (index + 1) % len(self._peers)
+
+                # A later refusal does not undo an earlier attempt.
+                was_unknown = was_unknown or error.outcome_unknown
+                error.outcome_unknown = was_unknown and method != "GET"
+                if not is_peer_at_fault or attempts == len(self._peers) or (was_unknown and not repeatable):
+                    raise
+
+    def _send(self, index: int, method: str, target: str, body: bytes | None, headers: Mapping[str, str]) -> Json:
+        peer = self._peers[index]
+        name = f"{method} {peer.scheme}://{peer.netloc}{target}"
+        connection_type = HTTPSConnection if peer.scheme == "https" else HTTPConnection
+        is_connected = False
+        try:
+            with closing(connection_type(peer.netloc, timeout=self._timeout)) as connection:
+                # Connecting separately tells a request that was never sent from one whose response was lost.
+                connection.connect()
+                is_connected = True
+                connection.request(method, target, body, headers)
+                response = connection.getresponse()
+                content = response.read()
+        except (OSError, HTTPException) as error:
+            raise HengeError(f"{name} failed: {error}", outcome_unknown=is_connected) from error
+
+        if 200 <= response.status < 300:
+            return json.loads(content) if content else None
+
+        is_problem = response.getheader("Content-Type") == "application/problem+json"
+        problem = json.loads(content) if is_problem else None
+        reason = f"{problem['detail']}; {problem['next']}" if problem else response.reason
+        # Only 503 and 507 promise that nothing was done. A proxy's 502, for example, does not.
+        is_unknown = response.status >= 500 and response.status not in (503, 507)
+        raise HengeError(f"{name} gave {response.status}: {reason}", response.status, problem, outcome_unknown=is_unknown)
+
+
+def _document(key: Key, path: Sequence[str] = ()) -> str:
+    if isinstance(path, str):
+        raise TypeError(f"path must be a list of names, such as [{path!r}]")
+    return "/doc/" + "/".join(quote(segment, safe="") for segment in (key, *path))
+
+
+def _encode(value: Json) -> bytes:
+    """Writes bytes as {"base64": ...}, which is how henge takes binary keys and members of sets."""
+    return json.dumps(value, allow_nan=False, default=lambda binary: {"base64": base64.b64encode(binary).decode()}).encode()

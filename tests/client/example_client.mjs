@@ -1,0 +1,128 @@
+// Checks the example client for JavaScript. The arguments are the URLs of a dead peer and of live ones.
+import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { argv } from "node:process";
+import { test } from "node:test";
+import { Client } from "../../examples/javascript/henge_client.mjs";
+
+const peers = argv.slice(2);
+const connect = () => new Client(peers, { timeoutMs: 60_000 });
+
+async function collect(scan) {
+  const entries = [];
+  for await (const entry of scan) entries.push(entry);
+  return entries;
+}
+
+test("any key round-trips", async () => {
+  const db = connect();
+  const binary = Buffer.from(Array.from({ length: 255 }, (_, index) => index + 1));
+  for (const key of [".", "..", "a/b//", "%2F", "a+b c?d#e&f=g", "{käse}🧀", binary]) {
+    await db.put(key, null);
+    assert.deepEqual((await db.get(key)).values, [null]);
+    await db.transact([{ key, if_match: (await db.get(key)).etag, json: 1 }]);
+    assert.deepEqual(await collect(db.scan(key)), [[key, [1]]]);
+    await db.delete(key);
+    assert.deepEqual((await db.get(key)).values, []);
+  }
+});
+
+test("a delete with a context keeps a later write", async () => {
+  const db = connect();
+  assert.equal(await db.update("later", (siblings) => siblings.length), 0);
+  const { context } = await db.get("later");
+  await db.put("later", 1);
+  await db.delete("later", context);
+  assert.deepEqual((await db.get("later")).values, [1]);
+});
+
+test("counters and sets", async () => {
+  const db = connect();
+  await db.increment("article", 2, { path: ["a.b/c", "views"] });
+  await db.increment("article", 1, { path: ["a.b/c", "views"] });
+  await db.changeSet("article", { add: ["draft", Buffer.from("rust")], path: ["tags"] });
+  await db.changeSet("article", { remove: ["draft"], path: ["tags"] });
+  assert.deepEqual((await db.get("article")).values, [{ "a.b/c": { views: 3 }, tags: ["rust"] }]);
+});
+
+test("scans follow pages and return whole siblings", async () => {
+  const db = connect();
+  for (let id = 0; id < 5; id++) await db.put(`order:${id}`, { id, total: id });
+  const { context } = await db.get("order:4");
+  for (const total of [5, 6]) await db.put("order:4", { id: 4, total }, context);
+
+  const found = new Map(await collect(db.scan("order:", { where: ["total>=1", "total!=2"], reverse: true, pageSize: 1 })));
+  assert.deepEqual([...found.keys()], ["order:4", "order:3", "order:1"]);
+  assert.deepEqual(new Set(found.get("order:4").map(({ id, total }) => `${id} ${total}`)), new Set(["4 5", "4 6"]));
+  assert.equal(await db.deletePrefix("order:"), 5);
+  assert.deepEqual(await collect(db.scan("order:")), []);
+});
+
+test("a false condition is definite", async () => {
+  const db = connect();
+  const operations = [
+    { key: "{t}count", increment: 1 },
+    { key: "{t}request", if_absent: true, json: true },
+  ];
+  assert.equal((await db.transact(operations)).results[0].sum, 1);
+  const error = await db.transact(operations, { guarded: true }).catch((thrown) => thrown);
+  assert.deepEqual([error.status, error.problem.operation, error.outcomeUnknown], [412, 1, false]);
+});
+
+async function withServer(handler, use) {
+  const server = createServer(handler).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  try {
+    return await use(`http://127.0.0.1:${server.address().port}`);
+  } finally {
+    server.close();
+    server.closeAllConnections();
+  }
+}
+
+// The status and `outcomeUnknown` of the call's error, if any. It must use up exactly these answers, each a status or "drop".
+async function outcome(call, answers) {
+  const tokens = [];
+  const handler = (request, response) => {
+    const answer = answers[tokens.length] ?? "drop";
+    tokens.push(request.headers.authorization);
+    request.resume().on("end", () => (answer === "drop" ? response.destroy() : response.writeHead(answer).end()));
+  };
+  const use = (url) => call(new Client([peers[0], url, url], { token: "secret", timeoutMs: 60_000 }));
+  const result = await withServer(handler, use).catch((error) => [error.status, error.outcomeUnknown]);
+  assert.deepEqual(tokens, Array(answers.length).fill("Bearer secret"));
+  return result;
+}
+
+test("what could apply twice is repeated only if nothing was done", async () => {
+  for (const call of [(db) => db.increment("k"), (db) => db.transact([])]) {
+    assert.equal(await outcome(call, [503, 204]), undefined);
+    assert.deepEqual(await outcome(call, [503, 503]), [503, false]);
+    assert.deepEqual(await outcome(call, [400]), [400, false]);
+    assert.deepEqual(await outcome(call, [502]), [502, true]);
+    assert.deepEqual(await outcome(call, [504]), [504, true]);
+    assert.deepEqual(await outcome(call, ["drop"]), [undefined, true]);
+  }
+});
+
+test("other writes are repeated, and remember an unknown attempt", async () => {
+  for (const call of [
+    (db) => db.put("k", 1),
+    (db) => db.delete("k"),
+    (db) => db.changeSet("k", { add: ["a"] }),
+    (db) => db.transact([], { guarded: true }),
+  ]) {
+    assert.equal(await outcome(call, ["drop", 204]), undefined);
+    assert.deepEqual(await outcome(call, [504, 503]), [503, true]);
+    assert.deepEqual(await outcome(call, ["drop", 412]), [412, true]);
+  }
+  assert.deepEqual(await outcome((db) => db.get("k"), ["drop", 504]), [504, false]);
+});
+
+test("a silent peer times out", async () => {
+  const ignore = () => {};
+  const increment = (url) => new Client([url], { timeoutMs: 50 }).increment("k");
+  await assert.rejects(withServer(ignore, increment), (error) => error.cause.name === "AbortError");
+});

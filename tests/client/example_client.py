@@ -1,0 +1,119 @@
+"""Checks the example client for Python. The arguments are the URLs of a dead peer and of live ones."""
+
+import sys
+import threading
+import unittest
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from henge_client import Client, HengeError
+
+PEERS = sys.argv[1:]
+DEAD = PEERS[0]
+
+
+class RealPeers(unittest.TestCase):
+    def setUp(self):
+        self.db = Client(PEERS, timeout=60)
+
+    def test_any_key_round_trips(self):
+        for key in [".", "..", "a/b//", "%2F", "a+b c?d#e&f=g", "{käse}🧀", bytes(range(1, 256))]:
+            self.db.put(key, None)
+            self.assertEqual(self.db.get(key).values, [None])
+            self.db.transact([{"key": key, "if_match": self.db.get(key).etag, "json": 1}])
+            self.assertEqual(next(self.db.scan(key)), (key, [1]))
+            self.db.delete(key)
+            self.assertEqual(self.db.get(key).values, [])
+
+    def test_delete_with_a_context_keeps_a_later_write(self):
+        self.assertEqual(self.db.update("later", len), 0)
+        context = self.db.get("later").context
+        self.db.put("later", 1)
+        self.db.delete("later", context)
+        self.assertEqual(self.db.get("later").values, [1])
+
+    def test_counters_and_sets(self):
+        self.db.increment("article", 2, path=["a.b/c", "views"])
+        self.db.increment("article", path=["a.b/c", "views"])
+        self.db.change_set("article", add=["draft", b"rust"], path=["tags"])
+        self.db.change_set("article", remove=["draft"], path=["tags"])
+        self.assertEqual(self.db.get("article").values, [{"a.b/c": {"views": 3}, "tags": ["rust"]}])
+
+    def test_scans_follow_pages_and_return_whole_siblings(self):
+        for number in range(5):
+            self.db.put(f"order:{number}", {"id": number, "total": number})
+        context = self.db.get("order:4").context
+        for total in [5, 6]:
+            self.db.put("order:4", {"id": 4, "total": total}, context)
+
+        found = list(self.db.scan("order:", where=["total>=1", "total!=2"], reverse=True, page_size=1))
+        self.assertEqual([key for key, _ in found], ["order:4", "order:3", "order:1"])
+        self.assertEqual({(order["id"], order["total"]) for order in found[0][1]}, {(4, 5), (4, 6)})
+        self.assertEqual(self.db.delete_prefix("order:"), 5)
+        self.assertEqual(list(self.db.scan("order:")), [])
+
+    def test_a_false_condition_is_definite(self):
+        operations = [{"key": "{t}count", "increment": 1}, {"key": "{t}request", "if_absent": True, "json": True}]
+        self.assertEqual(self.db.transact(operations)["results"][0]["sum"], 1)
+        with self.assertRaises(HengeError) as raised:
+            self.db.transact(operations, guarded=True)
+        error = raised.exception
+        self.assertEqual((error.status, error.problem["operation"], error.outcome_unknown), (412, 1, False))
+
+
+class Scripted(BaseHTTPRequestHandler):
+    """Gives each request the next of the server's `answers`: a status, or "drop" to close the connection."""
+
+    def answer(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.tokens.append(self.headers["Authorization"])
+        answer = self.server.answers.pop(0)
+        if answer != "drop":
+            self.send_response_only(answer)
+            self.end_headers()
+
+    do_GET = do_PUT = do_POST = do_DELETE = answer
+
+
+class Retries(unittest.TestCase):
+    def outcome(self, call, answers):
+        """The status and `outcome_unknown` of the call's error, if any. It must use up exactly these answers."""
+        with ThreadingHTTPServer(("127.0.0.1", 0), Scripted) as server:
+            server.answers, server.tokens = list(answers), []
+            threading.Thread(target=server.serve_forever, args=[0.001]).start()
+            url = f"http://127.0.0.1:{server.server_port}"
+            try:
+                call(Client([DEAD, url, url], token="secret", timeout=60))
+            except HengeError as error:
+                return error.status, error.outcome_unknown
+            finally:
+                server.shutdown()
+                self.assertEqual(server.tokens, ["Bearer secret"] * len(answers))
+
+    def test_what_could_apply_twice_is_repeated_only_if_nothing_was_done(self):
+        for call in [lambda db: db.increment("k"), lambda db: db.transact([])]:
+            self.assertIsNone(self.outcome(call, [503, 204]))
+            self.assertEqual(self.outcome(call, [503, 503]), (503, False))
+            self.assertEqual(self.outcome(call, [400]), (400, False))
+            for answer, status in [(502, 502), (504, 504), ("drop", None)]:
+                self.assertEqual(self.outcome(call, [answer]), (status, True))
+
+    def test_other_writes_are_repeated_and_remember_an_unknown_attempt(self):
+        for call in [
+            lambda db: db.put("k", 1),
+            lambda db: db.delete("k"),
+            lambda db: db.change_set("k", add=["a"]),
+            lambda db: db.transact([], guarded=True),
+        ]:
+            self.assertIsNone(self.outcome(call, ["drop", 204]))
+            self.assertEqual(self.outcome(call, [504, 503]), (503, True))
+            self.assertEqual(self.outcome(call, ["drop", 412]), (412, True))
+        self.assertEqual(self.outcome(lambda db: db.get("k"), ["drop", 504]), (504, False))
+
+    def test_a_silent_peer_times_out(self):
+        # The kernel accepts the connection, and nothing ever reads from it.
+        with ThreadingHTTPServer(("127.0.0.1", 0), Scripted) as server, self.assertRaises(HengeError) as raised:
+            Client([f"http://127.0.0.1:{server.server_port}"], timeout=0.05).increment("k")
+        self.assertIsInstance(raised.exception.__cause__, TimeoutError)
+
+
+unittest.main(argv=sys.argv[:1])
