@@ -767,13 +767,11 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
     cluster.check_events();
 }
 
-const PAGE: &str = include_str!("../docs/use/http.md");
-
 /// The commands in all `console` blocks, each with its expected output.
-fn steps() -> Vec<(String, String)> {
+fn steps(page: &str) -> Vec<(String, String)> {
     let mut steps: Vec<(String, String)> = Vec::new();
     let mut is_console = false;
-    for line in PAGE.lines() {
+    for line in page.lines() {
         match line {
             "```console" => is_console = true,
             "```" => is_console = false,
@@ -811,18 +809,28 @@ fn normalize(text: &str) -> String {
 
 #[tokio::test]
 async fn http_doc_examples_print_the_documented_output() {
+    check_page("http-page", include_str!("../docs/use/http.md"), 20).await;
+}
+
+#[tokio::test]
+async fn modelling_doc_examples_print_the_documented_output() {
+    check_page("modelling-page", include_str!("../docs/use/modelling.md"), 10).await;
+}
+
+/// Runs the commands of a page against a new `henge up`, and compares their output with the page.
+async fn check_page(name: &str, page: &str, commands_min: usize) {
     if !tools::available("curl", &["--version"]) {
         return;
     }
-    let folder = Folder::new("http-page");
+    let folder = Folder::new(name);
     let base_port = free_base_port(5);
     let data = folder.path().join("henge-data").display().to_string();
     let up = Process::start(folder.path(), "up", &["up", "--base-port", &base_port.to_string(), "--dir", &data].map(String::from));
     until("the cluster", async || up.stdout().contains("The cluster is formed").then_some(())).await;
 
     const SEPARATOR: &str = "=== end of output ===";
-    let steps = steps();
-    assert!(steps.len() > 20, "found only {} commands", steps.len());
+    let steps = steps(page);
+    assert!(steps.len() >= commands_min, "found only {} commands", steps.len());
     let mut script = "exec 2>&1\ncurl() {\n".to_string();
     for peer in 1..=5 {
         script += &format!("set -- \"${{@//localhost:{}/localhost:{}}}\"\n", 7_500 + peer, base_port + 100 + peer);
