@@ -320,6 +320,9 @@ async fn large_values_pass_through_a_full_cache_and_a_restart_within_the_memory(
     for (number, bytes) in sizes.enumerate() {
         assert_eq!(redis.call_args(&["SET", &number.to_string(), &"x".repeat(bytes), "EX", "3600"]).await, "+OK");
     }
+    let value = "x".repeat(15 << 20);
+    let write = async |key| connect(&cluster, 0).await.call_args(&["SET", key, &value, "EX", "3600"]).await;
+    assert_eq!(futures_util::future::join_all(["a", "b", "c", "d"].map(write)).await, ["+OK"; 4]);
     cluster.peers[0].assert_peak_memory_below(MEMORY_BYTES_MIN);
 
     let keys = redis.call("DBSIZE").await;

@@ -68,6 +68,10 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
     let mut clients = [Redis::connect(slow.resp()).await, Redis::connect(slow.address_of(Frontend::Serial)).await];
     let mut in_transaction = Redis::connect(slow.address_of(Frontend::Serial)).await;
     assert_eq!(in_transaction.pipeline(&["MULTI", "INCR count"].map(String::from)).await, ["+OK", "+QUEUED"]);
+    let mut watching = Redis::connect(slow.address_of(Frontend::Serial)).await;
+    assert_eq!(watching.call("WATCH watched").await, "+OK");
+    let mut worker = Redis::connect(slow.address_of(Frontend::Serial)).await;
+    worker.send(b"LREM active 1 job\r\nBLMOVE waiting active LEFT RIGHT 0\r\n").await;
     let native = cluster.client().await;
     let mut writer = Redis::connect(other.resp()).await;
     let probe = Request::new("GET /healthz").header("Host", "localhost");
@@ -92,6 +96,8 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
     }
     assert_eq!(in_transaction.call("EXEC").await, "[:1]");
     assert_eq!(in_transaction.next().await, None);
+    assert_eq!(watching.pipeline(&["MULTI", "INCR watched", "EXEC"].map(String::from)).await, ["+OK", "+QUEUED", "[:1]"]);
+    assert_eq!((worker.next().await.as_deref(), worker.next().await), (Some(":0"), None));
 
     let status = henge(&["status", "--wide", "--peer", &other.address]).await.stdout;
     assert_contains(&status, &[&format!("{} has stepped back, because it responds much later", slow.name)]);

@@ -45,6 +45,8 @@ pub(super) struct Shared {
     buffered_bytes: Arc<AtomicUsize>,
     /// The memory of all subscriptions. They last long, so they do not count towards the buffer budget.
     pub(super) subscription_bytes: AtomicUsize,
+    /// The memory that a small peer has set aside for large arguments.
+    pub(super) admitted_bytes: AtomicUsize,
     /// The one connection that may exceed the buffer budget to complete its current command, or 0.
     overdraft: AtomicI64,
     /// Has one permit, for the connection that may complete a reply of several large values although the buffers are full.
@@ -127,6 +129,7 @@ impl Shared {
             budget,
             buffered_bytes: client.buffered_bytes().clone(),
             subscription_bytes: AtomicUsize::new(0),
+            admitted_bytes: AtomicUsize::new(0),
             overdraft: AtomicI64::new(0),
             reply_overdraft: Arc::new(Semaphore::new(1)),
             block_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),

@@ -67,6 +67,11 @@ impl Input {
         self.large_buffer_for(self.read_bytes.max(READ_BYTES_MIN))
     }
 
+    /// Allocates that buffer now.
+    pub(super) fn reserve_for_read(&mut self) {
+        self.reserve(self.read_bytes.max(READ_BYTES_MIN));
+    }
+
     /// The inbox doubles until a quarter of a large argument has arrived, and then takes that argument's size.
     fn large_buffer_for(&self, further_bytes: usize) -> Option<usize> {
         let arg = self.framing.pending_arg()?;

@@ -1,6 +1,7 @@
 //! The bounds on a connection's memory and time: when it may read, start a command or buffer a reply, and when it times out.
 
 use super::Connection;
+use super::moving::Move;
 use crate::gateway::resp::script_host::Output;
 use crate::gateway::resp::subscriptions::MESSAGE_BUFFER_BYTES_MAX;
 use crate::limits;
@@ -9,8 +10,6 @@ use tokio::time::Instant;
 
 /// Polling interval while waiting for the shared buffer budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A peer that is full has no pages to return, so a large value waits for only this many intervals.
-const FREE_PAGE_POLLS_MAX: usize = 8;
 
 /// A timeout that closes the connection.
 struct Timer {
@@ -72,20 +71,6 @@ impl Connection {
         true
     }
 
-    /// Lets a small peer return the pages of earlier values, if a buffer of this size might not fit beside them. After an eviction,
-    /// that includes moving the survivors.
-    pub(super) async fn await_free_pages(&self, buffer_bytes: usize) {
-        let Some(gauge) = self.shared.monitor.scripts.grants.gauge().filter(|gauge| gauge.purge_delay().is_some()) else { return };
-        for _ in 0..FREE_PAGE_POLLS_MAX {
-            gauge.measure();
-            // The value is copied on its way to the disk.
-            if gauge.headroom() >= 3 * buffer_bytes {
-                return;
-            }
-            tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
-        }
-    }
-
     pub(super) fn release_overdraft(&mut self) {
         self.block_overdraft_since = None;
         self.shared.release_overdraft(self.session.info.id);
@@ -131,6 +116,9 @@ impl Connection {
         self.shared.update_buffered(self.buffered_bytes, now);
         self.buffered_bytes = now;
 
+        if self.admission.bytes > 0 && now < limits::OWN_BUFFER_BYTES_MIN / 4 {
+            self.end_admission();
+        }
         if self.block_overdraft_since.is_some()
             && !self.session.commands.multi.is_open()
             && self.queue.bytes() <= limits::PARTIAL_FRAME_BYTES_EXEMPT
@@ -143,7 +131,9 @@ impl Connection {
     pub(super) fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
         let memory_poll = lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL);
-        let others = [self.renew_at, self.closes_at, self.deliveries.due_at(), self.invalidation_deadline(), memory_poll];
+        let silent_at = self.moving.as_ref().and_then(Move::silent_at);
+        let others =
+            [self.renew_at, self.closes_at, silent_at, self.deliveries.due_at(), self.invalidation_deadline(), memory_poll];
         deadlines.chain(others.into_iter().flatten()).min()
     }
 

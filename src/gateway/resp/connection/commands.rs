@@ -56,14 +56,13 @@ impl Connection {
     }
 
     fn dispatch(&mut self, frame: Frame) {
+        let is_leaving = self.is_leaving();
         match (frame, &mut self.rejected) {
             (Frame::Command(args, _), _) if is_http(&args) => {
                 self.shared.warn_of_http(&self.session.info.address);
                 self.closing = true;
             }
-            (Frame::Command(args, _), _) if self.closes_at.is_some() && self.session.commands.may_block(&args) => {
-                self.closing = true
-            }
+            (Frame::Command(args, _), _) if is_leaving && self.session.commands.may_block(&args) => self.closing = true,
             (frame, Some(rejected)) => {
                 *rejected += 1;
                 // The session must still see where a transaction starts and ends.

@@ -8,6 +8,8 @@ mod bounds;
 mod commands;
 mod handover;
 mod invalidations;
+mod large_arguments;
+mod moving;
 mod pipeline;
 mod replies;
 mod unanswered;
@@ -30,6 +32,8 @@ use crate::server::{Backlog, Dropped, LocalClient, linger, on_behalf_of};
 use crate::transport::Socket;
 use bounds::has_expired;
 use bytes::Bytes;
+use large_arguments::Admission;
+use moving::Move;
 use pipeline::Pipeline;
 use std::future::poll_fn;
 use std::io::{Error, ErrorKind, Result};
@@ -68,12 +72,13 @@ struct Connection {
     /// Set once the peer moves its clients, or is stopping and has the serial port. Until then the connection stays open, and serves
     /// all but blocking commands.
     closes_at: Option<Instant>,
-    /// True if the peer is in no hurry, so that the connection closes only between two requests.
-    is_moving: bool,
+    /// Set if the peer is in no hurry, so that the connection closes only between two requests.
+    moving: Option<Move>,
     /// Set while commands are rejected: the number of refusals that follow the replies in `queue`.
     rejected: Option<u64>,
     /// Bytes that this connection has charged to the shared buffer budget.
     buffered_bytes: usize,
+    admission: Admission,
     /// Accept no more commands, and close once all responses are sent.
     closing: bool,
     /// True once the client can no longer receive. Its commands still run, and their replies are dropped.
@@ -144,9 +149,10 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         deliveries: Deliveries::default(),
         awaits_record: false,
         closes_at: None,
-        is_moving: false,
+        moving: None,
         rejected: None,
         buffered_bytes: 0,
+        admission: Admission::default(),
         closing: false,
         is_reset: false,
         partial_since: None,
@@ -174,8 +180,8 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
 impl Connection {
     async fn run(&mut self, lifecycle: &LocalClient) -> Result<()> {
         let shared = self.shared.clone();
-        let next_ending = || {
-            let dismissal = shared.sentinel.monitor.dismissal();
+        let next_ending = |is_moving| {
+            let dismissal = shared.sentinel.monitor.dismissal(is_moving);
             async {
                 tokio::select! {
                     biased;
@@ -184,7 +190,7 @@ impl Connection {
                 }
             }
         };
-        let ending = next_ending();
+        let ending = next_ending(false);
         tokio::pin!(ending);
 
         // A client that always has more to do might never get to the branch of its expulsion.
@@ -193,15 +199,7 @@ impl Connection {
                 Box::pin(self.read_backlog()).await.or_else(|error| self.on_socket_error(error))?;
             }
 
-            if self.closes_at.take_if(|due| *due <= Instant::now()).is_some() {
-                if self.is_moving {
-                    ending.set(next_ending());
-                } else {
-                    self.begin_close();
-                }
-            }
-            if self.is_moving && self.closes_at.is_none() && self.is_between_requests() {
-                self.is_moving = false;
+            if self.closes_at.take_if(|due| *due <= Instant::now()).is_some() && self.moving.is_none() {
                 self.begin_close();
             }
             if self.deliveries.due_at().is_some_and(|due| due <= Instant::now()) {
@@ -226,6 +224,10 @@ impl Connection {
             if is_drained && self.rejected == Some(0) && needs_input {
                 self.rejected = None;
             }
+            if !self.closing && self.may_move(is_drained) {
+                self.begin_close();
+                continue;
+            }
             // When Celery loses any connection, it puts back the jobs that it has started and not yet acknowledged.
             let awaits_handover = self.closes_at.is_some() && !self.input.at_eof();
             if is_drained && self.closing && self.rejected.is_none() && !awaits_handover {
@@ -246,7 +248,8 @@ impl Connection {
             let can_buffer = self.can_buffer_response();
             let wants_input =
                 has_capacity || (!can_buffer && !self.closing && !self.input.at_eof() && self.session.is_authenticated());
-            let reads = wants_input && if has_capacity { self.may_read() } else { self.shared.has_spare_budget() };
+            let reads =
+                wants_input && if has_capacity { self.may_allocate() && self.may_read() } else { self.shared.has_spare_budget() };
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
             // A blocked command must not take a job for a client whose close goes unread.
@@ -266,7 +269,7 @@ impl Connection {
                 result = poll_fn(|context| self.streamed.poll(client, &shared.stats, &mut self.out, context)),
                     if can_buffer && is_streaming => Event::Streamed(result),
                 // Before input: a stopping peer would refuse a command that the client can instead resend to another.
-                event = &mut ending, if !self.closing && self.closes_at.is_none() => event,
+                event = &mut ending, if !self.closing && (self.closes_at.is_none() || self.moving.is_some()) => event,
                 ready = self.socket.reader.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = self.session.expulsion.as_mut() => return Ok(()),
@@ -299,7 +302,9 @@ impl Connection {
                     if self.deliveries.due_at().is_some() && self.watch.has_given_up() {
                         self.settle_deliveries();
                     }
-                    if self.queue.is_empty() && self.input.len() == 0 {
+                    let buffered = self.input.len();
+                    let is_idle = self.queue.is_empty() && buffered == 0;
+                    if is_idle {
                         self.watch.on_first_request();
                         if self.out.is_empty() {
                             self.pipeline = Pipeline::default();
@@ -307,13 +312,13 @@ impl Connection {
                     }
 
                     let received = if has_capacity {
-                        if let Some(bytes) = self.input.next_large_buffer() {
-                            Box::pin(self.await_free_pages(bytes)).await;
-                        }
                         self.input.read(&mut self.socket.reader).await
                     } else {
                         self.input.read_ahead(&self.socket.reader)
                     };
+                    if let Some(moving) = &mut self.moving {
+                        moving.on_input(self.input.len().saturating_sub(buffered), is_idle);
+                    }
                     match received {
                         Ok(true) => {
                             self.blocked_since = None;
@@ -346,17 +351,22 @@ impl Connection {
                 Event::CloseCheckDue if self.watch.is_closed() => self.session.commands.stop_waiting(),
                 Event::CloseCheckDue => {}
                 Event::Stopping if self.shared.serial.is_some() => {
-                    self.is_moving = false;
+                    self.moving = None;
                     self.begin_handover(Instant::now() + limits::SERIAL_HANDOVER);
                 }
-                Event::Stopping => self.begin_close(),
+                Event::Stopping => {
+                    self.closes_at = None;
+                    self.begin_close();
+                }
                 Event::Dismissed(Dismissal::Move(due)) => {
-                    self.is_moving = true;
+                    self.moving.get_or_insert_default();
+                    ending.set(next_ending(true));
                     self.begin_handover(due);
                 }
                 Event::Dismissed(Dismissal::Eviction) => {
                     // Its workers may have failed to record their latest jobs.
                     self.deliveries = Deliveries::default();
+                    self.closes_at = None;
                     self.begin_close();
                 }
                 Event::OverdraftWanted => {
@@ -415,10 +425,9 @@ impl Connection {
         self.closes_at = Some(closes_at);
     }
 
-    /// False inside a command or a transaction, which a client library could not resend on a new connection.
-    fn is_between_requests(&self) -> bool {
-        let multi = &self.session.commands.multi;
-        self.input.len() == 0 && !self.input.is_discarding() && !multi.is_open() && !multi.has_watches()
+    /// True from the handover or the move on. The client must then find another peer for its blocking commands.
+    fn is_leaving(&self) -> bool {
+        self.closes_at.is_some() || self.moving.is_some()
     }
 
     /// The commands that have begun are still answered.
@@ -443,6 +452,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.shared.update_buffered(self.buffered_bytes, 0);
         self.shared.release_overdraft(self.session.info.id);
+        self.end_admission();
     }
 }
 

@@ -48,7 +48,8 @@ impl Connection {
             }
 
             // Sentinel clients take a closed connection to the next peer, but would pass this error on to the application.
-            if response.is_unavailable() && (self.is_peer_stopping() || (self.closing && self.shared.serial.is_some())) {
+            let has_stopped_waiting = (self.closing || self.is_leaving()) && self.shared.serial.is_some();
+            if response.is_unavailable() && (has_stopped_waiting || self.is_peer_stopping()) {
                 self.abandon_reply("the peer is stopping");
                 return;
             }

@@ -59,10 +59,10 @@ impl Monitor {
         }
     }
 
-    /// Waits for the next dismissal, or for a move that is not yet due.
-    pub(in crate::gateway::resp) fn dismissal(&self) -> impl Future<Output = Dismissal> {
+    /// Waits for the next dismissal, or for a move that is not yet due, unless the connection is moving already.
+    pub(in crate::gateway::resp) fn dismissal(&self, is_moving: bool) -> impl Future<Output = Dismissal> {
         let mut dismissals = self.dismissals.subscribe();
-        if matches!(*dismissals.borrow(), Dismissal::Move(due) if due > Instant::now()) {
+        if !is_moving && matches!(*dismissals.borrow(), Dismissal::Move(due) if due > Instant::now()) {
             dismissals.mark_changed();
         }
         async move {
@@ -131,7 +131,8 @@ impl Monitor {
         let mut reachable = BTreeSet::new();
         let mut last_master = Other::master(client, MasterScope::Site).await;
         let mut failed_checks = 0_u32;
-        let mut has_moved_clients = false;
+        let mut has_moved_named = false;
+        let mut has_moved_diverted = false;
         loop {
             match self.check(client).await {
                 Ok(readiness) => {
@@ -142,16 +143,20 @@ impl Monitor {
                         self.switches.send_replace(master.clone());
                     }
 
-                    // Only once, since a client that comes back cannot reach the other master, or goes by neither.
+                    // Once for each reason, since a client that comes back cannot reach the other master, or goes by neither.
                     let is_diverted = self.has_been_diverted.swap(false, Relaxed);
                     match readiness.can(Ability::KeepPace) {
-                        Err(_) if has_moved_clients => {}
-                        Err(reason) if master.is_some() && (self.has_been_named.swap(false, Relaxed) || is_diverted) => {
-                            has_moved_clients = true;
-                            self.dismiss(Dismissal::Move(Instant::now() + SERIAL_HANDOVER), &reason);
+                        Err(reason) if master.is_some() => {
+                            let moves_named = !has_moved_named && self.has_been_named.swap(false, Relaxed);
+                            let moves_diverted = !has_moved_diverted && is_diverted;
+                            has_moved_named |= moves_named;
+                            has_moved_diverted |= moves_diverted;
+                            if moves_named || moves_diverted {
+                                self.dismiss(Dismissal::Move(Instant::now() + SERIAL_HANDOVER), &reason);
+                            }
                         }
                         Err(_) => {}
-                        Ok(()) => has_moved_clients = false,
+                        Ok(()) => (has_moved_named, has_moved_diverted) = (false, false),
                     }
 
                     last_master = master;

@@ -98,8 +98,13 @@ impl<B: RedisBackend> Multi<B> {
         self.block_bytes + self.watch_bytes
     }
 
+    /// True from the first WATCH or MULTI until the end of the transaction, at either port.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.is_open() || self.has_watches() || !self.serial_watches.is_empty()
+    }
+
     #[inline]
-    pub(crate) fn has_watches(&self) -> bool {
+    pub(super) fn has_watches(&self) -> bool {
         !self.watches.0.is_empty()
     }
 
