@@ -76,10 +76,12 @@ impl MemoryGauge for ResidentGauge {
     }
 
     /// mimalloc keeps a thread's last empty page of each size until that thread has taken four new pages, which an idle one never
-    /// does. These blocks fill more than that, and are never touched.
+    /// does. These blocks fill more than that, and are never touched. The huge pages of a larger peer would make them resident.
     fn release_thread_pages(&self) {
         const BLOCK_BYTES: usize = 500 << 10;
-        drop(std::hint::black_box([(); 48].map(|()| Vec::<u8>::with_capacity(BLOCK_BYTES))));
+        if self.purge_delay().is_some() {
+            drop(std::hint::black_box([(); 48].map(|()| Vec::<u8>::with_capacity(BLOCK_BYTES))));
+        }
     }
 
     fn purge_delay(&self) -> Option<Duration> {

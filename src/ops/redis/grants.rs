@@ -5,6 +5,7 @@
 //!
 //! The record cache cannot shrink that fast, so its memory is not free. A script that runs out claims it, and starts over.
 
+use crate::limits::RESP_LIGHT_SCRIPT_MEMORY_MAX;
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::sync::atomic::AtomicUsize;
@@ -12,8 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// However full its peer is, a worker's script has this much with which to take a job.
-const GRANT_BYTES_MIN: usize = 7 << 20;
+/// However full its peer is, a worker's script at the serial port has this much with which to take a job. Only one runs at a time.
+const SERIAL_GRANT_BYTES_MIN: usize = 7 << 20;
 /// The headroom that a script leaves for the allocator's overhead, and for the least grant of another script.
 const RESERVE_BYTES: usize = 12 << 20;
 /// The memory that may stay resident after a large script, such as the buffers of its connection.
@@ -92,10 +93,11 @@ impl Grants {
 
     /// Sets aside at most `wanted` bytes. `accounted_free` stands in for the headroom of a process without a gauge.
     pub(super) fn grant(self: &Arc<Grants>, wanted: usize, accounted_free: usize, is_serial: bool) -> Grant {
+        let least = if is_serial { SERIAL_GRANT_BYTES_MIN } else { RESP_LIGHT_SCRIPT_MEMORY_MAX };
         let headroom = match self.gauge.get() {
             None => accounted_free,
             // A light script gets its memory in any case, and is often the first attempt of a heavy one.
-            Some(gauge) if wanted <= GRANT_BYTES_MIN => gauge.headroom(),
+            Some(gauge) if wanted <= least => gauge.headroom(),
             Some(gauge) => self.current_headroom(gauge.as_ref(), wanted),
         };
 
@@ -103,7 +105,7 @@ impl Grants {
         self.granted_bytes.update(Relaxed, Relaxed, |granted| {
             // What the other scripts use is missing from the headroom already.
             let unused = granted.saturating_sub(self.used_bytes());
-            bytes = share_of(headroom.saturating_sub(unused)).max(GRANT_BYTES_MIN).min(wanted);
+            bytes = share_of(headroom.saturating_sub(unused)).max(least).min(wanted);
             granted + bytes
         });
         Grant {
@@ -222,7 +224,8 @@ mod tests {
     fn scripts_that_run_at_once_share_the_headroom() {
         let grants = Arc::new(Grants::default());
         let running = [(); 3].map(|()| grants.grant(64 * MIB, 100 * MIB, false));
-        assert_eq!(running.each_ref().map(|grant| grant.bytes / MIB), [64, 21, 7]);
+        assert_eq!(running.each_ref().map(|grant| grant.bytes / MIB), [64, 21, 2]);
+        assert_eq!(grants.grant(64 * MIB, 100 * MIB, true).bytes, 7 * MIB);
 
         drop(running);
         assert_eq!(grants.grant(usize::MAX, 100 * MIB, true).bytes, 77 * MIB);
