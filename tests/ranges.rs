@@ -186,6 +186,12 @@ async fn an_http_transaction_applies_all_of_its_operations_or_none() {
     assert_eq!(http.get("/doc/%7Ba%7Duser").await.json(), json!({"name": "Ada", "visits": 2}));
     assert_eq!(http.get("/doc/%7Ba%7Dcount").await.json(), 5);
 
+    for (path, detail) in [("name", "`name`, which is not a 64-bit integer"), ("name.length.max", "`name` is not an object")] {
+        let refusal = transact(json!([{"key": "{a}user", "path": path, "increment": 1}]), 400).await;
+        assert_contains(&refusal.to_string(), &[detail]);
+    }
+    transact(json!([{"key": "{a}bytes", "text": "x"}, {"key": "{a}bytes", "path": "n", "increment": 1}]), 400).await;
+
     let etag = &call(&http, "POST /batch/get", json!({"keys": ["{a}user"]}), 200).await["results"][0]["etag"];
     let closing = json!([{"key": "{a}count", "delete": true}, {"key": "{a}user", "if_match": etag, "merge": {"visits": null}}]);
     transact(closing.clone(), 200).await;

@@ -679,6 +679,10 @@ rules! {
     StaleTypeRefuses("stale_type_refuses", "peer", Gate),
     /// An increment of a plain integer replaces a counter that is its losing sibling.
     SumReplacesCounter("sum_replaces_counter", "coordinator", Gate),
+    /// A transaction adds to a JSON integer before `cluster upgrade`.
+    JsonAdditionsUngated("json_additions_ungated", "peer", Gate),
+    /// A transaction that adds to a missing field replaces the value above it.
+    SumReplacesParent("sum_replaces_parent", "evaluate", Gate),
     /// A filter sees only the part of a document that has no siblings.
     FilterIgnoresSiblings("filter_ignores_siblings", "ops", Gate),
     /// A filter is applied to the value of a single replica.

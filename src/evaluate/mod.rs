@@ -66,6 +66,7 @@ pub(crate) fn evaluate(operation: &Operation, key: &KeyView<'_>) -> Result<Evalu
         Operation::AddToValue(amount) => native::add(&key.whole()?, *amount),
         Operation::AddAtPath(path, amount) => native::add_at_path(&key.whole()?, path, *amount),
         Operation::AppendToValue(suffix) => native::append(&key.whole()?, suffix),
+        Operation::AddToJson(path, amount) => native::add_to_json(&key.whole()?, path, *amount),
     }
 }
 
@@ -75,7 +76,9 @@ pub(crate) fn select(operation: &Operation, selection: &mut Selection) {
     match operation {
         Operation::SetJson(write) => json::select(&write.path, selection),
         Operation::DeleteJson(path) => json::select(path, selection),
-        Operation::AddAtPath(path, _) if let Ok(path) = Path::parse(path) => json::select(&path, selection),
+        Operation::AddAtPath(path, _) | Operation::AddToJson(path, _) if let Ok(path) = Path::parse(path) => {
+            json::select(&path, selection)
+        }
         _ => {
             for path in operation.paths() {
                 selection.add_subtree(&path);

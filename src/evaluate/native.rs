@@ -7,7 +7,7 @@ use super::evaluation::Evaluation;
 use super::{hashes, strings};
 use crate::broken::mutant;
 use crate::message::operation::{OperationError, Outcome};
-use crate::message::{Expiry, FailureKind, RequestError, ValueType};
+use crate::message::{Body, Change, Expiry, FailureKind, RequestError, ValueType};
 use crate::vclock::{Path, Value};
 
 /// The integer in a JSON number or string, or in bytes, which may end with a newline like the output of a shell command.
@@ -40,6 +40,9 @@ pub(super) fn add_at_path(whole: &Current<'_>, path: &str, amount: i64) -> Resul
         return Err(bad_request("cannot add to a field: the value is not a JSON object"));
     }
     check_no_hidden_counter(&field, &path)?;
+    if !field.exists() {
+        check_parents(whole, &path)?;
+    }
 
     let mut evaluation = hashes::add_at(&field, &path, amount)?;
     // A field may end before its key. The write of an element or an amount finds that expiry by itself.
@@ -52,6 +55,40 @@ pub(super) fn add_at_path(whole: &Current<'_>, path: &str, amount: i64) -> Resul
         edit.expiry = Expiry::exactly(expires_at);
     }
     Ok(evaluation)
+}
+
+/// `whole` is the key's value.
+pub(super) fn add_to_json(whole: &Current<'_>, dotted: &str, amount: i64) -> Result<Evaluation, OperationError> {
+    let path = Path::parse(dotted).map_err(|error| bad_request(&error.to_string()))?;
+    if whole.at_path(&path).exists() {
+        let sum = if path.is_root() { add(whole, amount) } else { add_at_path(whole, dotted, amount) };
+        return sum.map_err(|error| match error {
+            OperationError::NotAnInteger | OperationError::FieldNotAnInteger | OperationError::WrongType => {
+                bad_request(&format!("cannot add to {}, which is not a 64-bit integer", subject(&path)))
+            }
+            error => error,
+        });
+    }
+
+    check_parents(whole, &path)?;
+    let json = amount.to_string().into();
+    let change = if path.is_root() { Change::Put(Body::Json(json)) } else { Change::Set { path: path.to_text(), json } };
+    Ok(Evaluation::update(change, Outcome::Number(amount.into())))
+}
+
+/// Fails unless the nearest value above a missing one is an object. The write would replace any other.
+fn check_parents(whole: &Current<'_>, missing: &Path) -> Result<(), OperationError> {
+    mutant!(SumReplacesParent, return Ok(()));
+    let mut parents = std::iter::successors(missing.parent(), Path::parent);
+    let nearest = parents.find_map(|parent| Some((ValueType::of(whole.at_path(&parent).value()?), parent)));
+    match nearest {
+        None | Some((ValueType::Map, _)) => Ok(()),
+        Some((_, parent)) => Err(bad_request(&format!("cannot add to `{missing}`: {} is not an object", subject(&parent)))),
+    }
+}
+
+fn subject(path: &Path) -> String {
+    if path.is_root() { "the value".to_string() } else { format!("`{path}`") }
 }
 
 pub(super) fn append(whole: &Current<'_>, suffix: &[u8]) -> Result<Evaluation, OperationError> {

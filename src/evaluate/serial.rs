@@ -83,6 +83,7 @@ impl<'a> Key<'a> {
             | Operation::DeleteJson(_)
             | Operation::AddToValue(_)
             | Operation::AddAtPath(..)
+            | Operation::AddToJson(..)
             | Operation::AppendToValue(_) => return Err(OperationError::WrongType),
         })
     }

@@ -11,6 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// From this version, peers exchange transactions in their typed form, whose steps can be any [`Operation`].
 pub(crate) const PROTOCOL_OPERATIONS: u16 = 7;
+/// The first protocol version with [`Operation::AddToJson`].
+#[cfg(feature = "server")]
+pub(crate) const PROTOCOL_JSON_ADDITIONS: u16 = 9;
 
 /// A command's change to one key. Unless it names an expiry, it keeps that of the key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -74,6 +77,8 @@ pub enum Operation {
     AddAtPath(String, i64),
     /// A native transaction's `Append`, which also turns a document into bytes.
     AppendToValue(Bytes),
+    /// Adds to the integer or counter at a dotted path, which may be empty. A missing one becomes a JSON integer.
+    AddToJson(String, i64),
 }
 
 /// See [`Operation::If`].
@@ -264,7 +269,7 @@ impl Operation {
         match self {
             Delete | ExpireAfter(_) | ExpireAt { .. } | Persist | Add(_) | AddToValue(_) => 0,
             Put(value, _) | AddFloat(value) | Append(value) | AppendToValue(value) | AddToField(value, _) => value.len(),
-            AddAtPath(path, _) => path.len(),
+            AddAtPath(path, _) | AddToJson(path, _) => path.len(),
             If(conditional) => {
                 let value_bytes = if let Action::Put(value, _) = &conditional.action { value.len() } else { 0 };
                 value_bytes + conditional.conditions.iter().map(Condition::bytes).sum::<usize>()

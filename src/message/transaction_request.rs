@@ -85,6 +85,11 @@ impl TransactionRequest {
         TransactionRequest { steps: steps.into_iter().collect(), ..TransactionRequest::default() }
     }
 
+    /// Runs the operations in order, on one key.
+    pub fn on_key(key: Bytes, operations: impl IntoIterator<Item = Operation>) -> TransactionRequest {
+        TransactionRequest::new(operations.into_iter().map(|operation| KeyStep::new(key.clone()).then(operation)))
+    }
+
     /// The transaction that runs one Redis command.
     pub(crate) fn of_operation(key: Bytes, operation: Operation) -> TransactionRequest {
         let step =

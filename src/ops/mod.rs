@@ -35,8 +35,6 @@ mod swap;
 mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "server")]
-pub(crate) mod transact;
 mod upload;
 mod write;
 

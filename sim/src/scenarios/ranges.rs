@@ -1,4 +1,4 @@
-//! Directed runs for scans with values, in reverse or with a filter, and for deletes of a prefix.
+//! Directed runs for scans with values, in reverse or with a filter, for deletes of a prefix, and for the increments of transactions.
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
@@ -11,7 +11,7 @@ use crate::world::redis::Frontend;
 use crate::world::redis::ranges::{delete_prefix, entries_of};
 use bytes::Bytes;
 use henge::message::{Body, FailureKind, Quorum};
-use henge::unstable::{Change, Direction, Filter, Range, Scan, Write, WriteOptions};
+use henge::unstable::{Backend, Change, Direction, Filter, Operation, Range, Scan, TransactionRequest, Write, WriteOptions};
 
 fn start_cluster(seed: u64, peers: usize, is_upgraded: bool, print_trace: bool) -> World {
     start(Plan { is_upgraded, redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)
@@ -27,30 +27,35 @@ fn put(world: &mut World, key: &str) {
     write(world, 0, key, Change::Put(Body::Json("{}".into())), Quorum::All);
 }
 
-fn keys_of(world: &mut World, range: Range) -> Option<Result<Vec<String>, FailureKind>> {
-    let entries = world.run_task(0, async move |task| entries_of(&Frontend::new(task), range).await)?;
+fn keys_of(world: &mut World, peer: usize, range: Range) -> Option<Result<Vec<String>, FailureKind>> {
+    let entries = world.run_task(peer, async move |task| entries_of(&Frontend::new(task), range).await)?;
     Some(entries.map(|entries| entries.into_iter().map(|(key, _)| key).collect()).map_err(|failure| failure.kind))
 }
 
-fn expect_keys(world: &mut World, range: Range, expected: &[String]) {
-    let keys = keys_of(world, range.clone());
+fn expect_keys(world: &mut World, peer: usize, range: Range, expected: &[String]) {
+    let keys = keys_of(world, peer, range.clone());
     expect(world, "scan", keys == Some(Ok(expected.to_vec())), &format!("{range:?} has returned {keys:?}, not {expected:?}"));
 }
 
 /// Each owner alone has one field of a document, and its own value of another.
 pub(super) fn filter_meets_divergent_replicas(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 3, true, print_trace);
+    let mut world = start_cluster(seed, 4, true, print_trace);
+    let owners = world.owners_of(world.partition_of(b"order"));
     block_applies(&mut world, |from, to, _| from != to);
-    for peer in 0..3 {
-        let patch = format!(r#"{{"field{peer}":1,"status":{peer}}}"#);
-        write(&mut world, peer, "order", Change::Merge(patch.into()), Quorum::Exactly(1));
+    for (number, owner) in owners.iter().enumerate() {
+        let patch = format!(r#"{{"field{number}":1,"status":{number}}}"#);
+        write(&mut world, *owner, "order", Change::Merge(patch.into()), Quorum::Exactly(1));
     }
 
     let mut filter = Filter::default();
     for condition in ["field0=1", "field1=1", "field2=1", "status=0", "status=2"] {
         filter.parse(condition).expect("a condition");
     }
-    expect_keys(&mut world, Range { filter, ..Range::of(Scan { r: Quorum::All, ..Scan::of("order".into()) }) }, &["order".into()]);
+
+    // An owner would repair its own replica while it lists the key.
+    let outsider = (0..4).find(|peer| !owners.contains(peer)).expect("three of four peers are owners");
+    let range = Range { filter, ..Range::of(Scan { r: Quorum::All, ..Scan::of("order".into()) }) };
+    expect_keys(&mut world, outsider, range, &["order".into()]);
     finish(world)
 }
 
@@ -79,7 +84,7 @@ pub(super) fn scans_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violati
         let mut expected = Vec::from_iter(model.iter().filter(is_inside).cloned());
         for direction in [Direction::Forward, Direction::Reverse] {
             let scan = Scan { page_keys, ..Scan::of("k".into()) }.between(lower.into(), upper.into(), direction);
-            expect_keys(&mut world, Range { page_bytes, ..Range::of(scan) }, &expected);
+            expect_keys(&mut world, 0, Range { page_bytes, ..Range::of(scan) }, &expected);
             expected.reverse();
         }
     }
@@ -89,7 +94,7 @@ pub(super) fn scans_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violati
 pub(super) fn reverse_scan_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cluster(seed, 3, false, print_trace);
     let scan = Scan::of("k".into()).between(Bytes::new(), Bytes::new(), Direction::Reverse);
-    let keys = keys_of(&mut world, Range::of(scan));
+    let keys = keys_of(&mut world, 0, Range::of(scan));
     expect(&mut world, "scan", keys == Some(Err(FailureKind::BadRequest)), &format!("a reverse scan has returned {keys:?}"));
     world.violations
 }
@@ -104,6 +109,34 @@ pub(super) fn prefix_delete_meets_a_bucket(seed: u64, print_trace: bool) -> Vec<
     let counts = world.run_task(1, async |task| delete_prefix(&Frontend::new(task), "acme", 2).await.ok()).flatten();
     expect(&mut world, "scan", counts == Some((3, 2)), &format!("the delete has deleted and skipped {counts:?} keys"));
     wait(&mut world, SECOND);
-    expect_keys(&mut world, Range::of(Scan::of(Bytes::new())), &kept);
+    expect_keys(&mut world, 0, Range::of(Scan::of(Bytes::new())), &kept);
     world.violations
+}
+
+/// Adds 2 at each path of a key in one transaction, and returns the sums.
+fn add_to_json(world: &mut World, paths: &[&str]) -> Option<Result<Vec<Option<i64>>, FailureKind>> {
+    let transaction = TransactionRequest::on_key("k".into(), paths.iter().map(|path| Operation::AddToJson(path.to_string(), 2)));
+    let outcome = world.run_task(0, async move |task| Frontend::new(task).transact(transaction).await)?;
+    Some(outcome.map(|outcome| outcome.results.iter().map(|result| result.number).collect()).map_err(|failure| failure.kind))
+}
+
+pub(super) fn json_addition_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 3, false, print_trace);
+    let sums = add_to_json(&mut world, &[""]);
+    expect(&mut world, "transaction", sums == Some(Err(FailureKind::BadRequest)), &format!("an addition has returned {sums:?}"));
+    world.violations
+}
+
+pub(super) fn json_addition_meets_a_number_above_it(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 3, true, print_trace);
+    let cases = [
+        (&["a.b", "a.b"][..], Ok(vec![Some(2), Some(4)])),
+        (&["a.b", "a.b.c.d"], Err(FailureKind::BadRequest)),
+        (&["a.b"], Ok(vec![Some(6)])),
+    ];
+    for (paths, expected) in cases {
+        let sums = add_to_json(&mut world, paths);
+        expect(&mut world, "transaction", sums == Some(expected), &format!("additions at {paths:?} have returned {sums:?}"));
+    }
+    finish(world)
 }

@@ -13,13 +13,13 @@ use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::KeyJson;
 use crate::limits::{BATCH_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::operation::Edit;
-use crate::message::{Body, Condition, ETag, Expiry, KeyResult};
-use crate::ops::Change;
-use crate::ops::transact::{Step, transact};
+use crate::message::operation::{self, Edit};
+use crate::message::{Body, Condition, ETag, Expiry, KeyResult, KeyStep, StepWrite, TransactionRequest};
+use crate::ops::{Backend, Change, Part};
 use crate::vclock::{Path, strip_bom};
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -87,30 +87,31 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
 
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let steps = parse_steps(&buffered.bytes)?;
-    note_keys(steps.iter().map(|step| &step.key[..]));
+    let keys = Vec::from_iter(steps.iter().map(|step| step.key.clone()));
+    note_keys(keys.iter().map(|key| &key[..]));
 
-    let outcome = transact(state.backend(), &steps, deadline_ms).await;
+    let outcome = Backend::transact(state.backend(), TransactionRequest { deadline_ms, ..TransactionRequest::new(steps) }).await;
     let outcome = outcome.map_err(|failure| transaction::problem(failure).next_if_unknown(AFTER_UNKNOWN))?;
     if let (Some(_), Some(last)) = (outcome.failed_condition, outcome.results.last()) {
         return Err(precondition_failed(last.previous_etag).in_operation(outcome.results.len() - 1));
     }
 
-    let describe = |(step, result): (&Step, &KeyResult)| OperationResult {
-        key: KeyJson::new(&step.key),
+    let describe = |(key, result): (&Bytes, &KeyResult)| OperationResult {
+        key: KeyJson::new(key),
         etag: result.etag.map(etag_text),
         sum: result.number,
     };
-    let results = steps.iter().zip(&outcome.results).map(describe).collect();
+    let results = keys.iter().zip(&outcome.results).map(describe).collect();
     Ok(json_response(StatusCode::OK, &Committed { results, fencing_token: Some(outcome.fencing_token).filter(|token| *token > 0) }))
 }
 
-fn parse_steps(body: &[u8]) -> Result<Vec<Step>, Problem> {
+fn parse_steps(body: &[u8]) -> Result<Vec<KeyStep>, Problem> {
     let operations = parse_object::<Transaction>(strip_bom(body))?.operations;
     operations.parse(TRANSACTION_OPERATIONS_MAX, |json| parse_object::<Operation>(json.get().as_bytes())?.into_step())
 }
 
 impl Operation {
-    fn into_step(self) -> Result<Step, Problem> {
+    fn into_step(self) -> Result<KeyStep, Problem> {
         let Operation { key, path, if_match, if_absent, json, text, base64, content_type, merge, increment, delete, ttl } = self;
         let key = parse_key(&key)?;
         Path::parse(&path).map_err(|error| bad_body(&error.to_string()))?;
@@ -143,6 +144,12 @@ impl Operation {
         if expiry != Expiry::Never && !matches!(change, Some(Change::Put(_) | Change::Set { .. } | Change::Merge(_))) {
             return Err(Problem::new(Kind::BadBody, "ttl applies only to json, text, base64 and merge"));
         }
-        Ok(Step { key, path, conditions, edit: change.map(|change| Edit { change, expiry }) })
+
+        let write = change.map(|change| match change {
+            Change::Increment { path, amount } => StepWrite::from(operation::Operation::AddToJson(path, amount)),
+            change => Edit { change, expiry }.into(),
+        });
+        let part = if path.is_empty() { Part::Whole } else { Part::Path(path) };
+        Ok(KeyStep { part, conditions, write, ..KeyStep::new(key) })
     }
 }

@@ -1,9 +1,11 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
 use super::in_flight::InFlight;
+use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::{FailureKind, KeyStep, RequestError, TransactionRequest, is_record_key};
+use crate::message::operation::{Operation, PROTOCOL_JSON_ADDITIONS};
+use crate::message::{FailureKind, KeyStep, RequestError, StepWrite, TransactionRequest, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -21,6 +23,7 @@ pub(super) fn validate(
     in_flight: &InFlight,
     transaction: &TransactionRequest,
 ) -> Result<PartitionId, RequestError> {
+    check_json_additions(cluster, transaction)?;
     let count = transaction.steps.len();
     let bytes = transaction.bytes();
     let Some((first, others)) = transaction.steps.split_first() else {
@@ -56,6 +59,22 @@ pub(super) fn validate(
         return Err(RequestError::new(FailureKind::Overloaded, message));
     }
     Ok(partition)
+}
+
+/// An older proposer could not decode this operation.
+fn check_json_additions(cluster: &Cluster, transaction: &TransactionRequest) -> Result<(), RequestError> {
+    mutant!(JsonAdditionsUngated, return Ok(()));
+    let adds_to_json = |step: &KeyStep| matches!(step.write, Some(StepWrite::Operation(Operation::AddToJson(..))));
+    let is_upgraded = cluster.topology().is_none_or(|topology| topology.config().protocol >= PROTOCOL_JSON_ADDITIONS);
+    if is_upgraded || !transaction.steps.iter().any(adds_to_json) {
+        return Ok(());
+    }
+
+    let message = format!(
+        "an increment in a transaction needs a cluster of protocol {PROTOCOL_JSON_ADDITIONS}: upgrade every peer, and run \
+         `henge cluster upgrade`"
+    );
+    Err(RequestError::new(FailureKind::BadRequest, message))
 }
 
 /// Checks that this peer can propose a valid transaction. If not, another owner may.

@@ -718,6 +718,16 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ReverseScanUngated],
     },
     Directed {
+        name: "a JSON addition precedes the upgrade",
+        run: ranges::json_addition_awaits_the_upgrade,
+        detects: &[Rule::JsonAdditionsUngated],
+    },
+    Directed {
+        name: "a JSON addition meets a number above it",
+        run: ranges::json_addition_meets_a_number_above_it,
+        detects: &[Rule::SumReplacesParent],
+    },
+    Directed {
         name: "a prefix delete meets a bucket",
         run: ranges::prefix_delete_meets_a_bucket,
         detects: &[Rule::PrefixDeleteTakesBuckets],

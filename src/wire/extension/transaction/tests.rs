@@ -182,6 +182,12 @@ fn transactions_match_the_golden_file() {
 }
 
 #[test]
+fn a_json_addition_keeps_its_encoding() {
+    let encoded = rmp_serde::to_vec(&Operation::AddToJson("p".into(), -1)).unwrap();
+    assert_eq!(encoded, b"\x81\xa9AddToJson\x92\xa1p\xff");
+}
+
+#[test]
 fn restores_keep_their_encoding() {
     let modes = [RestoreMode::Keep, RestoreMode::Replace, RestoreMode::Add];
     let restores = modes.map(|mode| KeyOperation::new("k").then(Mutation::Restore("s".into(), mode)));
