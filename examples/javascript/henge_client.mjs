@@ -123,7 +123,8 @@ export class Client {
 
   /**
    * Yields each key with this prefix, in order, and its siblings. `where` has conditions such as "total>=100".
-   * A key is a Buffer only if it is not UTF-8. Pages are fetched as they are needed, and are not a snapshot.
+   * Keys that hold raw bytes are left out. A key is a Buffer only if it is not UTF-8. Pages are fetched as they are needed, and are
+   * not a snapshot.
    * @param {Key} prefix
    * @param {{ where?: string[], reverse?: boolean, pageSize?: number }} options
    * @returns {AsyncGenerator<[Key, any[]]>}
@@ -133,6 +134,8 @@ export class Client {
     const target = `/keys?prefix=${percentEncode(prefix)}&values&reverse=${reverse}&limit=${pageSize}${conditions}`;
     for await (const page of this.#pages("GET", target)) {
       for (const entry of page.entries) {
+        const kinds = [entry.kind, entry.conflict_kinds].flat(2);
+        if (kinds.includes("bytes") || kinds.includes("object")) continue;
         const key = typeof entry.key === "string" ? entry.key : Buffer.from(entry.key.base64, "base64");
         // A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
         const values = entry.conflicts ? (await this.get(key)).values : [entry.value];

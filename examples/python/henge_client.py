@@ -92,12 +92,16 @@ class Client:
     ) -> Iterator[tuple[Key, list[Json]]]:
         """Yields each key with this prefix, in order, and its siblings. `where` has conditions such as "total>=100".
 
-        A key is bytes only if it is not UTF-8. Pages are fetched as they are needed, and are not a snapshot.
+        Keys that hold raw bytes are left out. A key is bytes only if it is not UTF-8. Pages are fetched as they are needed, and are
+        not a snapshot.
         """
         query = [("prefix", prefix), ("values", "true"), ("reverse", str(reverse).lower()), ("limit", str(page_size))]
         query += [("where", condition) for condition in where]
         for page in self._pages("GET", "/keys?" + urlencode(query)):
             for entry in page["entries"]:
+                kinds = {entry.get("kind")}.union(*entry.get("conflict_kinds", []))
+                if kinds & {"bytes", "object"}:
+                    continue
                 key = entry["key"] if isinstance(entry["key"], str) else base64.b64decode(entry["key"]["base64"])
                 # A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
                 values = self.get(key).values if "conflicts" in entry else [entry["value"]]

@@ -56,7 +56,9 @@ test("scans follow pages and return whole siblings", async () => {
   const found = new Map(await collect(db.scan("order:", { where: ["total>=1", "total!=2"], reverse: true, pageSize: 1 })));
   assert.deepEqual([...found.keys()], ["order:4", "order:3", "order:1"]);
   assert.deepEqual(new Set(found.get("order:4").map(({ id, total }) => `${id} ${total}`)), new Set(["4 5", "4 6"]));
-  assert.equal(await db.deletePrefix("order:"), 5);
+  await db.transact([{ key: "order:5", text: "not a document" }]);
+  assert.equal((await collect(db.scan("order:"))).length, 5);
+  assert.equal(await db.deletePrefix("order:"), 6);
   assert.deepEqual(await collect(db.scan("order:")), []);
 });
 

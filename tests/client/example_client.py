@@ -48,7 +48,9 @@ class RealPeers(unittest.TestCase):
         found = list(self.db.scan("order:", where=["total>=1", "total!=2"], reverse=True, page_size=1))
         self.assertEqual([key for key, _ in found], ["order:4", "order:3", "order:1"])
         self.assertEqual({(order["id"], order["total"]) for order in found[0][1]}, {(4, 5), (4, 6)})
-        self.assertEqual(self.db.delete_prefix("order:"), 5)
+        self.db.transact([{"key": "order:5", "text": "not a document"}])
+        self.assertEqual(len(list(self.db.scan("order:"))), 5)
+        self.assertEqual(self.db.delete_prefix("order:"), 6)
         self.assertEqual(list(self.db.scan("order:")), [])
 
     def test_a_false_condition_is_definite(self):
