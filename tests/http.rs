@@ -461,7 +461,7 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     }
     assert_eq!(one.request("POST", "/kv/a", &[], None).await.header("allow"), Some("GET,HEAD,PUT,PATCH,DELETE"));
     let options = one.request("OPTIONS", "/doc/a", &[("Origin", "http://elsewhere.example")], None).await;
-    assert_eq!(options.assert_status(204, "").header("allow"), Some("GET,HEAD,PUT,PATCH,DELETE"));
+    assert_eq!(options.assert_status(204, "").header("allow"), Some("GET,HEAD,PUT,PATCH,POST,DELETE"));
     assert!(options.headers.iter().all(|(name, _)| !name.starts_with("access-control")));
     one.request("PUT", "/kv/a", &[("Content-Range", "bytes 0-1/3")], Some(b"ab")).await.assert_status(400, "bad-header");
 

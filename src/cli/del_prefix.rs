@@ -9,6 +9,7 @@ use crate::message::{DatabaseId, RequestError};
 use crate::ops::{DeletedPage, PrefixDelete, Retry};
 use crate::system::SystemRuntime;
 use serde_json::json;
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +36,8 @@ struct Total {
     keys: usize,
     /// The keys of S3 buckets.
     skipped: usize,
+    /// True if a page was repeated, whose first attempt may have deleted further keys.
+    is_lower_bound: bool,
 }
 
 impl Deletion<'_> {
@@ -68,7 +71,13 @@ impl Deletion<'_> {
         let mut reported_at = Instant::now();
 
         while let Some(position) = rest {
-            let page = Retry::for_up_to(patience).run(&SystemRuntime, || self.page(pass, &position)).await?;
+            let attempts = Cell::new(0);
+            let attempt = || {
+                attempts.update(|count| count + 1);
+                self.page(pass, &position)
+            };
+            let page = Retry::for_up_to(patience).run(&SystemRuntime, attempt).await?;
+            total.is_lower_bound |= pass == Pass::Delete && attempts.get() > 1;
             patience = PATIENCE;
             total.keys += page.deleted;
             total.skipped += page.skipped;
@@ -94,7 +103,8 @@ impl Deletion<'_> {
         if self.json {
             return output::print_line(json!({ "prefix": self.prefix, "deleted": total.keys, "skipped": total.skipped }));
         }
-        output::print_line(format!("deleted {}", self.describe(total)))
+        let bound = if total.is_lower_bound { "at least " } else { "" };
+        output::print_line(format!("deleted {bound}{}", self.describe(total)))
     }
 
     /// For example `3 keys with the prefix "user:" in database 1`.

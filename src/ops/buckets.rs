@@ -9,13 +9,13 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 
 /// The names of some buckets that exist.
-pub(crate) struct Buckets(BTreeSet<String>);
+pub(crate) struct ExistingBuckets(BTreeSet<String>);
 
-impl Buckets {
+impl ExistingBuckets {
     /// Finds the buckets that these keys belong to, with one read for each name.
-    pub async fn of(backend: &impl Backend, keys: &[Bytes]) -> Result<Buckets, RequestError> {
+    pub async fn of(backend: &impl Backend, keys: &[Bytes], deadline_ms: u32) -> Result<ExistingBuckets, RequestError> {
         let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().filter_map(|key| Some(BucketKey::of(key)?.bucket))));
-        let reads = (0..names.len()).map(|index| bucket_exists(backend, names[index]));
+        let reads = (0..names.len()).map(|index| bucket_exists(backend, names[index], deadline_ms));
 
         let mut buckets = BTreeSet::new();
         let mut failed = None;
@@ -32,7 +32,7 @@ impl Buckets {
         })
         .await;
 
-        failed.map_or(Ok(Buckets(buckets)), Err)
+        failed.map_or(Ok(ExistingBuckets(buckets)), Err)
     }
 
     pub fn contains(&self, name: &str) -> bool {
@@ -48,9 +48,9 @@ impl Buckets {
 /// True if the bucket's key has any value. A damaged configuration can be replaced, so its objects still count as such.
 ///
 /// This reads only the key's tag, which any token with rights inside the bucket may do.
-pub(crate) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, RequestError> {
+pub(crate) async fn bucket_exists(backend: &impl Backend, name: &str, deadline_ms: u32) -> Result<bool, RequestError> {
     // A quorum can miss a bucket whose creation is still being applied, and which already has objects.
     let step = KeyStep::new(format!("{BUCKETS_ROOT}{name}"));
-    let outcome = backend.transact(TransactionRequest::new([step])).await?;
+    let outcome = backend.transact(TransactionRequest { deadline_ms, ..TransactionRequest::new([step]) }).await?;
     Ok(outcome.results.first().ok_or_else(unexpected_reply)?.previous_etag.is_some())
 }

@@ -3,7 +3,7 @@
 //! There is no range tombstone: replicas share no time that could say which writes one covers. So the delete is not atomic. It
 //! removes every key that a majority had acknowledged before it began, unless that is written again meanwhile.
 
-use super::buckets::Buckets;
+use super::buckets::ExistingBuckets;
 use super::{Backend, Change, Page, Scan, Write, WriteOptions, invalid};
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
@@ -69,7 +69,7 @@ impl PrefixDelete {
         let listed = keys.len();
 
         // Reading the buckets after each page also finds one that was created during the delete.
-        let buckets = Buckets::of(backend, &keys).await?;
+        let buckets = ExistingBuckets::of(backend, &keys, self.scan.deadline_ms).await?;
         keys.retain(|key| {
             mutant!(PrefixDeleteTakesBuckets, return true);
             !buckets.own(key)

@@ -2,14 +2,16 @@
 //!
 //! The owners cannot filter, because documents merge by field. If one has `x=1` and another `y=2`, only their merge meets both.
 
-use super::{Backend, Consistency, Filter, Read, Scan, ScanError};
+use super::{Backend, Consistency, Filter, Read, Runtime, Scan, ScanError};
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
 use crate::limits::{
-    BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX, SCAN_PAGE_KEYS_MAX,
+    BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, REQUEST_DEADLINE_MS, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX,
+    SCAN_PAGE_KEYS_MAX,
 };
 use crate::message::{Found, Quorum, RequestError, Value};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// The keys that are read together at first. Later rounds double, as far as the sizes of the values allow.
 const FIRST_ROUND_KEYS: usize = 16;
@@ -50,6 +52,9 @@ struct Progress {
     kept_bytes: usize,
     examined_bytes: usize,
     largest_bytes: usize,
+    /// When the page must end, on the runtime's monotonic clock.
+    due: Duration,
+    is_late: bool,
 }
 
 impl Range {
@@ -60,7 +65,10 @@ impl Range {
 
     /// Fetches the page at this position. It may be repeated after a failure.
     pub async fn page(&self, backend: &impl Backend) -> Result<Entries, ScanError> {
-        let mut progress = Progress::default();
+        // A client that timed out would otherwise ask for the same page again and again.
+        let timeout_ms = if self.scan.deadline_ms == 0 { REQUEST_DEADLINE_MS } else { self.scan.deadline_ms.into() };
+        let due = backend.runtime().monotonic() + Duration::from_millis(timeout_ms / 2);
+        let mut progress = Progress { due, ..Progress::default() };
         let mut position = self.scan.clone();
         loop {
             // An invalid page size is left for the peer to refuse.
@@ -84,7 +92,8 @@ impl Range {
     }
 
     fn is_full(&self, progress: &Progress) -> bool {
-        progress.page.entries.len() >= self.scan.page_keys as usize
+        progress.is_late
+            || progress.page.entries.len() >= self.scan.page_keys as usize
             || progress.kept_bytes >= self.page_bytes.max(1)
             || progress.page.examined >= SCAN_EXAMINED_KEYS_MAX
             || progress.examined_bytes >= SCAN_EXAMINED_BYTES_MAX
@@ -99,7 +108,7 @@ impl Range {
             let round_keys = progress.page.examined.max(FIRST_ROUND_KEYS).min(room / progress.largest_bytes.max(1) + 1);
             let round = &keys[count..keys.len().min(count + round_keys)];
 
-            for Examined { bytes, matched } in self.read_all(backend, round, room).await? {
+            for Examined { bytes, matched } in self.read_all(backend, round, room, progress.due).await? {
                 if self.is_full(progress) {
                     break;
                 }
@@ -112,12 +121,19 @@ impl Range {
                 progress.largest_bytes = progress.largest_bytes.max(bytes);
                 count += 1;
             }
+            progress.is_late = backend.runtime().monotonic() >= progress.due;
         }
         Ok(count)
     }
 
-    /// Reads the first key, and those after it that arrive before the matches exceed `room` bytes.
-    async fn read_all(&self, backend: &impl Backend, keys: &[Bytes], room: usize) -> Result<Vec<Examined>, RequestError> {
+    /// Reads the first key, and those after it that arrive before the matches exceed `room` bytes, and before `due`.
+    async fn read_all(
+        &self,
+        backend: &impl Backend,
+        keys: &[Bytes],
+        room: usize,
+        due: Duration,
+    ) -> Result<Vec<Examined>, RequestError> {
         let reads = (0..keys.len()).map(|index| self.read_one(backend, keys[index].clone()));
         let mut results = Vec::from_iter(keys.iter().map(|_| None));
         let mut kept_bytes = 0;
@@ -129,7 +145,7 @@ impl Range {
                 }
                 results[index] = Some(result);
             }
-            results[0].is_none() || (kept_bytes <= room && !has_failed)
+            results[0].is_none() || (kept_bytes <= room && !has_failed && backend.runtime().monotonic() < due)
         })
         .await;
         results.into_iter().map_while(|result| result).collect()
@@ -158,4 +174,23 @@ fn bytes_of(found: &Found) -> usize {
     };
     let values = found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values));
     values.map(value_bytes).sum::<usize>() + found.context.len() + size_of_val(&found.dots[..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::{Listed, PlainReply};
+    use crate::ops::testing::{backend, found, run};
+
+    #[test]
+    fn a_page_ends_after_half_of_its_timeout() {
+        let keys = Vec::from_iter((0..10).map(|number| Bytes::from(number.to_string())));
+        let listed = PlainReply::Listed(Listed { keys, more: false, resume_after: Bytes::new() });
+        let backend = backend([listed].into_iter().chain((0..10).map(|_| PlainReply::Found(found("1", 0)))), []);
+        backend.latency.set(Duration::from_millis(100));
+
+        let page = run(Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) }).page(&backend)).unwrap();
+        assert!(page.entries.len() < 5);
+        assert_eq!(page.next.expect("a further page").after, page.entries.last().expect("some progress").0);
+    }
 }

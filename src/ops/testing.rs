@@ -32,6 +32,8 @@ pub(super) struct State {
     pub(super) requests: RefCell<Vec<Request>>,
     pub(super) transactions: RefCell<Vec<TransactionRequest>>,
     pub(super) now: Cell<Duration>,
+    /// The time that each plain request takes.
+    pub(super) latency: Cell<Duration>,
     pub(super) yields: Cell<usize>,
     /// Locks are granted at once unless this is set.
     pub(super) withholds_locks: Cell<bool>,
@@ -83,6 +85,7 @@ impl Backend for MockBackend {
 
     async fn call(&self, request: PlainRequest) -> PlainReply {
         self.requests.borrow_mut().push(request.into());
+        self.now.update(|now| now + self.latency.get());
         self.replies.borrow_mut().pop_front().expect("a scripted reply")
     }
 

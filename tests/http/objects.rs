@@ -2,7 +2,7 @@
 
 use crate::harness::http::{Endpoint, JSON, Request, Response, begin};
 use crate::harness::process::run;
-use crate::harness::{Cluster, Frontend, assert_contains, put, tools, until};
+use crate::harness::{Cluster, Frontend, assert_contains, machine, put, tools, until};
 use henge::message::{Body, Typed};
 use serde_json::json;
 use std::path::Path;
@@ -76,6 +76,26 @@ async fn a_paused_reader_is_served_until_connections_run_short() {
     }
     until_metric("henge_streams 0").await;
     assert!(!is_complete(second).await);
+}
+
+#[tokio::test]
+async fn readers_that_pause_stay_within_the_memory() {
+    const READERS: u64 = 30;
+    machine::reserve_a_core();
+    let cluster = Cluster::new("http-unread", 1).serving(&[Frontend::Http]).flags(&["--memory", "128MiB"]).form().await;
+    let peer = &cluster.peers[0];
+    // JSON needs six bytes for each of these.
+    peer.http().put("/kv/k", &"\u{1}".repeat(1_000_000)).await.assert_status(201, "");
+
+    let reads = async || peer.status().await.unwrap().member.requests.gets;
+    let before = reads().await;
+    let readers =
+        Vec::from_iter((0..READERS).map(|_| begin(&peer.http().0, &Request::new("GET /keys?values").header("Host", "localhost"))));
+    until("each page has been read", async || (reads().await >= before + READERS).then_some(())).await;
+    drop(readers);
+
+    assert_eq!(peer.http().get("/keys?values").await.json()["keys"], json!(["k"]));
+    peer.assert_peak_memory_below(128 << 20);
 }
 
 async fn check_small_chunked_body_is_no_stream(one: &Endpoint) {

@@ -109,7 +109,7 @@ async fn malformed_paths_and_batches_change_nothing() {
     let cluster = Cluster::new("http-malformed", 3).serving(&[Frontend::Http]).form().await;
     let endpoint = cluster.peers[0].http();
     endpoint.send_json("PUT", "/doc/a", r#"{"b":1}"#).await.assert_status(201, "");
-    for path in ["/doc/a/", "/doc/a//b", "/doc//a", "/doc/a/b/", "/doc/a/%", "/doc/a/%FF", "/doc/a?path=b"] {
+    for path in ["/doc/a/", "/doc/a//b", "/doc//a", "/doc/a/b/", "/doc/a/%", "/doc/a/%FF", "/doc/a?path=b&path=c"] {
         for method in ["PUT", "PATCH", "DELETE"] {
             endpoint.send_json(method, path, "2").await.assert_status(400, "");
         }

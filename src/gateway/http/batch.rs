@@ -5,31 +5,27 @@ use super::body::{BufferedBody, read_body};
 use super::conditional::{etag_text, reject_preconditions};
 use super::context::CONTEXT;
 use super::meter::note_keys;
-use super::pool::NO_ROOM;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
 use super::read::{json_response, ttl_seconds};
 use super::representation::{require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::AppState;
+use super::transaction;
 use crate::auth::Action;
 use crate::base::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::bucket_key::BucketKey;
 use crate::message::{ETag, Found, Manifest, RequestError, Value};
-use crate::ops::buckets::Buckets;
+use crate::ops::buckets::ExistingBuckets;
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::vclock::SignedContext;
-use axum::body::to_bytes;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
-
-/// A response needs no reservation up to this size (bytes), which a GET may return too.
-const SMALL_RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// The result of one entry.
 #[derive(Serialize)]
@@ -133,20 +129,20 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     note_keys(keys.iter().map(|key| &key[..]));
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
 
-    let mut reading = Reading::new(&keys, &read);
-    while !reading.read_rest(&state).await {
-        let permit = state.responses.wait_for_room(BATCH_RESPONSE_BYTES_MAX).await;
-        reading.permit = Some(permit.ok_or_else(|| Problem::new(Kind::Overloaded, NO_ROOM).retry_after(1))?);
+    state.read_within_budget(|| read_all(&state, &keys, &read)).await
+}
+
+/// A response that is larger than one value reserves its memory while it grows.
+async fn read_all(state: &AppState, keys: &[Bytes], read: &Read) -> HandlerResult {
+    let mut reading = Reading::new(keys, read);
+    while !reading.read_rest(state).await {
+        reading.permit = Some(state.wait_for_room(BATCH_RESPONSE_BYTES_MAX).await?);
     }
 
     let Reading { outcomes, permit, .. } = reading;
     let response = json_response(StatusCode::OK, &Outcomes { results: outcomes.into_iter().flatten().collect() });
     let Some(permit) = permit else { return Ok(response) };
-
-    let (mut head, body) = response.into_parts();
-    head.extensions.insert(state.responses.reserved.clone());
-    let text = to_bytes(body, usize::MAX).await.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
-    Ok(Response::from_parts(head, state.responses.hold(text, permit).into()))
+    state.hold(response, permit).await
 }
 
 /// The results of a `/batch/get` so far.
@@ -205,7 +201,7 @@ impl<'a> Reading<'a> {
                 &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"),
             ));
         }
-        if bytes > SMALL_RESPONSE_BYTES_MAX && self.permit.is_none() {
+        if bytes > VALUE_BYTES_MAX && self.permit.is_none() {
             self.permit = Some(state.responses.reserve(BATCH_RESPONSE_BYTES_MAX)?);
         }
 
@@ -228,14 +224,18 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     let (deletes, _body) = parse_writes(&state, request, parse_deletes).await?;
     let backend = state.backend();
     let keys = Vec::from_iter(deletes.iter().map(|delete| delete.key.clone()));
-    let buckets = &Buckets::of(backend, &keys).await?;
+    let deadline_ms = deletes.first().map_or(0, |delete| delete.options.deadline_ms);
+    let buckets = &ExistingBuckets::of(backend, &keys, deadline_ms).await.map_err(transaction::problem);
 
     let results = deletes.into_iter().map(|delete| async move {
         let key = delete.key.clone();
-        if buckets.own(&key) {
-            return EntryResult::failed(&key, &Problem::new(Kind::BelongsToS3, "the key was not deleted"));
+        match buckets {
+            Ok(buckets) if buckets.own(&key) => {
+                EntryResult::failed(&key, &Problem::new(Kind::BelongsToS3, "the key was not deleted"))
+            }
+            Err(problem) if BucketKey::of(&key).is_some() => EntryResult::failed(&key, problem),
+            _ => EntryResult::written(&key, StatusCode::NO_CONTENT, delete.send(backend).await),
         }
-        EntryResult::written(&key, StatusCode::NO_CONTENT, delete.send(backend).await)
     });
     Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(results).await }))
 }

@@ -31,7 +31,9 @@ pub(super) fn parse_deletes(body: &[u8]) -> Result<Vec<Write>, Problem> {
         let DeleteEntry { key, context } = parse_object(entry)?;
         let key = parse_key(&key)?;
         if is_reserved_name(&key) {
-            return Err(Problem::new(Kind::BadKey, "the key is reserved for henge's own keys and the other databases"));
+            return Err(
+                Problem::new(Kind::BadKey, "the key is reserved for henge's own keys and the other databases").next("leave it out")
+            );
         }
         let context = context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
         Ok(Write { key, change: Change::DELETE_KEY, options: WriteOptions { context, ..WriteOptions::default() } })

@@ -8,6 +8,7 @@ use super::query::{Query, WHERE};
 use super::read::json_response;
 use super::routes::HandlerResult;
 use super::state::AppState;
+use super::transaction;
 use crate::auth::Action;
 use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX};
@@ -70,25 +71,29 @@ impl Rest {
 pub(super) async fn list(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let query = Query::parse(request.uri().query(), &LIST_PARAMETERS)?;
     reject_context(request.headers())?;
+    state.read_within_budget(|| list_page(&state, &query)).await
+}
+
+async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
     let filter = query.filter()?;
     let wants_values = query.flag("values")?;
     let read = Read { wants_context: wants_values, ..query.read_of(Bytes::new())? };
 
     let direction = if query.flag("reverse")? { Direction::Reverse } else { Direction::Forward };
-    let page_keys = limit(&query, LIMIT_DEFAULT)?;
-    let scan = Scan { page_keys, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(key_parameter(&query, "prefix")?) };
-    let scan = scan.between(key_parameter(&query, "after")?, key_parameter(&query, "before")?, direction);
+    let page_keys = limit(query, LIMIT_DEFAULT)?;
+    let scan = Scan { page_keys, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(key_parameter(query, "prefix")?) };
+    let scan = scan.between(key_parameter(query, "after")?, key_parameter(query, "before")?, direction);
 
     if !wants_values && filter.is_empty() {
         let page = scan.page(state.backend()).await.map_err(RequestError::from)?;
         let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
         return Ok(json_response(
             StatusCode::OK,
-            &Listed { keys, entries: None, examined: None, rest: Rest::of(page.next, &query) },
+            &Listed { keys, entries: None, examined: None, rest: Rest::of(page.next, query) },
         ));
     }
 
-    // A page is then about as large as the response to a GET can be, and so needs no reservation of memory either.
+    // Its memory is reserved only once it is complete, so it may be no larger than that of a GET.
     let range = Range { scan, filter, read, page_bytes: VALUE_BYTES_MAX };
     let page = range.page(state.backend()).await.map_err(RequestError::from)?;
     let entries = page.entries.iter().map(|(key, found)| EntryResult::found(key, found, range.read.last_writer_wins));
@@ -96,7 +101,7 @@ pub(super) async fn list(Extension(state): Extension<AppState>, request: Request
         keys: page.entries.iter().map(|(key, _)| KeyJson::new(key)).collect(),
         entries: wants_values.then(|| entries.collect()),
         examined: Some(page.examined),
-        rest: Rest::of(page.next, &query),
+        rest: Rest::of(page.next, query),
     };
     Ok(json_response(StatusCode::OK, &listed))
 }
@@ -117,7 +122,8 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     delete.scan.page_keys = limit(&query, SCAN_PAGE_KEYS_MAX as u64)?;
     delete.scan.deadline_ms = query.deadline_ms()?;
 
-    let page = delete.page(state.backend()).await.map_err(|failure| Problem::from(failure).next_if_unknown("repeat the request"));
+    let page =
+        delete.page(state.backend()).await.map_err(|failure| transaction::problem(failure).next_if_unknown("repeat the request"));
     let DeletedPage { deleted, skipped, next } = page?;
     Ok(json_response(StatusCode::OK, &Deleted { deleted, skipped, rest: Rest::of(next.map(|next| next.scan), &query) }))
 }

@@ -36,6 +36,7 @@ const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-stood-in");
 const TTL: HeaderName = HeaderName::from_static("henge-ttl");
 
 /// The target of a read.
+#[derive(Clone)]
 pub(super) struct ReadTarget {
     pub(super) place: KeyPath,
     /// True if raw byte values must be rejected.
@@ -44,6 +45,10 @@ pub(super) struct ReadTarget {
 
 /// Performs a read and builds the response.
 pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
+    state.read_within_budget(|| read_once(state, target.clone(), method, uri, headers)).await
+}
+
+async fn read_once(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
     let known: &[&str] = match target.document {
         true => &["r", "strict", "lww", "linearizable", "deadline", "path", "siblings"],
         false => &["r", "strict", "lww", "linearizable", "deadline", "object", "redirect"],

@@ -1,13 +1,17 @@
 //! The state that each HTTP handler gets.
 
+use super::connection::{Reserved, Streamed};
 use super::meter::ignore_request;
-use super::pool::Pool;
+use super::pool::{NO_ROOM, Pool};
 use super::problem::{Kind, Problem};
+use super::routes::HandlerResult;
 use crate::auth::{Action, SecurityReport};
 use crate::limits::{BATCH_RESPONSE_BYTES_MAX, HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
 use crate::membership::RingReport;
 use crate::message::{Reply, Request};
 use crate::server::{LocalClient, Objects, Principal, Survey};
+use axum::body::{HttpBody, to_bytes};
+use axum::response::Response;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -18,7 +22,7 @@ pub(super) struct AppState {
     is_tls: bool,
     /// Memory budget for request bodies, in units of `HTTP_BODY_BYTES_STEP`.
     body_budget: Arc<Semaphore>,
-    /// Memory for the responses to batch reads. The largest fits beside one that its client is slow to take.
+    /// Memory for the responses to reads. The largest fits beside one that its client is slow to take.
     pub(super) responses: Arc<Pool>,
 }
 
@@ -32,6 +36,38 @@ impl AppState {
     /// The state for one request.
     pub(super) fn for_request(&self, client: LocalClient, is_tls: bool) -> AppState {
         AppState { client, is_tls, body_budget: self.body_budget.clone(), responses: self.responses.clone() }
+    }
+
+    /// Runs a read, and reserves the memory of its response. If there is none, it waits and reads again.
+    pub(super) async fn read_within_budget<F: Future<Output = HandlerResult>>(&self, read: impl Fn() -> F) -> HandlerResult {
+        let mut awaited = None;
+        loop {
+            let response = read().await?;
+            let length = response.body().size_hint().exact().unwrap_or(0) as usize;
+            let marks = response.extensions();
+            if length <= HTTP_BODY_BYTES_STEP || marks.get::<Streamed>().is_some() || marks.get::<Reserved>().is_some() {
+                return Ok(response);
+            }
+            if let Some(permit) = awaited.take().or_else(|| self.responses.reserve(length)) {
+                return self.hold(response, permit).await;
+            }
+
+            // Any number of requests may wait, so they must not hold their values.
+            drop(response);
+            awaited = Some(self.wait_for_room(length).await?);
+        }
+    }
+
+    pub(super) async fn wait_for_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+        self.responses.wait_for_room(bytes).await.ok_or_else(|| Problem::new(Kind::Overloaded, NO_ROOM).retry_after(1))
+    }
+
+    /// Keeps a reservation until the response has been sent.
+    pub(super) async fn hold(&self, response: Response, permit: OwnedSemaphorePermit) -> HandlerResult {
+        let (mut head, body) = response.into_parts();
+        head.extensions.insert(self.responses.reserved.clone());
+        let text = to_bytes(body, usize::MAX).await.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
+        Ok(Response::from_parts(head, self.responses.hold(text, permit).into()))
     }
 
     /// Fails early if the token does not allow an action. Every request to the peer is checked in any case.

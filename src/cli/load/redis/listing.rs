@@ -67,7 +67,7 @@ impl Lister {
 
         let mut buckets = BTreeSet::new();
         for folder in BTreeSet::from_iter(names.iter().filter_map(|name| BucketKey::of(name)).map(|key| key.bucket)) {
-            if self.patience.retry(|| bucket_exists(&self.client, folder)).await? {
+            if self.patience.retry(|| bucket_exists(&self.client, folder, 0)).await? {
                 buckets.insert(folder);
             }
         }

@@ -7,7 +7,7 @@ use crate::auth::{BucketKey, Role};
 use crate::base::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::DatabaseId;
-use crate::ops::buckets::Buckets;
+use crate::ops::buckets::ExistingBuckets;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
@@ -76,7 +76,7 @@ async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Fl
 
     // Reading the buckets after each page also finds one that was created during the flush.
     let Page { keys, mut next } = page;
-    let buckets = Buckets::of(&*db.backend, &keys).await?;
+    let buckets = ExistingBuckets::of(&*db.backend, &keys, scan.deadline_ms).await?;
     let spared = |key| BucketKey::of(key).filter(|key| buckets.contains(key.bucket));
 
     // Skip the rest of a bucket, so that its size costs nothing. UTF-8 never has the byte 0xff, and other names are merely listed.
