@@ -1,4 +1,4 @@
-//! Detects the close of a connection without reading its input.
+//! Detects the close of a connection, or its input, without reading.
 
 use futures_util::FutureExt;
 use socket2::SockRef;
@@ -17,6 +17,12 @@ impl CloseProbe {
     pub(crate) fn is_closed(&self) -> bool {
         self.0.upgrade().is_none_or(|half| has_hung_up(OwnedWriteHalf::as_ref(&half)))
     }
+}
+
+/// True if input has arrived, even if the runtime has yet to notice.
+#[cfg(feature = "server")]
+pub(crate) fn has_unread_input(tcp: &TcpStream) -> bool {
+    SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]).is_ok_and(|bytes| bytes > 0)
 }
 
 fn has_hung_up(tcp: &TcpStream) -> bool {

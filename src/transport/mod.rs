@@ -6,7 +6,7 @@
 
 mod client_tls;
 #[cfg(feature = "server")]
-mod close_probe;
+pub(crate) mod close_probe;
 mod error;
 mod establish;
 #[cfg(feature = "server")]

@@ -1,7 +1,6 @@
 //! The bounds on a connection's memory and time: when it may read, start a command or buffer a reply, and when it times out.
 
 use super::Connection;
-use super::moving::Move;
 use crate::gateway::resp::script_host::Output;
 use crate::gateway::resp::subscriptions::MESSAGE_BUFFER_BYTES_MAX;
 use crate::limits;
@@ -131,7 +130,7 @@ impl Connection {
     pub(super) fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
         let memory_poll = lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL);
-        let silent_at = self.moving.as_ref().and_then(Move::silent_at);
+        let silent_at = self.moving.as_ref().filter(|_| !self.closing).and_then(|moving| moving.silent_at);
         let others =
             [self.renew_at, self.closes_at, silent_at, self.deliveries.due_at(), self.invalidation_deadline(), memory_poll];
         deadlines.chain(others.into_iter().flatten()).min()

@@ -56,6 +56,12 @@ impl Connection {
     }
 
     fn dispatch(&mut self, frame: Frame) {
+        if let Some(moving) = &mut self.moving
+            && !self.session.commands.multi.is_open()
+        {
+            moving.on_command();
+        }
+
         let is_leaving = self.is_leaving();
         match (frame, &mut self.rejected) {
             (Frame::Command(args, _), _) if is_http(&args) => {

@@ -1,44 +1,51 @@
 //! Finds the moment at which the connection of a peer that has stepped back can close without harm.
 //!
 //! A client library resends a whole transaction or pipeline on its next connection, so the close must not fall inside one. Nothing
-//! marks the end of a pipeline. But libraries write a long one in pieces of several kilobytes, and without a pause.
+//! marks the end of a pipeline. But libraries write a short one at once, and the pieces of a long one without a pause. So a client
+//! that has sent a long pipeline since the move began must fall silent first.
 
 use super::Connection;
+use crate::transport::close_probe::has_unread_input;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A request of at most this size is no piece of a pipeline (bytes).
-const WHOLE_REQUEST_BYTES_MAX: usize = 1 << 10;
-/// After a larger one, the client must be silent for this long.
+/// Client libraries split no pipeline of at most this size (bytes).
+const SHORT_PIPELINE_BYTES_MAX: usize = 4 << 10;
 const SILENCE: Duration = Duration::from_millis(50);
 
 /// The input of a connection that is about to close.
 #[derive(Default, Debug)]
 pub(super) struct Move {
-    /// What has arrived since the connection last had nothing to do.
-    request_bytes: usize,
-    /// Set once all of that has been answered.
-    answered_at: Option<Instant>,
+    /// What has arrived since the connection last had nothing to do. A MULTI block counts as one command.
+    bytes: usize,
+    commands: usize,
+    sends_long_pipelines: bool,
+    /// When such a client will have been silent for long enough.
+    pub silent_at: Option<Instant>,
 }
 
 impl Move {
     pub fn on_input(&mut self, bytes: usize, was_idle: bool) {
-        if bytes > 0 {
-            self.request_bytes = if was_idle { bytes } else { self.request_bytes + bytes };
-            self.answered_at = None;
+        if bytes == 0 {
+            return;
         }
+        if was_idle {
+            (self.bytes, self.commands) = (0, 0);
+        }
+        self.bytes += bytes;
+        self.silent_at = None;
     }
 
-    /// When the client will have been silent for long enough, unless that time has come.
-    pub fn silent_at(&self) -> Option<Instant> {
-        self.answered_at.map(|answered_at| answered_at + SILENCE).filter(|silent_at| *silent_at > Instant::now())
+    pub fn on_command(&mut self) {
+        self.commands += 1;
+        self.sends_long_pipelines |= self.commands > 1 && self.bytes > SHORT_PIPELINE_BYTES_MAX;
     }
 
     fn has_whole_request(&mut self, is_answered: bool, now: Instant) -> bool {
-        if is_answered {
-            self.answered_at.get_or_insert(now);
+        if is_answered && self.sends_long_pipelines {
+            self.silent_at.get_or_insert(now + SILENCE);
         }
-        self.request_bytes <= WHOLE_REQUEST_BYTES_MAX || self.answered_at.is_some_and(|answered_at| now >= answered_at + SILENCE)
+        !self.sends_long_pipelines || self.silent_at.is_some_and(|silent_at| now >= silent_at)
     }
 }
 
@@ -48,7 +55,12 @@ impl Connection {
         let Some(moving) = &mut self.moving else { return false };
         let has_partial_command = self.input.len() > 0 || self.input.is_discarding();
         let is_inside_request = has_partial_command || self.session.commands.multi.is_in_transaction();
-        self.closes_at.is_none() && !is_inside_request && moving.has_whole_request(is_drained, Instant::now())
+        if self.closes_at.is_some() || is_inside_request || !moving.has_whole_request(is_drained, Instant::now()) {
+            return false;
+        }
+
+        // After a pause of this process, the timer can fire before the runtime has seen the input.
+        moving.silent_at.take().is_none() || !has_unread_input(self.socket.tcp())
     }
 }
 
@@ -56,20 +68,28 @@ impl Connection {
 mod tests {
     use super::*;
 
+    fn receive(moving: &mut Move, bytes: usize, commands: usize, was_idle: bool) {
+        moving.on_input(bytes, was_idle);
+        (0..commands).for_each(|_| moving.on_command());
+    }
+
     #[test]
-    fn a_piece_of_a_pipeline_is_whole_only_after_a_silence() {
+    fn only_a_client_with_long_pipelines_must_fall_silent() {
         let start = Instant::now();
         let mut moving = Move::default();
-        moving.on_input(5_900, true);
-        moving.on_input(100, false);
-        assert!(!moving.has_whole_request(false, start));
-        assert!(!moving.has_whole_request(true, start + SILENCE));
+        for (bytes, commands) in [(100_000, 1), (4_000, 50)] {
+            receive(&mut moving, bytes, commands, true);
+            assert!(moving.has_whole_request(false, start));
+        }
 
-        moving.on_input(6_000, true);
+        receive(&mut moving, 30, 1, true);
+        receive(&mut moving, 10_000, 1, false);
+        assert!(!moving.has_whole_request(true, start));
+
+        // This may be the first piece of its next pipeline.
+        receive(&mut moving, 30, 1, true);
+        assert!(!moving.has_whole_request(false, start + SILENCE));
         assert!(!moving.has_whole_request(true, start + 2 * SILENCE));
         assert!(moving.has_whole_request(true, start + 3 * SILENCE));
-
-        moving.on_input(100, true);
-        assert!(moving.has_whole_request(false, start + 3 * SILENCE));
     }
 }
