@@ -108,7 +108,9 @@ impl Range {
             let round_keys = progress.page.examined.max(FIRST_ROUND_KEYS).min(room / progress.largest_bytes.max(1) + 1);
             let round = &keys[count..keys.len().min(count + round_keys)];
 
-            for Examined { bytes, matched } in self.read_all(backend, round, room, progress.due).await? {
+            // Otherwise a slow listing would leave one key for each page.
+            let due = if progress.page.examined == 0 { Duration::MAX } else { progress.due };
+            for Examined { bytes, matched } in self.read_all(backend, round, room, due).await? {
                 if self.is_full(progress) {
                     break;
                 }
@@ -184,13 +186,12 @@ mod tests {
 
     #[test]
     fn a_page_ends_after_half_of_its_timeout() {
-        let keys = Vec::from_iter((0..10).map(|number| Bytes::from(number.to_string())));
+        let keys = Vec::from_iter((10..50).map(|number| Bytes::from(number.to_string())));
         let listed = PlainReply::Listed(Listed { keys, more: false, resume_after: Bytes::new() });
-        let backend = backend([listed].into_iter().chain((0..10).map(|_| PlainReply::Found(found("1", 0)))), []);
+        let backend = backend([listed].into_iter().chain((10..50).map(|_| PlainReply::Found(found("1", 0)))), []);
         backend.latency.set(Duration::from_millis(100));
 
         let page = run(Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) }).page(&backend)).unwrap();
-        assert!(page.entries.len() < 5);
-        assert_eq!(page.next.expect("a further page").after, page.entries.last().expect("some progress").0);
+        assert_eq!((page.entries.len(), page.next.map(|next| next.after)), (FIRST_ROUND_KEYS, Some("25".into())));
     }
 }

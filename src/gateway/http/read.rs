@@ -45,7 +45,8 @@ pub(super) struct ReadTarget {
 
 /// Performs a read and builds the response.
 pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
-    state.read_within_budget(|| read_once(state, target.clone(), method, uri, headers)).await
+    let read = || read_once(state, target.clone(), method, uri, headers);
+    if method == Method::HEAD { read().await } else { state.read_within_budget(read).await }
 }
 
 async fn read_once(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
@@ -163,7 +164,9 @@ impl ReadRequest<'_> {
         };
 
         let mut response = match content {
-            Content::Inline(bytes) => Response::new(bytes.slice(range.start as usize..range.end as usize).into()),
+            Content::Inline(bytes) if status == StatusCode::OK => Response::new(bytes.into()),
+            // A slice would hold the whole value, but be charged only for its own length.
+            Content::Inline(bytes) => Response::new(bytes[range.start as usize..range.end as usize].to_vec().into()),
             Content::Object(manifest) => self.object_response(manifest, range.clone()).await?,
         };
         *response.status_mut() = status;

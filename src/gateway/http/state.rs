@@ -15,6 +15,9 @@ use axum::response::Response;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// The free memory below which responses are limited to their pool (bytes). The record cache leaves more than this.
+const SPARE_BYTES_MIN: usize = 40 << 20;
+
 /// The handle to the coordinator, with the rights of the request's token, and limits shared by all connections.
 #[derive(Clone, Debug)]
 pub(super) struct AppState {
@@ -51,11 +54,22 @@ impl AppState {
             if let Some(permit) = awaited.take().or_else(|| self.responses.reserve(length)) {
                 return self.hold(response, permit).await;
             }
+            // Slow clients can hold the whole pool for minutes, which must not delay others while there is memory.
+            if self.has_spare_memory() {
+                return Ok(response);
+            }
 
             // Any number of requests may wait, so they must not hold their values.
             drop(response);
             awaited = Some(self.wait_for_room(length).await?);
         }
+    }
+
+    /// A server that is embedded in another program cannot tell, and presumes so.
+    fn has_spare_memory(&self) -> bool {
+        let Some(gauge) = self.client.monitor().scripts.grants.gauge() else { return true };
+        gauge.measure();
+        gauge.headroom() >= SPARE_BYTES_MIN
     }
 
     pub(super) async fn wait_for_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
