@@ -10,6 +10,8 @@ use crate::storage::Memory;
 const PERIOD_MS: u64 = 400;
 /// The budget leaves 1/n for memory that no account explains. More is waste.
 const UNTRACKED_SHARE: usize = 8;
+/// A running command stays 1/n below the budget.
+const WORKING_MARGIN_SHARE: usize = 16;
 /// Heavy writes take this much without being in an account, however small the peer (bytes).
 const UNTRACKED_BYTES_MIN: usize = 32 << 20;
 
@@ -105,7 +107,7 @@ impl MemoryGuard {
 
     /// The memory that one command or script may use while it runs. `free_bytes` is what the accounts leave for new data.
     pub fn working_bytes(&self, free_bytes: usize) -> usize {
-        let margin = self.bytes_max - Memory::measured_max(self.bytes_max);
+        let margin = self.bytes_max / WORKING_MARGIN_SHARE;
         let by_accounts = free_bytes.saturating_add(margin);
 
         // The replies of slow clients are no reason to refuse a request, which waits for them.

@@ -29,7 +29,7 @@ async fn three_peers_over_their_budget_refuse_only_growth_and_recover_by_deletes
             let metrics = peer.http().metrics().await;
             metrics.lines().find_map(|line| line.strip_prefix("henge_memory_measured_bytes ")?.parse::<u64>().ok()).unwrap()
         };
-        let ballast = MEMORY_BYTES_MIN / 16 * 15 + EXCESS_BYTES - measured().await;
+        let ballast = MEMORY_BYTES_MIN - (12 << 20) + EXCESS_BYTES - measured().await;
         std::fs::write(peer.dir.with_extension("ballast"), ballast.to_string()).unwrap();
     }
     until("three alarms", async || (health().await.matches("resident size is near --memory").count() == 3).then_some(())).await;

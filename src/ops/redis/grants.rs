@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// However full its peer is, a worker's script at the serial port has this much with which to take a job. Only one runs at a time.
-const SERIAL_GRANT_BYTES_MIN: usize = 7 << 20;
+/// A script at the serial port may take this much of the reserve, so that a worker can take a job from a full peer.
+const WORKER_BYTES: usize = 7 << 20;
 /// The headroom that a script leaves for the allocator's overhead, and for the least grant of another script.
 const RESERVE_BYTES: usize = 12 << 20;
 /// The memory that may stay resident after a large script, such as the buffers of its connection.
@@ -93,13 +93,16 @@ impl Grants {
 
     /// Sets aside at most `wanted` bytes. `accounted_free` stands in for the headroom of a process without a gauge.
     pub(super) fn grant(self: &Arc<Grants>, wanted: usize, accounted_free: usize, is_serial: bool) -> Grant {
-        let least = if is_serial { SERIAL_GRANT_BYTES_MIN } else { RESP_LIGHT_SCRIPT_MEMORY_MAX };
         let headroom = match self.gauge.get() {
             None => accounted_free,
             // A light script gets its memory in any case, and is often the first attempt of a heavy one.
-            Some(gauge) if wanted <= least => gauge.headroom(),
+            Some(gauge) if wanted <= RESP_LIGHT_SCRIPT_MEMORY_MAX => gauge.headroom(),
             Some(gauge) => self.current_headroom(gauge.as_ref(), wanted),
         };
+
+        // The rest is for the allocator's overhead, and for the scripts of the other port.
+        let for_worker = if is_serial { headroom.saturating_sub(WORKER_BYTES).min(WORKER_BYTES) } else { 0 };
+        let least = for_worker.max(RESP_LIGHT_SCRIPT_MEMORY_MAX);
 
         let mut bytes = 0;
         self.granted_bytes.update(Relaxed, Relaxed, |granted| {
@@ -225,7 +228,7 @@ mod tests {
         let grants = Arc::new(Grants::default());
         let running = [(); 3].map(|()| grants.grant(64 * MIB, 100 * MIB, false));
         assert_eq!(running.each_ref().map(|grant| grant.bytes / MIB), [64, 21, 2]);
-        assert_eq!(grants.grant(64 * MIB, 100 * MIB, true).bytes, 7 * MIB);
+        assert_eq!([100, 10, 0].map(|free| grants.grant(64 * MIB, free * MIB, true).bytes / MIB), [7, 3, 1]);
 
         drop(running);
         assert_eq!(grants.grant(usize::MAX, 100 * MIB, true).bytes, 77 * MIB);

@@ -6,7 +6,7 @@
 //! estimate. When almost nothing is left for it, client writes that would permanently add memory are rejected; repair has some
 //! further headroom. Those writes are also rejected while the measured size of the process is near the budget, whatever its cause.
 
-use crate::limits::{LOG_PENDING_BYTES_MAX, PARTITION_BYTES_MAX};
+use crate::limits::{LOG_PENDING_BYTES_MAX, MEMORY_BYTES_MIN, PARTITION_BYTES_MAX};
 
 /// Memory limits and the usage at the last accounting pass, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,7 +60,9 @@ impl Memory {
 
     /// The resident size, without cached records, above which a process with this limit rejects new data.
     pub(crate) fn measured_max(bytes_max: usize) -> usize {
-        bytes_max - bytes_max / FREE_SHARE
+        // Only tests have a smaller limit than the minimum.
+        let least_margin = if bytes_max as u64 >= MEMORY_BYTES_MIN { FREE_BYTES_MIN } else { 0 };
+        bytes_max - (bytes_max / FREE_SHARE).max(least_margin)
     }
 }
 
@@ -238,6 +240,8 @@ impl Budget {
 const UNTRACKED_SHARE: usize = 8;
 /// Resident size is kept 1/n below the budget, because the peer takes up to a second to react to it.
 const FREE_SHARE: usize = 16;
+/// Even a full peer runs scripts at both Redis ports, which can take nearly this much together (bytes).
+const FREE_BYTES_MIN: usize = 12 << 20;
 /// The resident size leaves the caches at least 1/n of the budget. In an empty one, each insert would sweep the whole table.
 const CACHE_FLOOR_SHARE: usize = 256;
 /// 1/n of the cache memory goes to the log tail cache.
