@@ -15,7 +15,14 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from peers import ENVIRONMENT, Cluster, build, from_environment, require, temporary_cluster
+from peers import (
+    ENVIRONMENT,
+    Cluster,
+    build,
+    from_environment,
+    require,
+    temporary_cluster,
+)
 
 DOCUMENT_BYTES = 200
 SMALL_PREFIX_KEYS = 1_000
