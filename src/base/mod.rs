@@ -4,7 +4,6 @@
 
 pub(crate) mod btree;
 pub(crate) mod cold_sort;
-#[cfg(feature = "server")]
 pub(crate) mod concurrent;
 #[cfg(feature = "server")]
 pub(crate) mod key_map;
