@@ -359,7 +359,7 @@ impl Connection {
                     self.begin_close();
                 }
                 Event::Dismissed(Dismissal::Move(due)) => {
-                    self.moving.get_or_insert_default();
+                    self.moving.get_or_insert_default().silent_at = None;
                     ending.set(next_ending(true));
                     self.begin_handover(due);
                 }

@@ -2,7 +2,7 @@
 //!
 //! A client library resends a whole transaction or pipeline on its next connection, so the close must not fall inside one. Nothing
 //! marks the end of a pipeline. But libraries write a short one at once, and the pieces of a long one without a pause. So a client
-//! that has sent a long pipeline since the move began must fall silent first.
+//! that has recently sent a long pipeline must fall silent first.
 
 use super::Connection;
 use crate::transport::close_probe::has_unread_input;
@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// Client libraries split no pipeline of at most this size (bytes).
 const SHORT_PIPELINE_BYTES_MAX: usize = 4 << 10;
+/// A client that has sent this many other requests since its last long pipeline counts as one without any.
+const RECENT_REQUESTS: u32 = 32;
 const SILENCE: Duration = Duration::from_millis(50);
 
 /// The input of a connection that is about to close.
@@ -19,7 +21,8 @@ pub(super) struct Move {
     /// What has arrived since the connection last had nothing to do. A MULTI block counts as one command.
     bytes: usize,
     commands: usize,
-    sends_long_pipelines: bool,
+    /// Counts down from the latest long pipeline.
+    requests_to_wait: u32,
     /// When such a client will have been silent for long enough.
     pub silent_at: Option<Instant>,
 }
@@ -31,6 +34,7 @@ impl Move {
         }
         if was_idle {
             (self.bytes, self.commands) = (0, 0);
+            self.requests_to_wait = self.requests_to_wait.saturating_sub(1);
         }
         self.bytes += bytes;
         self.silent_at = None;
@@ -38,14 +42,19 @@ impl Move {
 
     pub fn on_command(&mut self) {
         self.commands += 1;
-        self.sends_long_pipelines |= self.commands > 1 && self.bytes > SHORT_PIPELINE_BYTES_MAX;
+        if self.commands > 1 && self.bytes > SHORT_PIPELINE_BYTES_MAX {
+            self.requests_to_wait = RECENT_REQUESTS;
+        }
     }
 
     fn has_whole_request(&mut self, is_answered: bool, now: Instant) -> bool {
-        if is_answered && self.sends_long_pipelines {
+        if self.requests_to_wait == 0 {
+            return true;
+        }
+        if is_answered {
             self.silent_at.get_or_insert(now + SILENCE);
         }
-        !self.sends_long_pipelines || self.silent_at.is_some_and(|silent_at| now >= silent_at)
+        self.silent_at.is_some_and(|silent_at| now >= silent_at)
     }
 }
 
@@ -91,5 +100,8 @@ mod tests {
         assert!(!moving.has_whole_request(false, start + SILENCE));
         assert!(!moving.has_whole_request(true, start + 2 * SILENCE));
         assert!(moving.has_whole_request(true, start + 3 * SILENCE));
+
+        (0..RECENT_REQUESTS).for_each(|_| receive(&mut moving, 30, 1, true));
+        assert!(moving.has_whole_request(false, start + 3 * SILENCE));
     }
 }
