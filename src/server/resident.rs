@@ -17,6 +17,8 @@ const CACHE_RELEASE_TIME: Duration = Duration::from_millis(1_500);
 const CACHE_CLAIM_TIME: Duration = Duration::from_secs(30);
 /// A record cache below 1/n of `--memory` is not worth waiting for.
 const CACHE_SHARE_MIN: usize = 64;
+/// A peer has no memory to spare below this headroom (bytes). The record cache leaves more.
+const SPARE_BYTES_MIN: usize = 40 << 20;
 
 /// All sizes are in bytes.
 #[derive(Debug)]
@@ -73,6 +75,12 @@ impl MemoryGauge for ResidentGauge {
 
     fn measure(&self) {
         self.sample();
+    }
+
+    fn has_spare_memory(&self) -> bool {
+        let pinned = self.resident.load(Relaxed).saturating_sub(self.cached.load(Relaxed));
+        // The guard acts from 7/8 on.
+        self.headroom() >= SPARE_BYTES_MIN && pinned <= self.memory_bytes / 4 * 3
     }
 
     /// mimalloc keeps a thread's last empty page of each size until that thread has taken four new pages, which an idle one never

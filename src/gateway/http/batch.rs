@@ -10,7 +10,7 @@ use super::query::Query;
 use super::read::{json_response, ttl_seconds};
 use super::representation::{require_plain_body, require_type};
 use super::routes::HandlerResult;
-use super::state::AppState;
+use super::state::{AppState, hold, wait_for_room};
 use super::transaction;
 use crate::auth::Action;
 use crate::base::concurrent::for_each_concurrent;
@@ -136,13 +136,13 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 async fn read_all(state: &AppState, keys: &[Bytes], read: &Read) -> HandlerResult {
     let mut reading = Reading::new(keys, read);
     while !reading.read_rest(state).await {
-        reading.permit = Some(state.wait_for_room(BATCH_RESPONSE_BYTES_MAX).await?);
+        reading.permit = Some(wait_for_room(&state.batches, BATCH_RESPONSE_BYTES_MAX).await?);
     }
 
     let Reading { outcomes, permit, .. } = reading;
     let response = json_response(StatusCode::OK, &Outcomes { results: outcomes.into_iter().flatten().collect() });
     let Some(permit) = permit else { return Ok(response) };
-    state.hold(response, permit).await
+    hold(&state.batches, response, permit).await
 }
 
 /// The results of a `/batch/get` so far.
@@ -202,7 +202,7 @@ impl<'a> Reading<'a> {
             ));
         }
         if bytes > VALUE_BYTES_MAX && self.permit.is_none() {
-            self.permit = Some(state.responses.reserve(BATCH_RESPONSE_BYTES_MAX)?);
+            self.permit = Some(state.batches.reserve(BATCH_RESPONSE_BYTES_MAX)?);
         }
 
         self.bytes = bytes;

@@ -15,9 +15,6 @@ use axum::response::Response;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The free memory below which responses are limited to their pool (bytes). The record cache leaves more than this.
-const SPARE_BYTES_MIN: usize = 40 << 20;
-
 /// The handle to the coordinator, with the rights of the request's token, and limits shared by all connections.
 #[derive(Clone, Debug)]
 pub(super) struct AppState {
@@ -25,20 +22,29 @@ pub(super) struct AppState {
     is_tls: bool,
     /// Memory budget for request bodies, in units of `HTTP_BODY_BYTES_STEP`.
     body_budget: Arc<Semaphore>,
-    /// Memory for the responses to reads. The largest fits beside one that its client is slow to take.
-    pub(super) responses: Arc<Pool>,
+    /// Memory for the responses to large batch reads. The largest fits beside one that its client is slow to take.
+    pub(super) batches: Arc<Pool>,
+    /// Memory for the responses to other reads.
+    responses: Arc<Pool>,
 }
 
 impl AppState {
     pub(super) fn new(client: LocalClient) -> AppState {
         let steps = HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / HTTP_BODY_BYTES_STEP;
-        let responses = Arc::new(Pool::new(2 * client.bytes_max().max(BATCH_RESPONSE_BYTES_MAX)));
-        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), responses }
+        let batches = Arc::new(Pool::new(2 * client.bytes_max().max(BATCH_RESPONSE_BYTES_MAX)));
+        let responses = Arc::new(Pool::new(client.bytes_max()));
+        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), batches, responses }
     }
 
     /// The state for one request.
     pub(super) fn for_request(&self, client: LocalClient, is_tls: bool) -> AppState {
-        AppState { client, is_tls, body_budget: self.body_budget.clone(), responses: self.responses.clone() }
+        AppState {
+            client,
+            is_tls,
+            body_budget: self.body_budget.clone(),
+            batches: self.batches.clone(),
+            responses: self.responses.clone(),
+        }
     }
 
     /// Runs a read, and reserves the memory of its response. If there is none, it waits and reads again.
@@ -52,7 +58,7 @@ impl AppState {
                 return Ok(response);
             }
             if let Some(permit) = awaited.take().or_else(|| self.responses.reserve(length)) {
-                return self.hold(response, permit).await;
+                return hold(&self.responses, response, permit).await;
             }
             // Slow clients can hold the whole pool for minutes, which must not delay others while there is memory.
             if self.has_spare_memory() {
@@ -61,7 +67,7 @@ impl AppState {
 
             // Any number of requests may wait, so they must not hold their values.
             drop(response);
-            awaited = Some(self.wait_for_room(length).await?);
+            awaited = Some(wait_for_room(&self.responses, length).await?);
         }
     }
 
@@ -69,19 +75,7 @@ impl AppState {
     fn has_spare_memory(&self) -> bool {
         let Some(gauge) = self.client.monitor().scripts.grants.gauge() else { return true };
         gauge.measure();
-        gauge.headroom() >= SPARE_BYTES_MIN
-    }
-
-    pub(super) async fn wait_for_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
-        self.responses.wait_for_room(bytes).await.ok_or_else(|| Problem::new(Kind::Overloaded, NO_ROOM).retry_after(1))
-    }
-
-    /// Keeps a reservation until the response has been sent.
-    pub(super) async fn hold(&self, response: Response, permit: OwnedSemaphorePermit) -> HandlerResult {
-        let (mut head, body) = response.into_parts();
-        head.extensions.insert(self.responses.reserved.clone());
-        let text = to_bytes(body, usize::MAX).await.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
-        Ok(Response::from_parts(head, self.responses.hold(text, permit).into()))
+        gauge.has_spare_memory()
     }
 
     /// Fails early if the token does not allow an action. Every request to the peer is checked in any case.
@@ -147,6 +141,18 @@ impl AppState {
             Problem::new(Kind::Overloaded, "too many large bodies are in flight at this peer; nothing was done").retry_after(1)
         })
     }
+}
+
+pub(super) async fn wait_for_room(pool: &Pool, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+    pool.wait_for_room(bytes).await.ok_or_else(|| Problem::new(Kind::Overloaded, NO_ROOM).retry_after(1))
+}
+
+/// Keeps a reservation until the response has been sent.
+pub(super) async fn hold(pool: &Pool, response: Response, permit: OwnedSemaphorePermit) -> HandlerResult {
+    let (mut head, body) = response.into_parts();
+    head.extensions.insert(pool.reserved.clone());
+    let text = to_bytes(body, usize::MAX).await.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
+    Ok(Response::from_parts(head, pool.hold(text, permit).into()))
 }
 
 fn stopping() -> Problem {

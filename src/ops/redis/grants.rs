@@ -31,6 +31,9 @@ pub(crate) trait MemoryGauge: Debug + Send + Sync {
 
     fn measure(&self);
 
+    /// True if buffers may grow further, without making the peer evict keys or refuse writes.
+    fn has_spare_memory(&self) -> bool;
+
     /// Makes the allocator give up the empty pages that it keeps for the calling thread.
     fn release_thread_pages(&self);
 
@@ -197,6 +200,10 @@ mod tests {
 
         fn measure(&self) {
             self.measured.store(self.free_pages.load(Relaxed), Relaxed);
+        }
+
+        fn has_spare_memory(&self) -> bool {
+            true
         }
 
         fn release_thread_pages(&self) {}
