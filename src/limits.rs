@@ -3,6 +3,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod changes;
 mod compat;
 mod http;
 mod pace;
@@ -11,6 +12,7 @@ mod resp;
 pub(crate) mod s3;
 mod server;
 
+pub(crate) use changes::*;
 pub use compat::*;
 pub use http::*;
 pub(crate) use pace::*;

@@ -108,6 +108,15 @@ pub mod appends {
     }
 }
 
+/// The parts of the change feed.
+pub mod changes {
+    pub use crate::coordinator::feed::*;
+    pub use crate::message::changes::*;
+    pub use crate::ops::{FollowedPage, Follower};
+    pub use crate::storage::changes::{ChangeLogs, KeyBudget};
+    pub use crate::wire::extension::changes::*;
+}
+
 /// The rules of a link between two members.
 pub mod link {
     pub use crate::link::*;

@@ -3,6 +3,7 @@
 use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
+use crate::message::changes::Subject;
 use crate::message::journal_key::JournalKey;
 use crate::message::library_key::is_library_key;
 use crate::message::reserved_channels::is_notification_channel;
@@ -160,6 +161,14 @@ impl<'a> Action<'a> {
             PlainRequest::Scan { list, .. } => Action::Scan(&list.prefix),
             PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe => Action::Status,
             PlainRequest::Form(_) => Action::Peer,
+        }
+    }
+
+    /// The action of following the changes of a key or a prefix.
+    pub(crate) fn of_subject(subject: &'a Subject) -> Action<'a> {
+        match subject {
+            Subject::Key(key) => Action::Read(key),
+            Subject::Prefix(prefix) => Action::Scan(prefix),
         }
     }
 

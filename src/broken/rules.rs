@@ -1109,4 +1109,32 @@ rules! {
     PeekAsksAllOwners("peek_asks_all_owners", "peer", Gate),
     /// A peek waits for its timeout if an owner that it has asked does not answer.
     PeekUnhedged("peek_unhedged", "peer", Gate),
+    /// An owner whose change log ends before the cursor's state answers with the keys that it has.
+    GapSkipped("gap_skipped", "storage", Gate),
+    /// The feed trusts a delivered value without comparing its hash.
+    ReadNotCompared("read_not_compared", "coordinator", Gate),
+    /// The feed ignores the keys that a consumer refreshes.
+    OwnReadUnreported("own_read_unreported", "coordinator", Gate),
+    /// One owner's hash settles a delivered key, although the cursor keeps the states of several.
+    OneOwnerSettles("one_owner_settles", "coordinator", Gate),
+    /// A delivered value counts as current if one owner has it.
+    OneOwnerConfirms("one_owner_confirms", "coordinator", Gate),
+    /// A page has `as_of` although only a minority of the owners knows its cursor.
+    OneOwnerIsCurrent("one_owner_is_current", "coordinator", Gate),
+    /// A cursor forgets an announced key that its page lacks.
+    UnreadKeyDropped("unread_key_dropped", "coordinator", Gate),
+    /// A delivered key settles ahead of the listing.
+    UnlistedKeySettles("unlisted_key_settles", "coordinator", Gate),
+    /// The feed runs in a cluster that an older release may still belong to.
+    FeedUngated("feed_ungated", "peer", Gate),
+    /// The feed asks only the owners that serve reads during a ring change.
+    FutureOwnersUnasked("future_owners_unasked", "peer", Gate),
+    /// A request for changes waits although a notice has arrived during its comparison.
+    EarlyNoticeLost("early_notice_lost", "peer", Gate),
+    /// A waiting request for changes ignores new links and ring changes.
+    WaitIgnoresNewOwners("wait_ignores_new_owners", "peer", Gate),
+    /// A consumer is told to empty its copy before it has dropped its cursor.
+    ResetUnannounced("reset_unannounced", "ops", Gate),
+    /// A consumer does not refresh a key whose value has expired.
+    ExpiryUnrefreshed("expiry_unrefreshed", "ops", Gate),
 }

@@ -7,11 +7,12 @@ use super::connection::{Connection, Reader};
 use super::request::encode;
 use super::{ClientError, Connector};
 use crate::limits;
+use crate::message::changes::{ChangesRequest, ChangesResult};
 use crate::message::{Attempt, List, Reply, Request, Transaction, TransactionReply};
 use crate::transport::Writer;
 use crate::wire::{
-    ExtensionKind, Frame, WireError, decode_reply, decode_slow, decode_transaction_reply, encode_reverse_list, encode_slow,
-    encode_transaction,
+    ExtensionKind, Frame, WireError, decode_changes_reply, decode_reply, decode_slow, decode_transaction_reply,
+    encode_changes_request, encode_reverse_list, encode_slow, encode_transaction,
 };
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
@@ -76,6 +77,7 @@ struct State {
 enum Caller {
     Request(oneshot::Sender<Reply>),
     Transaction(oneshot::Sender<TransactionReply>),
+    Changes(oneshot::Sender<ChangesResult>),
 }
 
 impl Caller {
@@ -84,6 +86,7 @@ impl Caller {
         match self {
             Caller::Request(sender) => decode_reply(frame).map(|reply| drop(sender.send(reply))).is_ok(),
             Caller::Transaction(sender) => decode_transaction_reply(frame).map(|reply| drop(sender.send(reply))).is_ok(),
+            Caller::Changes(sender) => decode_changes_reply(frame).map(|reply| drop(sender.send(reply))).is_ok(),
         }
     }
 }
@@ -174,6 +177,11 @@ impl Channel {
     /// Like `call_until`. The channel's protocol must have reverse scans.
     pub(super) async fn list_in_reverse(&self, list: &List, deadline: Instant) -> Result<Reply, CallError> {
         self.exchange(|id, out| encode_reverse_list(id, list, out), Caller::Request, deadline).await
+    }
+
+    /// Like `call_until`. The channel's protocol must have the change feed.
+    pub(super) async fn changes(&self, request: &ChangesRequest, deadline: Instant) -> Result<ChangesResult, CallError> {
+        self.exchange(|id, out| encode_changes_request(id, request, out), Caller::Changes, deadline).await
     }
 
     async fn exchange<R>(

@@ -5,6 +5,7 @@
 //! connection with no background tasks, intended for load generators. [`Admin`] manages the membership and the tokens.
 
 mod admin;
+mod changes;
 mod channel;
 mod connection;
 mod connector;

@@ -11,6 +11,7 @@ mod cutoff;
 mod dedup;
 mod draft;
 mod fallback;
+pub(crate) mod feed;
 mod prepare;
 mod read;
 mod reply;

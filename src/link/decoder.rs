@@ -80,6 +80,8 @@ impl Decoder {
             PeerMessage::Retired(wire::decode_retired(frame)?)
         } else if is(ExtensionKind::Channels) {
             PeerMessage::Channels(wire::decode_channels(frame)?)
+        } else if is(ExtensionKind::Feed) {
+            PeerMessage::Feed(Box::new(wire::decode_feed(frame)?))
         } else if is(ExtensionKind::Control) {
             PeerMessage::Control(Box::new(wire::decode_control(frame)?))
         } else {

@@ -102,6 +102,7 @@ pub fn send(queues: &mut impl SendQueues, to: &[MemberId], message: &PeerMessage
         PeerMessage::Folders(scan) => queues.queue_extension(Kind::Folders, to, &|out| wire::encode_folders(scan, out)),
         PeerMessage::Retired(objects) => queues.queue_extension(Kind::Retired, to, &|out| wire::encode_retired(objects, out)),
         PeerMessage::Channels(envelope) => queues.queue_extension(Kind::Channels, to, &|out| wire::encode_channels(envelope, out)),
+        PeerMessage::Feed(message) => queues.queue_extension(Kind::Feed, to, &|out| wire::encode_feed(message, out)),
         PeerMessage::Control(control) => queues.queue_extension(Kind::Control, to, &|out| wire::encode_control(control, out)),
     }
     queues.on_queued(to, message);

@@ -14,7 +14,7 @@ use super::key_group::{KeyGroup, slot_of};
 use super::{Body, DatabaseId, FailureKind, Found, KeySnapshot, RequestError, Typed, Value, key_name};
 use crate::base::msgpack;
 use crate::broken::mutant;
-use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::vclock::version::Version;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,11 @@ pub fn is_internal_key(key: &[u8]) -> bool {
 #[inline]
 pub(crate) fn is_reserved_name(name: &[u8]) -> bool {
     name.first_chunk() == Some(INTERNAL_PREFIX)
+}
+
+/// A cursor from which an ascending scan finds no reserved name.
+pub(crate) fn behind_reserved_names() -> Vec<u8> {
+    [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat()
 }
 
 #[inline]

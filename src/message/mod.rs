@@ -4,6 +4,7 @@
 
 pub(crate) mod browse;
 pub(crate) mod bucket_key;
+pub(crate) mod changes;
 pub(crate) mod channel;
 mod compat;
 mod etag;
@@ -60,7 +61,8 @@ pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank,
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
 pub(crate) use manifest::{
-    PROTOCOL_SPREAD, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name, may_use_reserve,
+    PROTOCOL_SPREAD, behind_reserved_names, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name,
+    may_use_reserve,
 };
 #[doc(hidden)]
 pub use peer::{

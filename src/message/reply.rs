@@ -114,6 +114,17 @@ pub struct Found {
 }
 
 impl Found {
+    /// About the memory of its values and context.
+    pub(crate) fn approximate_bytes(&self) -> usize {
+        let value_bytes = |value: &Value| match value {
+            Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),
+            Value::Typed(typed) => typed.as_packed().len(),
+            Value::Set(members) => members.iter().map(|member| member.len() + 1).sum(),
+        };
+        let values = self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values));
+        values.map(value_bytes).sum::<usize>() + self.context.len() + size_of_val(&self.dots[..])
+    }
+
     #[inline]
     pub(crate) fn expires_at(&self) -> ExpiresAt {
         ExpiresAt::from_stored(self.expiry_ms)

@@ -11,6 +11,7 @@ mod attempts;
 mod backend;
 pub(crate) mod buckets;
 mod filter;
+mod follower;
 mod increment;
 #[cfg(feature = "server")]
 pub(crate) mod journal;
@@ -43,6 +44,7 @@ pub use crate::message::plain_write::Change;
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
 pub use filter::{Comparison, Filter, FilterError};
+pub use follower::{FollowedPage, Follower};
 pub use prefix_delete::{DeletedPage, PrefixDelete};
 pub use range::{Entries, Range};
 pub(crate) use read::{Consistency, check_no_object, explain};

@@ -9,7 +9,7 @@ use crate::limits::{
     BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, REQUEST_DEADLINE_MS, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX,
     SCAN_PAGE_KEYS_MAX,
 };
-use crate::message::{Found, Quorum, RequestError, Value};
+use crate::message::{Found, Quorum, RequestError};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -163,19 +163,9 @@ impl Range {
         }
 
         let found = read.send(backend).await?.into_found();
-        let bytes = read.key.len() + found.as_ref().map_or(0, bytes_of);
+        let bytes = read.key.len() + found.as_ref().map_or(0, Found::approximate_bytes);
         Ok(Examined { bytes, matched: found.filter(|found| self.filter.matches(found)) })
     }
-}
-
-fn bytes_of(found: &Found) -> usize {
-    let value_bytes = |value: &Value| match value {
-        Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),
-        Value::Typed(typed) => typed.as_packed().len(),
-        Value::Set(members) => members.iter().map(|member| member.len() + 1).sum(),
-    };
-    let values = found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values));
-    values.map(value_bytes).sum::<usize>() + found.context.len() + size_of_val(&found.dots[..])
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::databases::check_databases;
 use super::env::Cx;
+use super::feed::{Feeds, Services};
 use super::lock::choose_coordinator;
 use super::objects::check_access;
 use super::outgoing::abandoned;
@@ -54,6 +55,11 @@ impl Peer {
             Call::Channels(call) => {
                 self.channels.on_call(&mut self.env.cx(now, outbox), from, std::mem::replace(call, ChannelCall::ListTopics))
             }
+            Call::Changes(_) => {
+                if let Call::Changes(request) = std::mem::replace(call, Call::Request(PlainRequest::Ring)) {
+                    self.with_feeds(now, outbox, |feeds, cx, services| feeds.on_call(cx, services, from, *request));
+                }
+            }
             Call::Updates(call) => {
                 self.with_updates(now, outbox, |updates, cx, runners| updates.on_call(cx, runners, from, std::mem::take(call)))
             }
@@ -86,6 +92,17 @@ impl Peer {
     ) {
         let Peer { env, replica, requests, locks, transactions, updates, .. } = self;
         handle(updates, &mut env.cx(now, outbox), &mut Runners { replica, requests, locks, transactions });
+    }
+
+    /// Like [`Peer::with_updates`], for the change feed.
+    pub(super) fn with_feeds(
+        &mut self,
+        now: Now,
+        outbox: &mut Vec<Effect>,
+        handle: impl FnOnce(&mut Feeds, &mut Cx<'_>, &mut Services<'_>),
+    ) {
+        let Peer { env, replica, requests, feeds, .. } = self;
+        handle(feeds, &mut env.cx(now, outbox), &mut Services { replica, requests });
     }
 
     #[inline]
@@ -121,6 +138,7 @@ impl Peer {
             | PeerMessage::Forwarding(_)
             | PeerMessage::PartialFetch(_)
             | PeerMessage::Values(_)
+            | PeerMessage::Feed(_)
             | PeerMessage::Folders(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
             PeerMessage::Control(_)
@@ -156,6 +174,9 @@ impl Peer {
             PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
             PeerMessage::Retired(retirements) => return self.on_retirements(now, from, &retirements),
             PeerMessage::Channels(message) => return self.channels.on_message(cx, from, message),
+            PeerMessage::Feed(message) => {
+                return self.with_feeds(now, outbox, |feeds, cx, services| feeds.on_message(cx, services, from, *message));
+            }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),

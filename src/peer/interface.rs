@@ -2,6 +2,7 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage};
 use crate::message::channel::{ChannelCall, ChannelEnvelope, ChannelReply, Delivery, SubscriberId};
 use crate::message::folders::FolderAsk;
 use crate::message::forwarding::ForwardMessage;
@@ -162,6 +163,8 @@ pub enum Call {
     Updates(UpdateCall),
     /// A local frontend's publication or subscription.
     Channels(ChannelCall),
+    /// A request for a page of the change feed.
+    Changes(Box<ChangesRequest>),
 }
 
 /// The response to the [`Call`] of the same name.
@@ -183,6 +186,8 @@ pub enum Response {
     Updates(Vec<UpdateReply>),
     /// To a call about channels.
     Channels(ChannelReply),
+    /// To a request for changes.
+    Changes(Box<ChangesResult>),
 }
 
 /// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
@@ -215,6 +220,8 @@ pub enum PeerMessage {
     Retired(Retirements),
     /// Subscriptions and published messages, from protocol 6 on.
     Channels(ChannelEnvelope),
+    /// A step of the change feed, from protocol 9 on.
+    Feed(Box<FeedMessage>),
 }
 
 impl Event {
@@ -295,7 +302,9 @@ impl Call {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
-            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Channels(_) => None,
+            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Updates(_) | Call::Channels(_) | Call::Changes(_) => {
+                None
+            }
         }
     }
 
@@ -337,6 +346,7 @@ impl Call {
             Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),
             Call::Channels(_) => Response::Channels(Err(failure)),
+            Call::Changes(_) => Response::Changes(Box::new(Err(failure))),
             Call::Admin(_) => Response::Admin(Box::new(AdminReply::Refused(failure.message))),
         }
     }

@@ -126,6 +126,7 @@ impl Peer {
         self.gossip_link_up(now, member, link, outbox);
 
         self.requests.on_new_link(&mut self.env.cx(now, outbox));
+        self.feeds.on_owners_changed();
         self.transactions.on_member_up(&self.env.cx(now, outbox));
     }
 
@@ -138,6 +139,7 @@ impl Peer {
         self.env.cluster.forget_round_trip(member);
         self.env.outgoing.delegating_holders.remove(&member);
         self.env.latency.on_link_down(member);
+        self.feeds.on_owners_changed();
 
         self.locks.on_link_change(&self.env.cluster, member);
         if let Some(agent) = self.ring.agent_mut(now) {

@@ -8,9 +8,9 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `eviction`, `request`, `lock`, `transaction`, `update`, `ring`, `channels`. Their handlers borrow the shared services
-//! through a `Cx` (see `env`). `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip
-//! events, and `reconfigure` ring changes.
+//! `repair`, `eviction`, `request`, `lock`, `transaction`, `update`, `ring`, `channels`, `feed`. Their handlers borrow the shared
+//! services through a `Cx` (see `env`). `Peer` only routes: `dispatch` routes calls, messages and resumed tasks, `members` link and
+//! gossip events, and `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -24,6 +24,7 @@ mod dispatch;
 mod env;
 mod evict;
 pub(crate) mod eviction;
+mod feed;
 mod forwarding;
 pub(crate) mod interface;
 mod lock;
@@ -71,6 +72,7 @@ use channels::{ChannelStats, Channels};
 use cluster::Link;
 use env::Env;
 use eviction::Eviction;
+use feed::Feeds;
 use lock::Locks;
 use repair::Repair;
 use replica::Replica;
@@ -108,6 +110,7 @@ pub struct Peer {
     eviction: Eviction,
     ring: RingControl,
     channels: Channels,
+    feeds: Feeds,
     chunk_reads: ChunkReads,
     /// The retired objects that have yet to be announced.
     retired_objects: Vec<ObjectId>,
@@ -145,6 +148,7 @@ impl Peer {
             eviction: Eviction::default(),
             ring: RingControl::new(seed),
             channels,
+            feeds: Feeds::default(),
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
             state: State::Running,
@@ -280,6 +284,12 @@ impl Peer {
         self.repair.hints.deliver_hints(cx, &mut self.replica);
         self.repair.anti_entropy.settle_pulls(cx, &mut self.replica);
         self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight() + self.transactions.in_flight());
+        if self.has_feed_results() || self.feeds.is_due(now) {
+            self.with_feeds(now, outbox, Feeds::finish_batch);
+            self.flush_messages(now, outbox);
+        }
+
+        let cx = &mut self.env.cx(now, outbox);
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             cx.outbox.push(Effect::Disk(job));
         }
@@ -321,6 +331,12 @@ impl Peer {
         }
     }
 
+    /// True if reads of the change feed have ended, or keys have changed that a consumer waits for.
+    #[inline]
+    fn has_feed_results(&self) -> bool {
+        !self.env.outgoing.feed_reads.is_empty() || self.replica.store().change_logs().has_notices()
+    }
+
     fn has_update_answers(&self) -> bool {
         self.env.outgoing.answers.has_durable(self.durable_lsn())
     }
@@ -355,6 +371,7 @@ impl Peer {
             self.eviction.next_wake(),
             self.ring.next_wake(),
             self.channels.next_wake(),
+            if self.has_feed_results() { Some(self.env.now.monotonic_ms) } else { self.feeds.next_wake(self.env.now) },
             self.env.latency.next_wake(),
             store.next_wake(),
             store.next_unload(),
@@ -581,6 +598,7 @@ impl Peer {
     /// driver calls [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
     pub fn begin_drain(&mut self) {
         self.requests.start_draining();
+        self.feeds.on_drain();
         self.env.cluster.stages.advance_own(Stage::Stopping);
     }
 

@@ -221,6 +221,7 @@ impl Peer {
 
         self.requests.end_epoch(&mut self.env.cx(now, outbox), &mut self.replica);
         self.locks.end_epoch(&self.env.cluster);
+        self.feeds.on_owners_changed();
 
         // `set_topology` requires the links to former members to be down.
         let is_gone = |member: &MemberId| !config.is_participant(*member) || !config.is_participant(me);

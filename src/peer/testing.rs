@@ -226,6 +226,7 @@ impl TestCluster {
                             | PeerMessage::Values(_)
                             | PeerMessage::Channels(_)
                             | PeerMessage::Retired(_)
+                            | PeerMessage::Feed(_)
                             | PeerMessage::Folders(_)
                             | PeerMessage::Heartbeat(_)),
                         ..

@@ -27,8 +27,8 @@ use crate::transport::linger;
 use crate::wire::extension::browse::{decode_browse_request, encode_browse_reply};
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_access_request,
-    decode_admin_request, decode_request, decode_reverse_list, decode_slow, decode_stream_request, decode_transaction,
-    encode_access_reply, encode_reply, encode_stream_reply,
+    decode_admin_request, decode_changes_request, decode_request, decode_reverse_list, decode_slow, decode_stream_request,
+    decode_transaction, encode_access_reply, encode_reply, encode_stream_reply,
 };
 use bytes::Bytes;
 use std::pin::pin;
@@ -304,6 +304,11 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
                 submit(driver, Call::Request(PlainRequest::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse }))
             }
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
+        }
+    } else if ExtensionKind::ChangesRequest.matches(frame, protocol) {
+        match decode_changes_request(frame) {
+            Ok(request) => submit(driver, Call::Changes(Box::new(request))),
+            Err(error) => driver.answer(client, frame.id(), Response::Changes(Box::new(Err(bad_request(error))))),
         }
     } else if ExtensionKind::Slow.matches(frame, protocol) {
         match decode_slow(frame) {

@@ -17,6 +17,7 @@ use super::workers::Worker;
 use crate::auth::Action;
 use crate::limits::{CHANNEL_WINDOW_BYTES, MAILBOXES_BYTES_MIN};
 use crate::membership::RingReport;
+use crate::message::changes::{ChangesRequest, ChangesResult};
 use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
@@ -345,6 +346,19 @@ impl LocalClient {
             self.mailboxes().catch_up().await;
         }
         completion.into_channel_reply(publishes)
+    }
+
+    /// Requests a page of the change feed. A revocation of the token ends its wait.
+    pub(crate) async fn changes(&self, request: ChangesRequest) -> ChangesResult {
+        self.principal().authorize(Action::of_subject(&request.subject))?;
+
+        // In a limited lane, requests that wait would keep out all others. The peer bounds their memory.
+        let mut ticket = self.port.submit(LaneId::DEFAULT, self.name, Work::Call(Box::new(Call::Changes(Box::new(request)))));
+        tokio::select! {
+            biased;
+            denied = self.principal().revoked() => Err(denied),
+            completion = poll_fn(|context| self.poll_ticket(&mut ticket, context)) => completion.into_changes(),
+        }
     }
 
     pub(crate) fn has_message_backlog(&self) -> bool {

@@ -45,6 +45,7 @@ pub use check::{
 };
 pub use checkpoint::{BlockCursor, StoreCheckpointFile, StoreManifest};
 pub use compat::*;
+pub(crate) use index::changes;
 pub(crate) use index::contexts::shared_prefix_len;
 pub use index::expiry::{Expiry, has_expired};
 pub(crate) use index::walk::KeyWalk;

@@ -47,6 +47,9 @@ pub use extension::addresses::{FrontendAddresses, decode_frontend_addresses, enc
 pub(crate) use extension::batch::decode_mixed_batch;
 #[doc(hidden)]
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
+pub(crate) use extension::changes::{decode_changes_reply, encode_changes_request};
+#[cfg(feature = "server")]
+pub(crate) use extension::changes::{decode_changes_request, decode_feed, encode_changes_reply, encode_feed};
 #[doc(hidden)]
 pub use extension::channels::{decode_channels, encode_channels};
 #[doc(hidden)]

@@ -7,6 +7,7 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
+use henge::unstable::changes::ChangesResult;
 use henge::unstable::{
     BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, RequestError, TransactionRequest,
     TransactionResult, UpdateReply,
@@ -47,6 +48,7 @@ pub(crate) enum Response {
     Values(Vec<BriefReply>),
     Updates(Vec<UpdateReply>),
     Channels(ChannelReply),
+    Changes(ChangesResult),
     /// The connection was refused, so the call had no effect.
     Refused,
     /// The connection broke or the client timed out. The call may still take effect.
@@ -76,6 +78,10 @@ impl Response {
 
     pub fn into_channel_reply(self) -> ChannelReply {
         if let Response::Channels(reply) = self { reply } else { Err(self.failure()) }
+    }
+
+    pub fn into_changes(self) -> ChangesResult {
+        if let Response::Changes(result) = self { result } else { Err(self.failure()) }
     }
 
     fn failure(&self) -> RequestError {

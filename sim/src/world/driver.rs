@@ -215,6 +215,12 @@ impl World {
             Effect::Respond { to, response: Response::Channels(reply), .. } => {
                 return self.end_call(to, calls::Response::Channels(reply));
             }
+            Effect::Respond { to, response: Response::Changes(result), .. } => {
+                self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {to:?}"), || {
+                    format!("{} ⇒ client {}.{}: {result:?}", self.nodes[n].name, to.client, to.request)
+                });
+                return self.end_call(to, calls::Response::Changes(*result));
+            }
             Effect::Respond { to, response: Response::Locked, .. } => return self.on_locked(to),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
             Effect::Removed => return self.on_removed(n),

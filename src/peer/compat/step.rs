@@ -310,6 +310,7 @@ impl Untaken {
                 | PeerMessage::Values(_)
                 | PeerMessage::Channels(_)
                 | PeerMessage::Retired(_)
+                | PeerMessage::Feed(_)
                 | PeerMessage::Folders(_) => {}
             },
             Effect::Respond { to, response, after } => match response {
@@ -318,7 +319,7 @@ impl Untaken {
                     self.transactions.push(TransactionOutput::Reply { to, reply: reply.map_err(Into::into) })
                 }
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
-                Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {}
+                Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) | Response::Changes(_) => {}
             },
             Effect::Deliver(_) => unreachable!("this interface has no subscribers"),
             Effect::Disk(job) => outbox.push(Output::Disk(job)),

@@ -2,12 +2,14 @@
 
 mod acks;
 mod durability_queue;
+mod feed_reads;
 mod groups;
 mod requesters;
 mod sends;
 
 pub(super) use acks::AckClass;
 pub(crate) use durability_queue::DurabilityQueue;
+pub(super) use feed_reads::{FeedId, FeedRead, FeedValue};
 pub(super) use groups::{Groups, Part};
 pub(super) use requesters::{Requesters, abandoned};
 
@@ -46,6 +48,7 @@ pub(super) struct Outgoing {
     pub requesters: Requesters,
     /// The results of the steps of updates.
     pub answers: DurabilityQueue<(UpdateId, Answer)>,
+    pub feed_reads: Vec<FeedRead>,
     /// The locks of the updates and handovers that have ended.
     pub ended_locks: DurabilityQueue<LockId>,
     /// The members that have delegated locked requests over their current link. Each receipt for them has the clock.

@@ -10,6 +10,7 @@ mod counter_delete;
 mod cut_off;
 mod drain;
 mod expired;
+mod feed;
 mod folding;
 pub(super) mod forward;
 mod hedge;

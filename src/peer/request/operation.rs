@@ -16,7 +16,7 @@ use crate::message::values::BriefReply;
 use crate::message::{FailureKind, KeyRead, Lsn, OperationId, PlainReply, Quorum, RequestError};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::outgoing::{Part, UpdateId};
+use crate::peer::outgoing::{FeedId, FeedRead, Part, UpdateId};
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
@@ -38,6 +38,8 @@ pub(in crate::peer) enum ReplyTo {
     Peer(MemberId, OperationId),
     /// To a scan of this peer that waits for the key.
     Scan(OperationId),
+    /// To a request for changes at this peer.
+    Feed(FeedId),
     /// To a write of this peer that needs to see the key first.
     Write(OperationId),
     /// For a read that only repairs, and for a forwarded transaction, which has its own record of its caller.
@@ -388,6 +390,7 @@ impl Requests {
             }
             // A failed internal read also fails its parent scan or write.
             ReplyTo::Scan(parent) => self.end_without_quorum(cx, replica, parent),
+            ReplyTo::Feed(feed) => cx.outgoing.feed_reads.push(FeedRead { feed, value: None }),
             ReplyTo::Write(parent) => self.on_prior_read_failed(cx, replica, parent),
             ReplyTo::Nowhere => {}
             to => send_reply(cx, to, failure.into(), Lsn(0)),
@@ -441,7 +444,7 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: P
             let clock = needs_clock.then(|| cx.clock.next(cx.now.wall_ms));
             cx.outbox.push(Effect::send(member, ForwardMessage { id: operation, clock, body: ForwardBody::Reply(reply) }, after));
         }
-        ReplyTo::Scan(_) | ReplyTo::Write(_) | ReplyTo::Nowhere => {
+        ReplyTo::Scan(_) | ReplyTo::Feed(_) | ReplyTo::Write(_) | ReplyTo::Nowhere => {
             unreachable!("local operations are completed by their own handlers")
         }
     }

@@ -138,6 +138,7 @@ impl Driver {
             | PeerMessage::Values(_)
             | PeerMessage::Channels(_)
             | PeerMessage::Retired(_)
+            | PeerMessage::Feed(_)
             | PeerMessage::Folders(_) => {}
         }
     }

@@ -7,6 +7,7 @@ use crate::abandonment::{ConnectionWatch, SharedRequester};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
+use crate::message::changes::ChangesResult;
 use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::ring::database::PROTOCOL_DATABASES;
@@ -42,6 +43,7 @@ impl Driver {
                 }
             }),
             Call::Transaction(transaction) => state.principal.authorize_transaction(transaction),
+            Call::Changes(request) => state.principal.authorize(Action::of_subject(&request.subject)),
             Call::Admin(request) => {
                 let principal = state.principal.clone();
                 let address = state.connection.address.clone();
@@ -113,7 +115,13 @@ impl Driver {
                 self.check_backup_client(request, protocol)?;
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Updates(_) | Call::Channels(_) => {
+            Call::Request(_)
+            | Call::Transaction(_)
+            | Call::Locked(_)
+            | Call::Reads(_)
+            | Call::Updates(_)
+            | Call::Channels(_)
+            | Call::Changes(_) => {
                 return self.check_admission();
             }
             Call::Admin(request) => {
@@ -211,6 +219,7 @@ impl Driver {
                 }
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
             }
+            Response::Changes(result) => self.deliver_changes(to, result),
             Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {
                 unreachable!("only frontends make such calls")
             }
@@ -228,6 +237,19 @@ impl Driver {
             reply = Reply::Failed(failure.into());
         }
         self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
+    }
+
+    fn deliver_changes(&mut self, to: Origin, result: &mut ChangesResult) {
+        let Some(state) = self.clients.get(slot_key(to.client)) else { return };
+        // The token may have been revoked during the wait.
+        if let Err(denied) = state.principal.authorize(Action::Status) {
+            *result = Err(denied);
+        }
+        // One connection may have hundreds of requests, each of which ends with a full page.
+        if result.is_ok() && state.connection.queued_bytes() >= limits::CLIENT_PAUSE_BYTES {
+            *result = Err(RequestError::new(FailureKind::Overloaded, "the client has yet to read earlier responses; try again"));
+        }
+        self.queue_reply(to.client, |out| encode_changes_reply(to.request, result, out));
     }
 
     /// Ends one of a native client's requests with the frame that `encode` writes.
@@ -252,6 +274,14 @@ fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
         let message = format!("cannot send the response: {error}; read a path of the document, or a smaller page");
         let failed = Reply::Failed(Failure::new(FailureKind::TooLarge, message));
         wire::encode_reply(id, &failed, out).expect("a short failure fits a frame");
+    }
+}
+
+/// Like `encode_reply`, for a page of changes.
+fn encode_changes_reply(id: u64, result: &ChangesResult, out: &mut BytesMut) {
+    if let Err(error) = wire::encode_changes_reply(id, result, out) {
+        let failed = Err(RequestError::new(FailureKind::TooLarge, format!("cannot send the page: {error}; use a smaller limit")));
+        wire::encode_changes_reply(id, &failed, out).expect("a short failure fits a frame");
     }
 }
 

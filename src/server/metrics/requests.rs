@@ -253,7 +253,8 @@ impl RequestMetrics {
             Call::Updates(call) => {
                 call.updates.first().map_or(("other", Bytes::new()), |first| (first.operation.request_kind(), first.key.clone()))
             }
-            Call::Admin(_) | Call::Channels(_) => return from,
+            // The time that a request for changes waits is no latency.
+            Call::Admin(_) | Call::Channels(_) | Call::Changes(_) => return from,
         };
 
         let id = RequestId { member: self.me, operation };

@@ -51,6 +51,7 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call: Call::Updates(_), .. } => "write",
         Event::Message { message: PeerMessage::Folders(_), .. } => "scan",
         Event::Call { call: Call::Channels(_), .. } => "channels",
+        Event::Call { call: Call::Changes(_), .. } | Event::Message { message: PeerMessage::Feed(_), .. } => "scan",
         Event::Call { call, .. } => match call.request() {
             Some(PlainRequest::Read(_)) => "read",
             Some(PlainRequest::Write(_)) => "write",

@@ -1,6 +1,7 @@
 //! What crosses the port. These types are small, and box the rest, since thousands are in flight.
 
 use super::{Query, ReadGate};
+use crate::message::changes::ChangesResult;
 use crate::message::channel::{ChannelReply, SubscriberId};
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::UpdateReply;
@@ -129,6 +130,12 @@ impl Completion {
     pub fn into_channel_reply(self, publishes: bool) -> ChannelReply {
         let Completion::Response(response) = self else { return Err(self.failure(publishes)) };
         if let Response::Channels(reply) = *response { reply } else { Err(unexpected_reply()) }
+    }
+
+    /// Like `into_reply`, for a request for changes.
+    pub fn into_changes(self) -> ChangesResult {
+        let Completion::Response(response) = self else { return Err(self.failure(false)) };
+        if let Response::Changes(result) = *response { *result } else { Err(unexpected_reply()) }
     }
 
     /// Describes a call that got no response.

@@ -1,6 +1,7 @@
 //! The in-memory index: the membership list, and each partition's trie, clock, contexts and register.
 
 mod aliases;
+pub(crate) mod changes;
 pub(super) mod contexts;
 mod detached;
 pub(super) mod expiry;
@@ -26,6 +27,7 @@ use crate::vclock::{
 };
 use aliases::AuthorAliases;
 use bytes::Bytes;
+use changes::ChangeLogs;
 use detached::Detached;
 use expiry::Expiry;
 use hints::{Hint, Hints};
@@ -35,7 +37,7 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use usage::Usage;
 
-/// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
+/// A store's in-memory index. Apart from the change logs, it is derived from the WAL and rebuilt at startup.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     membership: Vec<Change>,
@@ -52,6 +54,7 @@ pub(super) struct Index {
     usage: Usage,
     /// The keys of dropped and unloaded partitions that have not been accounted for yet.
     detached: VecDeque<Detached>,
+    changes: ChangeLogs,
     hash_key: [u8; 16],
 }
 
@@ -105,6 +108,15 @@ impl Index {
 
     pub fn registers_mut(&mut self) -> &mut Registers {
         &mut self.registers
+    }
+
+    #[inline]
+    pub fn changes(&self) -> &ChangeLogs {
+        &self.changes
+    }
+
+    pub fn changes_mut(&mut self) -> &mut ChangeLogs {
+        &mut self.changes
     }
 
     /// All authors, indexed by alias.
@@ -262,6 +274,7 @@ impl Index {
 
         self.set_expiry(partition, key, leaf, None);
         let old = self.partition_mut(partition).trie_mut().remove(key);
+        self.changes.record(partition, key, old.map_or(0, |old| old.hash), 0);
         self.release(partition, old)
     }
 
@@ -286,6 +299,7 @@ impl Index {
             Some(leaf) => Some(trie.replace(leaf, slot)),
             None => trie.insert(key, slot),
         };
+        self.changes.record(partition, key, old.map_or(0, |old| old.hash), hash);
         self.retain(partition, location);
         let old = self.release(partition, old);
 
@@ -327,6 +341,7 @@ impl Index {
         let trie = self.partition_mut(partition).trie_mut();
         if let Some(slot) = trie.get(key) {
             trie.insert(key, Slot { hash, flags: slot.flags & !PLAIN, ..slot });
+            self.changes.record(partition, key, slot.hash, hash);
             self.set_expiry(partition, key, None, expiry);
         }
     }

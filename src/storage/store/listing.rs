@@ -1,9 +1,9 @@
 //! Lists the keys of several partitions in one order.
 
 use super::{ListedKey, Store};
-use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::{Direction, FolderAsk, ScanRange, cursor_behind_folder};
-use crate::message::{DatabaseId, INTERNAL_PREFIX, is_reserved_name};
+use crate::message::{DatabaseId, INTERNAL_PREFIX, behind_reserved_names, is_reserved_name};
 use crate::ring::PartitionId;
 use crate::storage::trie::{ReverseScan, Scan, Slot, Trie};
 use crate::vclock::ExpiresAt;
@@ -157,7 +157,7 @@ impl Store {
 /// The cursor of a scan that has passed all reserved names.
 fn cursor_behind_reserved(direction: Direction) -> Vec<u8> {
     match direction {
-        Direction::Forward => [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat(),
+        Direction::Forward => behind_reserved_names(),
         Direction::Reverse => INTERNAL_PREFIX.to_vec(),
     }
 }

@@ -11,12 +11,17 @@ use crate::storage::trie::Trie;
 
 /// Up to 1/n of the record cache's memory goes to collections.
 const COLLECTION_SHARE: usize = 2;
+/// The change logs take up to 1/n of the memory.
+const CHANGE_LOG_SHARE: usize = 64;
+/// Bounds the step of an answer that has to undo all of them (bytes).
+const CHANGE_LOG_BYTES_MAX: usize = 64 << 20;
 
 impl Store {
     /// Sets the memory limit for the whole process.
     pub(super) fn set_memory(&mut self, bytes_max: usize) {
         self.budget.set_bytes_max(bytes_max);
         self.compaction.set_memory(bytes_max);
+        self.index.changes_mut().set_bytes_max((bytes_max / CHANGE_LOG_SHARE).min(CHANGE_LOG_BYTES_MAX));
     }
 
     /// True if the log has grown enough that another memory accounting pass is due.
@@ -65,7 +70,7 @@ impl Store {
             lasting: index + self.checkpoints.dedup_log().bytes() + external_bytes,
             contexts: self.index.partitions().iter().map(Partition::causal_bytes).sum(),
             gaps: self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum(),
-            buffers: self.log.buffer_bytes() + self.unsynced.bytes() + buffer_bytes,
+            buffers: self.log.buffer_bytes() + self.unsynced.bytes() + self.index.changes().bytes() + buffer_bytes,
             largest_partition: largest,
         }
     }

@@ -1,6 +1,7 @@
 //! The store: an in-memory index over a log. This is the write path, which applies entries and returns the LSNs that acks must wait
 //! for. See [`read`] for the read path.
 
+mod changes;
 pub(super) mod collections;
 pub(super) mod eviction;
 pub(super) mod exchange;

@@ -4,6 +4,7 @@ pub(super) mod access;
 pub(super) mod addresses;
 pub(super) mod batch;
 pub(crate) mod browse;
+pub(crate) mod changes;
 pub(super) mod channels;
 pub(super) mod folders;
 pub(crate) mod forwarding;
@@ -28,6 +29,7 @@ use crate::limits::{
 use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_RING_CHANGES, Slowness};
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::browse::PROTOCOL_BROWSE;
+use crate::message::changes::PROTOCOL_CHANGES;
 use crate::message::channel::PROTOCOL_CHANNELS;
 use crate::message::folders::{PROTOCOL_FOLDERS, PROTOCOL_REVERSE};
 use crate::message::forwarding::PROTOCOL_FORWARDING;
@@ -73,6 +75,10 @@ pub enum ExtensionKind {
     BrowseReply = 45,
     /// A request for keys in descending order, on a client connection.
     ReverseList = 46,
+    /// A request for a page of the change feed, on a client connection.
+    ChangesRequest = 47,
+    /// Its result, on a client connection.
+    ChangesReply = 48,
     /// A [`Control`] message, on a link.
     Control = 96,
     /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
@@ -109,6 +115,8 @@ pub enum ExtensionKind {
     WriteRefusal = 112,
     /// A client's request to be told whether the peer has stepped back, or such a notice.
     Slow = 113,
+    /// A question, an answer or a notice of the change feed, on a link.
+    Feed = 114,
 }
 
 impl ExtensionKind {
@@ -128,6 +136,8 @@ impl ExtensionKind {
         Self::StreamReply,
         Self::BrowseReply,
         Self::ReverseList,
+        Self::ChangesRequest,
+        Self::ChangesReply,
         Self::Control,
         Self::Consensus,
         Self::HttpAddress,
@@ -146,6 +156,7 @@ impl ExtensionKind {
         Self::Writes,
         Self::WriteRefusal,
         Self::Slow,
+        Self::Feed,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -173,6 +184,7 @@ impl ExtensionKind {
             Self::Rounds => protocol >= PROTOCOL_ROUNDS,
             Self::Writes | Self::WriteRefusal => protocol >= PROTOCOL_WRITES,
             Self::Slow => protocol >= PROTOCOL_PACE,
+            Self::ChangesRequest | Self::ChangesReply | Self::Feed => protocol >= PROTOCOL_CHANGES,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
             Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
@@ -191,8 +203,8 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values | Self::Slow => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
-            Self::BrowseRequest | Self::ReverseList => REQUEST_FRAME_BYTES_MAX,
-            Self::BrowseReply => FRAME_BYTES_MAX,
+            Self::BrowseRequest | Self::ReverseList | Self::ChangesRequest => REQUEST_FRAME_BYTES_MAX,
+            Self::BrowseReply | Self::ChangesReply | Self::Feed => FRAME_BYTES_MAX,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
             Self::Forwarding | Self::Rounds | Self::Writes | Self::WriteRefusal => FRAME_BYTES_MAX,

@@ -1,0 +1,80 @@
+//! Sends a request for a page of the change feed.
+
+use super::channel::{CallError, Channel};
+use super::handle::{AttemptResult, Client, describe_call_error};
+use super::request::failure;
+use super::routing::{Routed, Target};
+use crate::limits::{CURSOR_BYTES_MAX, KEY_BYTES_MAX, REQUEST_DEADLINE_MS};
+use crate::message::changes::{ChangesReply, ChangesRequest, Subject};
+use crate::message::{Failure, FailureKind, Request};
+use crate::wire::ExtensionKind;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// What a peer may take apart from the wait: for its reads, and then for repeated comparisons.
+const WORK_TIME: Duration = Duration::from_millis(3 * REQUEST_DEADLINE_MS);
+/// A peer that is silent may be waiting for a change, or be lost. Only a request that does not wait can tell.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Client {
+    pub(crate) async fn changes(&self, mut request: ChangesRequest) -> Result<ChangesReply, Failure> {
+        // An oversized frame would make the peer close a connection that other requests share.
+        let names = request.refresh.iter().chain([request.subject.as_bytes()]);
+        if names.map(|name| name.len()).max() > Some(KEY_BYTES_MAX) {
+            return Err(failure(FailureKind::TooLarge, format!("a key or prefix must be at most {KEY_BYTES_MAX} bytes")));
+        }
+        if request.cursor.len() > CURSOR_BYTES_MAX {
+            return Err(failure(FailureKind::BadRequest, format!("a cursor has at most {CURSOR_BYTES_MAX} bytes")));
+        }
+
+        let timeout = wait_of(&request) + WORK_TIME;
+        self.route(&mut request, timeout).await
+    }
+}
+
+impl Routed for ChangesRequest {
+    type Output = ChangesReply;
+
+    fn key(&self) -> Option<&[u8]> {
+        if let Subject::Key(key) = &self.subject { Some(key) } else { None }
+    }
+
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> AttemptResult<Result<ChangesReply, Failure>> {
+        let Target { endpoint, channel, .. } = target;
+        // No other peer would do better, since the whole cluster must have been upgraded.
+        if !ExtensionKind::ChangesRequest.is_in(channel.protocol()) {
+            let address = endpoint.address();
+            let message = format!("{address} is too old to follow changes: upgrade every peer, and run `henge cluster upgrade`");
+            return AttemptResult::Response(Err(failure(FailureKind::BadRequest, message)));
+        }
+
+        let result = tokio::select! {
+            result = channel.changes(self, Instant::now() + wait_of(self) + WORK_TIME) => result,
+            error = probe_until_lost(&channel) => Err(error),
+        };
+        match result {
+            Ok(result) => AttemptResult::Response(result.map_err(Failure::from)),
+            Err(error) => {
+                client.refresh_ring();
+                AttemptResult::FailOver(describe_call_error(endpoint.address(), &error))
+            }
+        }
+    }
+}
+
+fn wait_of(request: &ChangesRequest) -> Duration {
+    Duration::from_millis(request.wait_ms.into())
+}
+
+async fn probe_until_lost(channel: &Channel) -> CallError {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        // The probe closes the channel if nothing at all has arrived. A peer that is stopping refuses it, and still responds.
+        if let Err(error) = channel.call(&Request::Describe, PROBE_TIMEOUT).await
+            && !channel.is_open()
+        {
+            return error;
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The change feed: a consumer's request and its page, and the messages with which a coordinator compares a cursor with the owners.
+
+use super::{Found, OperationId, RequestError};
+use crate::ring::PartitionId;
+use crate::ring::database::prefix_covers;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+/// The first protocol version with the change feed.
+pub(crate) const PROTOCOL_CHANGES: u16 = 9;
+
+/// The keys of database 0 that a consumer follows.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Subject {
+    /// One key.
+    Key(Bytes),
+    /// All keys that start with this.
+    Prefix(Bytes),
+}
+
+/// A request for the page that follows a cursor.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ChangesRequest {
+    /// The keys to follow.
+    pub subject: Subject,
+    /// The cursor of the previous page; empty if the consumer's copy is empty.
+    pub cursor: Bytes,
+    /// The most events in the page.
+    pub limit: u32,
+    /// How long to wait for a change.
+    pub wait_ms: u32,
+    /// Keys to deliver again, although they may not have changed.
+    pub refresh: Vec<Bytes>,
+    /// True if the events have one value in place of siblings.
+    pub last_writer_wins: bool,
+}
+
+/// The response to a [`ChangesRequest`].
+pub type ChangesResult = Result<ChangesReply, RequestError>;
+
+/// See [`ChangesResult`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum ChangesReply {
+    /// The next page.
+    Page(ChangesPage),
+    /// No reachable owner can lead from the cursor to its own state. The consumer must start again with an empty copy.
+    Gone,
+}
+
+/// The consumer applies the events, and then saves the cursor.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ChangesPage {
+    /// Each key with its current value, or with `None` if it has none.
+    pub events: Vec<(Bytes, Option<Found>)>,
+    /// The cursor for the next request.
+    pub cursor: Bytes,
+    /// If present, the copy has every write that a majority of owners acknowledged before this time (Unix milliseconds).
+    pub as_of_ms: Option<u64>,
+    /// The coordinator's wall clock, by which values expire (Unix milliseconds).
+    pub time_ms: u64,
+}
+
+/// A message of the feed between a coordinator and an owner.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum FeedMessage {
+    /// Asks what has changed since a cursor. From then on the owner logs the subject's changes.
+    Question(Question),
+    /// The response to a question.
+    Answer(Answer),
+    /// A key of the subject has changed since the recipient's last question.
+    Notice(Subject),
+}
+
+/// See [`FeedMessage::Question`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Question {
+    /// The comparison.
+    pub operation: OperationId,
+    /// The keys to compare.
+    pub subject: Subject,
+    /// The coordinator's wall clock. The owner stamps later changes with it.
+    pub time_ms: u64,
+    /// If present, the answer also names the keys of all changes that have this stamp or a later one.
+    pub recent_ms: Option<u64>,
+    /// The owner leaves out the remaining partitions once it has named this many keys.
+    pub limit: u32,
+    /// The partitions, in the order in which to answer.
+    pub partitions: Vec<PartitionQuestion>,
+}
+
+/// What a cursor says about one partition.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct PartitionQuestion {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The states that the consumer's copy equals. Each is the sum of the hashes of the subject's keys at a replica.
+    pub fingerprints: SmallVec<[u64; 1]>,
+    /// The keys that those states describe.
+    pub listed: Listed,
+    /// The keys whose hashes the coordinator needs.
+    pub delivered: Vec<Bytes>,
+}
+
+/// How far the initial listing of a partition has got. A later stage is greater.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum Listed {
+    /// It has not begun.
+    #[default]
+    None,
+    /// Up to this key, inclusive.
+    UpTo(Bytes),
+    /// It has ended.
+    All,
+}
+
+/// See [`FeedMessage::Answer`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Answer {
+    /// The comparison.
+    pub operation: OperationId,
+    /// `None` for a partition of which the owner has no complete replica. Those past the limit or not in memory are left out.
+    pub partitions: Vec<(PartitionId, Option<ReplicaView>)>,
+}
+
+/// One replica's state under a subject, taken in one step.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ReplicaView {
+    /// The sum of the hashes of the subject's keys.
+    pub fingerprint: u64,
+    /// The hashes of the question's delivered keys, in order. That of an absent key is 0.
+    pub delivered: Vec<u64>,
+    /// `None` if the owner's log leads back to none of the cursor's fingerprints.
+    pub difference: Option<Difference>,
+}
+
+/// The way from a cursor to a replica's state.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Difference {
+    /// The listed keys that may differ, and the next keys of the listing, in ascending order and with their hashes.
+    pub keys: Vec<(Bytes, u64)>,
+    /// How far the listing gets with them.
+    pub listed: Listed,
+}
+
+impl Subject {
+    /// The key or the prefix.
+    pub fn as_bytes(&self) -> &Bytes {
+        let (Subject::Key(bytes) | Subject::Prefix(bytes)) = self;
+        bytes
+    }
+
+    /// True if a key is one of those followed.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        match self {
+            Subject::Key(own) => own == key,
+            Subject::Prefix(prefix) => prefix_covers(prefix, key) && !super::is_reserved_name(key),
+        }
+    }
+}
+
+impl Listed {
+    /// True if the listing has reached a key.
+    pub fn includes(&self, key: &[u8]) -> bool {
+        match self {
+            Listed::None => false,
+            Listed::UpTo(last) => key <= &last[..],
+            Listed::All => true,
+        }
+    }
+}
+
+impl ReplicaView {
+    /// The keys in its difference.
+    pub fn keys(&self) -> &[(Bytes, u64)] {
+        self.difference.as_ref().map_or(&[], |difference| &difference.keys)
+    }
+}

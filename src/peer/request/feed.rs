@@ -1,0 +1,58 @@
+//! The reads of the change feed. They are never forwarded, because the feed needs the hash of the merged entry.
+
+use super::Requests;
+use super::admit::{check_clock, deadline, unconfirmed};
+use super::operation::{ReadParams, ReplyTo};
+use super::read_mode::ReadMode;
+use crate::coordinator::{Merged, Target, read_reply};
+use crate::message::{PlainReply, RequestError};
+use crate::peer::env::Cx;
+use crate::peer::outgoing::{FeedId, FeedRead, FeedValue};
+use crate::peer::replica::Replica;
+use crate::vclock::Path;
+use bytes::Bytes;
+
+impl Requests {
+    /// Fails unless this peer can coordinate a feed's comparisons and reads.
+    pub fn check_feed(&self, cx: &Cx<'_>, replica: &Replica) -> Result<(), RequestError> {
+        self.check_serving(cx.cluster, replica)?;
+        if !cx.cluster.is_confirmed() {
+            return Err(unconfirmed(cx.cluster));
+        }
+        if cx.cluster.has_wrong_clock() {
+            check_clock(cx, "tell which keys have expired")?;
+        }
+        Ok(())
+    }
+
+    /// Starts a strict majority read. One [`FeedRead`] follows.
+    pub fn read_for_feed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, feed: FeedId, key: Bytes, last_writer_wins: bool) {
+        let partition = cx.cluster.partition_of(&key);
+        let params = ReadParams {
+            id: cx.next_operation_id(),
+            to: ReplyTo::Feed(feed),
+            deadline_ms: deadline(cx.now, 0),
+            partition,
+            key,
+            r: cx.cluster.owners_of(partition).len() / 2 + 1,
+            is_strict: true,
+            must_see: None,
+            path: Path::ROOT,
+            mode: ReadMode::Value,
+            last_writer_wins,
+            wants_context: true,
+            precedes_write: false,
+        };
+        self.begin_read(cx, replica, params);
+    }
+}
+
+pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId, key: &Bytes, merged: &Merged, lww: bool) {
+    let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
+    let found = match read_reply(merged, key, target, cx.now.wall_ms, lww) {
+        PlainReply::Found(found) => Some(found),
+        _ => None,
+    };
+    let value = FeedValue { key: key.clone(), found, hashes: replica.store().hashes_of(key, &merged.entry) };
+    cx.outgoing.feed_reads.push(FeedRead { feed, value: Some(value) });
+}

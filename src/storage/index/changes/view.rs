@@ -1,0 +1,120 @@
+//! Compares one replica with what a cursor says about its partition.
+
+use super::queue::Queue;
+use crate::limits::CHANGES_KEY_BYTES_MAX;
+use crate::message::changes::{Difference, Listed, PartitionQuestion, Question, ReplicaView, Subject};
+use crate::message::{INTERNAL_PREFIX, behind_reserved_names, is_reserved_name};
+use crate::storage::trie::Trie;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+
+/// How many more keys an answer should name. One partition's changes are never split, and may exceed it.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyBudget {
+    keys: usize,
+    bytes: usize,
+}
+
+impl KeyBudget {
+    /// The budget of a whole answer.
+    pub fn new(limit: u32) -> KeyBudget {
+        KeyBudget { keys: limit as usize, bytes: CHANGES_KEY_BYTES_MAX }
+    }
+
+    /// True if no further partition is to be compared.
+    pub fn is_spent(self) -> bool {
+        self.keys == 0 || self.bytes == 0
+    }
+
+    fn spend(&mut self, key: &[u8]) {
+        self.keys = self.keys.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(key.len());
+    }
+}
+
+/// A replica's keys, and their log under the subject of a question.
+pub(super) struct Replica<'a> {
+    pub question: &'a Question,
+    pub trie: &'a Trie,
+    pub queue: &'a Queue,
+}
+
+impl Replica<'_> {
+    pub fn view(&self, asked: &PartitionQuestion, budget: &mut KeyBudget) -> ReplicaView {
+        let fingerprint = self.fingerprint();
+        let delivered = asked.delivered.iter().map(|key| self.hash_of(key)).collect();
+        let difference = self.changed_keys(asked, fingerprint).map(|changed| {
+            let mut keys = Vec::from_iter(changed.into_iter().map(|key| (Bytes::copy_from_slice(key), self.hash_of(key))));
+            // The listing comes first, so that constant changes cannot hold it up.
+            let changed_count = keys.len();
+            let listed = self.list(&asked.listed, budget, &mut keys);
+            keys[..changed_count].iter().for_each(|(key, _)| budget.spend(key));
+            Difference { keys, listed }
+        });
+        ReplicaView { fingerprint, delivered, difference }
+    }
+
+    fn fingerprint(&self) -> u64 {
+        match &self.question.subject {
+            Subject::Key(key) => self.hash_of(key),
+            Subject::Prefix(prefix) if INTERNAL_PREFIX.starts_with(prefix) => {
+                self.trie.summary(prefix).sum.wrapping_sub(self.trie.summary(INTERNAL_PREFIX).sum)
+            }
+            Subject::Prefix(prefix) => self.trie.summary(prefix).sum,
+        }
+    }
+
+    fn hash_of(&self, key: &[u8]) -> u64 {
+        self.trie.get(key).map_or(0, |slot| slot.hash)
+    }
+
+    /// The listed keys that may differ from the cursor's states. `None` if they are unknown.
+    fn changed_keys(&self, asked: &PartitionQuestion, fingerprint: u64) -> Option<BTreeSet<&[u8]>> {
+        if asked.listed == Listed::None {
+            return Some(BTreeSet::new());
+        }
+
+        let mut keys = match (self.queue.keys_since(fingerprint, &asked.fingerprints), &self.question.subject) {
+            (Some(keys), _) => keys,
+            // Nothing else can differ, so the cursor of a key never ends.
+            (None, Subject::Key(key)) => BTreeSet::from([&key[..]]),
+            (None, Subject::Prefix(_)) => return None,
+        };
+        if let Some(recent_ms) = self.question.recent_ms {
+            keys.extend(self.queue.keys_after(recent_ms));
+        }
+        keys.retain(|key| asked.listed.includes(key));
+        Some(keys)
+    }
+
+    /// Appends the next keys of the listing, and returns how far that gets. Requires: the budget is not spent.
+    fn list(&self, listed: &Listed, budget: &mut KeyBudget, keys: &mut Vec<(Bytes, u64)>) -> Listed {
+        let (prefix, after) = match (&self.question.subject, listed) {
+            (_, Listed::All) => return Listed::All,
+            (Subject::Key(key), _) => {
+                keys.extend(self.trie.get(key).map(|slot| (key.clone(), slot.hash)));
+                return Listed::All;
+            }
+            (Subject::Prefix(prefix), Listed::None) => (prefix, None),
+            (Subject::Prefix(prefix), Listed::UpTo(last)) => (prefix, Some(&last[..])),
+        };
+
+        let mut scan = self.trie.scan(prefix, after);
+        let mut reached = listed.clone();
+        while let Some((key, slot)) = scan.next_key() {
+            if is_reserved_name(key) {
+                scan = self.trie.scan(prefix, Some(&behind_reserved_names()));
+                continue;
+            }
+            if budget.is_spent() {
+                return reached;
+            }
+
+            budget.spend(key);
+            let key = Bytes::copy_from_slice(key);
+            reached = Listed::UpTo(key.clone());
+            keys.push((key, slot.hash));
+        }
+        Listed::All
+    }
+}

@@ -1,0 +1,126 @@
+//! The frames of protocol 9 for the change feed.
+
+use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
+use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage};
+use crate::wire::{Frame, WireError};
+use bytes::BytesMut;
+
+/// Appends a request to a send buffer. The reply echoes `id`.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_changes_request(id: u64, request: &ChangesRequest, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::ChangesRequest, id, request, out)
+}
+
+/// Decodes a request. Its fields are not validated.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed.
+pub fn decode_changes_request(frame: &Frame) -> Result<ChangesRequest, ExtensionError> {
+    decode_bounded(ExtensionKind::ChangesRequest, frame)
+}
+
+/// Appends the reply to request `id` to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_changes_reply(id: u64, reply: &ChangesResult, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::ChangesReply, id, reply, out)
+}
+
+/// Decodes a reply.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed.
+pub fn decode_changes_reply(frame: &Frame) -> Result<ChangesResult, ExtensionError> {
+    decode(ExtensionKind::ChangesReply, frame)
+}
+
+/// Appends a message between a coordinator and an owner to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_feed(message: &FeedMessage, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::Feed, 0, message, out)
+}
+
+/// Decodes such a message.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed. The caller must close the link.
+pub fn decode_feed(frame: &Frame) -> Result<FeedMessage, ExtensionError> {
+    decode(ExtensionKind::Feed, frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::changes::{
+        Answer, ChangesPage, ChangesReply, Difference, Listed, PartitionQuestion, Question, ReplicaView, Subject,
+    };
+    use crate::message::{FailureKind, Found, OperationId, RequestError, Value};
+    use crate::ring::PartitionId;
+    use crate::wire::extension::tests::assert_golden;
+
+    #[test]
+    fn requests_for_changes_match_the_golden_file() {
+        let request = |subject| ChangesRequest {
+            subject,
+            cursor: "c".into(),
+            limit: 2,
+            wait_ms: 3,
+            refresh: vec!["k".into()],
+            last_writer_wins: true,
+        };
+        let samples = [request(Subject::Key("k".into())), request(Subject::Prefix("k".into()))];
+        let encode = |request: &_, out: &mut _| encode_changes_request(7, request, out);
+        assert_golden(ExtensionKind::ChangesRequest, &samples, encode, decode_changes_request);
+    }
+
+    #[test]
+    fn pages_of_changes_match_the_golden_file() {
+        let found = Found {
+            value: Some(Value::Bytes("v".into())),
+            conflicts: Vec::new(),
+            hidden: 0,
+            context: "x".into(),
+            answered: 2,
+            agreed: 2,
+            dots: Default::default(),
+            stood_in: 0,
+            expiry_ms: 9,
+        };
+        let events = vec![("a".into(), Some(found)), ("b".into(), None)];
+        let samples = [
+            Ok(ChangesReply::Page(ChangesPage { events, cursor: "c".into(), as_of_ms: Some(4), time_ms: 5 })),
+            Ok(ChangesReply::Gone),
+            Err(RequestError::new(FailureKind::Unavailable, "m")),
+        ];
+        assert_golden(
+            ExtensionKind::ChangesReply,
+            &samples,
+            |reply, out| encode_changes_reply(7, reply, out),
+            decode_changes_reply,
+        );
+    }
+
+    #[test]
+    fn messages_of_the_feed_match_the_golden_file() {
+        let (operation, subject) = (OperationId(1), Subject::Prefix("p".into()));
+        let asked = PartitionQuestion {
+            partition: PartitionId(2),
+            fingerprints: [3].into(),
+            listed: Listed::UpTo("p1".into()),
+            delivered: vec!["p0".into()],
+        };
+        let question =
+            Question { operation, subject: subject.clone(), time_ms: 5, recent_ms: Some(4), limit: 6, partitions: vec![asked] };
+        let difference = Some(Difference { keys: vec![("p2".into(), 9)], listed: Listed::All });
+        let view = ReplicaView { fingerprint: 7, delivered: vec![8], difference };
+        let answer = Answer { operation, partitions: vec![(PartitionId(2), Some(view)), (PartitionId(3), None)] };
+
+        let samples = [FeedMessage::Question(question), FeedMessage::Answer(answer), FeedMessage::Notice(subject)];
+        assert_golden(ExtensionKind::Feed, &samples, encode_feed, decode_feed);
+    }
+}
