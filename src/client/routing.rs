@@ -115,8 +115,13 @@ impl Client {
             } else {
                 None
             };
-            // Skip a stalled owner if another is available.
-            if backup.is_some() && endpoint.is_avoided() {
+            // Skip a stalled peer if another is available. Requests without a key take turns, and would each wait for its dial.
+            let is_avoided = if self.options().hedges && matches!(request.destination(), Destination::NearestMember) {
+                endpoint.is_avoided() && self.has_substitute(view.as_deref(), request.destination(), next_index - 1, rotation)
+            } else {
+                backup.is_some() && endpoint.is_avoided()
+            };
+            if is_avoided {
                 self.probe_in_background(endpoint);
                 self.refresh_ring();
                 append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
