@@ -136,8 +136,8 @@ pub mod unstable;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use client::db::{
-    CausalContext, Committed, Db, Error, PrefixDeleted, Scan, ScanEntries, ScanEntry, Siblings, Swapped, Uploaded, ValueReader,
-    Versioned, builder, connect,
+    CausalContext, ChangeEvent, ChangePage, Changes, Committed, Db, Error, PrefixDeleted, Scan, ScanEntries, ScanEntry, Siblings,
+    Swapped, Uploaded, ValueReader, Versioned, builder, connect,
 };
 #[doc(inline)]
 pub use message::{ETag, Quorum};

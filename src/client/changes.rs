@@ -5,8 +5,10 @@ use super::handle::{AttemptResult, Client, describe_call_error};
 use super::request::failure;
 use super::routing::{Routed, Target};
 use crate::limits::{CURSOR_BYTES_MAX, KEY_BYTES_MAX, REQUEST_DEADLINE_MS};
-use crate::message::changes::{ChangesReply, ChangesRequest, Subject};
-use crate::message::{Failure, FailureKind, Request};
+use crate::message::changes::{ChangesReply, ChangesRequest, ChangesResult, Subject};
+use crate::message::{Failure, FailureKind, Reply, Request};
+use crate::ops::Follower;
+use crate::system::wall_ms;
 use crate::wire::ExtensionKind;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -18,7 +20,15 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Client {
-    pub(crate) async fn changes(&self, mut request: ChangesRequest) -> Result<ChangesReply, Failure> {
+    /// Sends a follower's next request. Returns the arguments for [`Follower::on_reply`].
+    ///
+    /// This machine's clock only schedules refreshes, and each reply corrects it. The peers decide what has expired.
+    pub(crate) async fn next_changes(&self, follower: &Follower) -> Result<(ChangesReply, u64), Failure> {
+        let reply = self.changes(follower.next_request(wall_ms())).await?;
+        Ok((reply, wall_ms()))
+    }
+
+    async fn changes(&self, mut request: ChangesRequest) -> Result<ChangesReply, Failure> {
         // An oversized frame would make the peer close a connection that other requests share.
         let names = request.refresh.iter().chain([request.subject.as_bytes()]);
         if names.map(|name| name.len()).max() > Some(KEY_BYTES_MAX) {
@@ -51,7 +61,7 @@ impl Routed for ChangesRequest {
 
         let result = tokio::select! {
             result = channel.changes(self, Instant::now() + wait_of(self) + WORK_TIME) => result,
-            error = probe_until_lost(&channel) => Err(error),
+            result = probe(&channel) => result,
         };
         match result {
             Ok(result) => AttemptResult::Response(result.map_err(Failure::from)),
@@ -67,14 +77,16 @@ fn wait_of(request: &ChangesRequest) -> Duration {
     Duration::from_millis(request.wait_ms.into())
 }
 
-async fn probe_until_lost(channel: &Channel) -> CallError {
+/// Returns once a wait is pointless: the channel is lost, or its token has been revoked.
+async fn probe(channel: &Channel) -> Result<ChangesResult, CallError> {
     loop {
         sleep(PROBE_INTERVAL).await;
-        // The probe closes the channel if nothing at all has arrived. A peer that is stopping refuses it, and still responds.
-        if let Err(error) = channel.call(&Request::Describe, PROBE_TIMEOUT).await
-            && !channel.is_open()
-        {
-            return error;
+        match channel.call(&Request::Describe, PROBE_TIMEOUT).await {
+            // The peer is about to close the connection, which would look like an outage.
+            Ok(Reply::Failed(failure)) if failure.is_permission_denied() => return Ok(Err(failure.into())),
+            // The probe closes the channel if nothing at all has arrived. A peer that is stopping refuses it, and still responds.
+            Err(error) if !channel.is_open() => return Err(error),
+            _ => {}
         }
     }
 }

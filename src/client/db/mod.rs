@@ -2,6 +2,7 @@
 //! import `client::*` or `message::*`.
 
 pub mod builder;
+mod changes;
 mod conditional;
 mod connect;
 mod delete_prefix;
@@ -15,6 +16,7 @@ mod swap;
 mod value_reader;
 mod write;
 
+pub use changes::{ChangeEvent, ChangePage, Changes};
 pub use conditional::Committed;
 pub use connect::connect;
 pub use delete_prefix::PrefixDeleted;
