@@ -176,6 +176,14 @@ def test_a_scan_and_the_delete_of_its_prefix(api):
     assert api.call("list_keys", 200, prefix="order:").parsed.keys == []
 
 
+def test_the_change_feed(api):
+    api.call("put_document", 201, "feed:a", body={"n": 1}, ttl="600", w="all")
+    first = api.call("get_changes", 200, body=api.models.ChangesRequest(prefix="feed:", wait=0)).parsed
+    second = api.call("get_changes", 200, body=api.models.ChangesRequest(prefix="feed:", cursor=first.cursor, wait=0)).parsed
+    assert_conforms(second.to_dict(), "ChangePage")
+    assert [(event.key, event.value) for event in second.events] == [("feed:a", {"n": 1})]
+
+
 @pytest.mark.parametrize("operation", ["get_status", "get_cluster", "get_ring", "get_overview", "get_activity"])
 def test_a_report_on_the_cluster_is_parsed(api, operation):
     response = api.call(operation, 200)

@@ -63,7 +63,7 @@ struct Outcomes {
 }
 
 impl EntryResult {
-    fn new(key: &[u8], status: StatusCode) -> EntryResult {
+    pub(super) fn new(key: &[u8], status: StatusCode) -> EntryResult {
         EntryResult {
             key: KeyJson::new(key),
             status: status.as_u16(),

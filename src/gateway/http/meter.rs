@@ -49,6 +49,11 @@ pub(crate) fn note_keys<'a>(keys: impl IntoIterator<Item = &'a [u8]>) {
     _ = METER.try_with(|meter| meter.keys.replace(KeyList::of(keys)));
 }
 
+/// Notes that the request has waited until now because its client asked for that, which does not make it slow.
+pub(super) fn note_wait() {
+    _ = METER.try_with(|meter| meter.waiting_since.set(Instant::now()));
+}
+
 /// Leaves out the request that is being handled. An operator's own polling must not look like an application.
 pub(super) fn ignore_request() {
     _ = METER.try_with(|meter| meter.is_ignored.set(true));

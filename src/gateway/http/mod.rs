@@ -6,6 +6,7 @@
 mod batch;
 mod batch_body;
 mod body;
+mod changes;
 mod checksum;
 pub(super) mod conditional;
 pub(super) mod connection;
@@ -39,6 +40,7 @@ mod upload;
 mod write;
 mod write_timeout;
 
+pub(crate) use changes::EventJson;
 pub use host::{AllowedHost, AllowedHostError};
 
 use super::Token;
@@ -76,7 +78,7 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allowed_hosts: Vec<AllowedHost>) -> Gateway {
     let serve = move |listener, client: LocalClient, connections_max| {
         client.declare_needed_ability(Ability::ServeMostKeys);
-        let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts);
+        let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts, connections_max);
         let start_thread = move |client| {
             let app = Rc::new(app.with_client(client));
             move |socket, address| serve_socket(app.clone(), socket, address, connections_max)

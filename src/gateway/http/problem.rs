@@ -26,6 +26,7 @@ pub(super) enum Kind {
     NotADocument,
     BelongsToS3,
     TooManySiblings,
+    CursorGone,
     LengthRequired,
     PreconditionFailed,
     NoPreconditions,
@@ -123,9 +124,9 @@ impl Kind {
                 status: StatusCode::NOT_FOUND,
                 name: "no-such-place",
                 title: "Unknown route",
-                next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /batch/delete, /transact, /status, \
-                       /overview, /cluster, /ring, /why/KEY, /serial/keys, /serial/queues, /serial/value, /metrics, /healthz, \
-                       /readyz, /readyz/PORT and /openapi.json",
+                next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /batch/delete, /transact, /changes, \
+                       /status, /overview, /cluster, /ring, /why/KEY, /serial/keys, /serial/queues, /serial/value, /metrics, \
+                       /healthz, /readyz, /readyz/PORT and /openapi.json",
             },
             NotFound => Metadata {
                 status: StatusCode::NOT_FOUND,
@@ -156,6 +157,12 @@ impl Kind {
                 name: "too-many-siblings",
                 title: "The write conflicts with other versions of the value",
                 next: "GET the key and write again with that Henge-Context; if it shows siblings, PUT one value to replace them",
+            },
+            CursorGone => Metadata {
+                status: StatusCode::GONE,
+                name: "cursor-gone",
+                title: "The cursor cannot be continued",
+                next: "first drop the saved cursor, then empty your copy, and start again without a cursor",
             },
             LengthRequired => Metadata {
                 status: StatusCode::LENGTH_REQUIRED,

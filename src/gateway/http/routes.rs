@@ -6,7 +6,7 @@ use super::meter::note_principal;
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
 use super::state::AppState;
-use super::{batch, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial, transact};
+use super::{batch, changes, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial, transact};
 use crate::gateway::authenticator::Authenticator;
 use crate::server::{AuthenticationError, LocalClient};
 use axum::Router;
@@ -42,7 +42,7 @@ pub(super) struct App {
 }
 
 impl App {
-    pub(super) fn new(authenticator: Authenticator, allowed_hosts: Vec<AllowedHost>) -> App {
+    pub(super) fn new(authenticator: Authenticator, allowed_hosts: Vec<AllowedHost>, connections_max: usize) -> App {
         let kv = || get(kv::get).put(kv::put).patch(kv::patch).delete(kv::delete);
         let doc: fn() -> MethodRouter = || get(doc::get).put(doc::put).patch(doc::patch).post(doc::post).delete(doc::delete);
         let router = Router::new()
@@ -58,6 +58,7 @@ impl App {
             .route("/batch/put", post(batch::put))
             .route("/batch/delete", post(batch::delete))
             .route("/transact", post(transact::post))
+            .route("/changes", post(changes::post))
             .route("/status", get(diagnostics::status))
             .route("/cluster", get(diagnostics::cluster))
             .route("/ring", get(diagnostics::ring))
@@ -74,7 +75,8 @@ impl App {
             .route("/overview", get(console::overview))
             .fallback(unknown_route)
             .method_not_allowed_fallback(method_not_allowed);
-        App { router, state: AppState::new(authenticator.unrestricted().clone()), authenticator, allowed_hosts }
+        let state = AppState::new(authenticator.unrestricted().clone(), connections_max);
+        App { router, state, authenticator, allowed_hosts }
     }
 
     /// A copy that uses the client of another thread. Memory budgets are shared.

@@ -26,14 +26,17 @@ pub(super) struct AppState {
     pub(super) batches: Arc<Pool>,
     /// Memory for the responses to other reads.
     responses: Arc<Pool>,
+    /// Places for the requests that wait for a change. They may take half of the connections, so that writers can still connect.
+    waits: Arc<Semaphore>,
 }
 
 impl AppState {
-    pub(super) fn new(client: LocalClient) -> AppState {
+    pub(super) fn new(client: LocalClient, connections_max: usize) -> AppState {
         let steps = HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / HTTP_BODY_BYTES_STEP;
         let batches = Arc::new(Pool::new(2 * client.bytes_max().max(BATCH_RESPONSE_BYTES_MAX)));
         let responses = Arc::new(Pool::new(client.bytes_max()));
-        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), batches, responses }
+        let waits = Arc::new(Semaphore::new(connections_max / 2));
+        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), batches, responses, waits }
     }
 
     /// The state for one request.
@@ -44,6 +47,7 @@ impl AppState {
             body_budget: self.body_budget.clone(),
             batches: self.batches.clone(),
             responses: self.responses.clone(),
+            waits: self.waits.clone(),
         }
     }
 
@@ -139,6 +143,14 @@ impl AppState {
     pub(super) fn reserve_body_chunk(&self) -> Result<OwnedSemaphorePermit, Problem> {
         self.body_budget.clone().try_acquire_owned().map_err(|_| {
             Problem::new(Kind::Overloaded, "too many large bodies are in flight at this peer; nothing was done").retry_after(1)
+        })
+    }
+
+    /// Lets a request wait for a change until the permit is dropped. Fails with `Overloaded` if too many do.
+    pub(super) fn reserve_wait(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        self.waits.clone().try_acquire_owned().map_err(|_| {
+            let problem = Problem::new(Kind::Overloaded, "too many requests are waiting for changes at this peer");
+            problem.next("use another peer, or try again after the Retry-After delay").retry_after(1)
         })
     }
 }
