@@ -74,6 +74,7 @@ mod top;
 mod transfer;
 mod up;
 mod update;
+mod watch;
 mod why;
 
 pub use compat::Global;
@@ -101,6 +102,8 @@ enum AnyCommand {
     Original(Command),
     /// Filter a value through a command, with compare-and-swap
     Update(update::Args),
+    /// Print the keys under a prefix and then their changes, as JSON Lines
+    Watch(watch::Args),
     /// Add, remove and reweight the peers of a running cluster
     Cluster(cluster::Args),
     /// Back up a running cluster, or copies of its data directories
@@ -204,6 +207,7 @@ fn dispatch<'a>(command: AnyCommand, global: &'a GlobalArgs, matches: &'a ArgMat
     let command = match command {
         AnyCommand::Original(command) => command,
         AnyCommand::Update(args) => return Box::pin(update::run(args, global)),
+        AnyCommand::Watch(args) => return Box::pin(output::streaming(watch::run(args, global))),
         AnyCommand::Cluster(args) => return Box::pin(cluster::run(args, global)),
         AnyCommand::Backup(args) => return Box::pin(backup::run(args, global)),
         AnyCommand::Restore(args) => return Box::pin(restore::run(args, global)),

@@ -13,6 +13,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("load", &["import", "ingest"]),
     ("put", &["insert", "set", "write"]),
     ("scan", &["keys", "list", "ls"]),
+    ("watch", &["changes", "follow", "tail"]),
 ];
 
 /// Replaces clap's tip, if it has failed on `arguments` because they begin with another name of a command.
