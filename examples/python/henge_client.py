@@ -123,6 +123,14 @@ class Client:
         """
         return self._request("POST", "/transact", _encode({"operations": operations}), repeatable=guarded)
 
+    def changes(self, prefix: Key, cursor: str | None, *, wait: int = 30, refresh: Sequence[Key] = ()) -> Json:
+        """Returns the next page of the change feed, with one value for each key. It waits up to `wait` seconds for a change.
+
+        An error with status 410 means that the consumer must start again. search_index.py has the whole loop.
+        """
+        body = _encode({"prefix": prefix, "cursor": cursor, "wait": wait, "refresh": refresh})
+        return self._request("POST", "/changes?lww", body, repeatable=True, wait=wait)
+
     def _pages(self, method: str, target: str | None) -> Iterator[Json]:
         # A page may be empty although more follow.
         while target is not None:
@@ -131,7 +139,7 @@ class Client:
             target = page["next"]
 
     def _request(
-        self, method: str, target: str, body: bytes | None = None, context: str | None = None, *, repeatable: bool
+        self, method: str, target: str, body: bytes | None = None, context: str | None = None, *, repeatable: bool, wait: int = 0
     ) -> Json:
         """Tries each peer at most once. After an unknown outcome, only a `repeatable` request goes on to the next."""
         headers = {"Connection": "close"}
@@ -149,7 +157,7 @@ class Client:
             index = (first + attempts) % len(self._peers)
             attempts += 1
             try:
-                return self._send(index, method, target, body, headers)
+                return self._send(index, method, target, body, headers, timeout=self._timeout + wait)
             except HengeError as error:
                 is_peer_at_fault = error.status is None or error.status >= 500
                 if is_peer_at_fault:
@@ -161,7 +169,7 @@ class Client:
                 if not is_peer_at_fault or attempts == len(self._peers) or (was_unknown and not repeatable):
                     raise
 
-    def _send(self, index: int, method: str, target: str, body: bytes | None, headers: Mapping[str, str]) -> Json:
+    def _send(self, index: int, method: str, target: str, body: bytes | None, headers: Mapping[str, str], *, timeout: float) -> Json:
         peer = self._peers[index]
         name = f"{method} {peer.scheme}://{peer.netloc}{target}"
         connection_type = HTTPSConnection if peer.scheme == "https" else HTTPConnection
@@ -170,6 +178,7 @@ class Client:
             with closing(connection_type(peer.netloc, timeout=self._timeout)) as connection:
                 # Connecting separately tells a request that was never sent from one whose response was lost.
                 connection.connect()
+                connection.sock.settimeout(timeout)
                 is_connected = True
                 connection.request(method, target, body, headers)
                 response = connection.getresponse()
