@@ -8,6 +8,7 @@ mod abandoned;
 mod anti_entropy_traffic;
 mod authentication;
 mod backup;
+mod changes;
 mod client;
 mod clocks;
 #[allow(deprecated, reason = "it is written against the first release")]

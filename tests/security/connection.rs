@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use henge::auth::{AccessReply, Token};
 use henge::membership::AdminReply;
 use henge::message::Reply;
+use henge::unstable::changes::decode_changes_reply;
 use henge::wire::{self, Authenticate, Frame, Hello, Role, StreamReply, Versions, WireError};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
@@ -239,6 +240,9 @@ pub fn parse(bytes: &[u8]) -> Frame {
 }
 
 fn failure_message(frame: &Frame) -> Option<String> {
+    if let Ok(Err(failure)) = decode_changes_reply(frame) {
+        return Some(failure.message);
+    }
     let replies = (
         wire::decode_reply(frame),
         wire::decode_transaction_reply(frame),

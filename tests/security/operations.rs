@@ -11,6 +11,7 @@ use henge::auth::{AccessRequest, Grant, Rights, S3Secret, TokenHash, TokenRecord
 use henge::membership::{AdminRequest, Command, Consent, Proposal};
 use henge::message::{Body, Expire, Expiry, Form, KeyOperation, List, Mutation, Quorum, Remove, Request, Transaction, Update, Why};
 use henge::ring::{Change, ClusterId};
+use henge::unstable::changes::{ChangesRequest, Subject, encode_changes_request};
 use henge::unstable::{BrowseQuery, BrowseRequest, encode_browse_request};
 use henge::wire::{self, DownloadRequest, ExtensionKind, Kind, StreamRequest, UploadRequest};
 use serde_json::Value;
@@ -75,6 +76,9 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Read, "POST /transact", "/transact", r#"{"operations":[{"key":"both:{t}"},{"key":"a:{t}","if_match":"*"}]}"#),
     (Need::Write, "POST /transact", "/transact", r#"{"operations":[{"key":"both:{t}","json":1},{"key":"a:{t}","increment":1}]}"#),
     (Need::Read, "POST /batch/get", "/batch/get", r#"{"keys":["both:k","a:k"]}"#),
+    (Need::Read, "POST /changes", "/changes", r#"{"key":"a:k","wait":0}"#),
+    (Need::Read, "POST /changes", "/changes", r#"{"prefix":"a:","wait":0}"#),
+    (Need::ReadAll, "POST /changes", "/changes", r#"{"prefix":"a","wait":0}"#),
     (Need::Write, "POST /batch/put", "/batch/put", r#"{"entries":[{"key":"both:k","text":"x"},{"key":"a:k","text":"x"}]}"#),
     (Need::Write, "PUT /kv/{key}", "/kv/a:k", "1"),
     (Need::Write, "PATCH /kv/{key}", "/kv/a:k?expire=never", ""),
@@ -208,7 +212,8 @@ const S3: &[(Need, &str, &str)] = &[
 /// between peers.
 const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
-    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply, Slow";
+    Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply, Slow, \
+    ChangesReply, Feed";
 
 pub fn all() -> Vec<Operation> {
     let mut all = native();
@@ -282,6 +287,11 @@ fn native() -> Vec<Operation> {
     let list =
         |prefix: &'static str| List { prefix: prefix.into(), after: Bytes::new(), limit: 9, r: Quorum::Default, deadline_ms: 0 };
     let reverse = |need, list: List| operation(need, "ReverseList".into(), frame(|out| wire::encode_reverse_list(1, &list, out)));
+    let changes = |need, subject| {
+        let request =
+            ChangesRequest { subject, cursor: Bytes::new(), limit: 1, wait_ms: 0, refresh: Vec::new(), last_writer_wins: false };
+        operation(need, "ChangesRequest".into(), frame(|out| encode_changes_request(1, &request, out)))
+    };
     let remove = Remove {
         key: Bytes::from("a:k"),
         path: String::new(),
@@ -310,6 +320,9 @@ fn native() -> Vec<Operation> {
         plain(Need::ReadAll, Request::List(list(""))),
         reverse(Need::Read, list("a:")),
         reverse(Need::ReadAll, list("")),
+        changes(Need::Read, Subject::Key("a:k".into())),
+        changes(Need::Read, Subject::Prefix("a:".into())),
+        changes(Need::ReadAll, Subject::Prefix("a".into())),
         plain(Need::Write, Request::Put(put("a:k", bytes(b"x")))),
         plain(Need::Write, Request::Update(Update::increment(Bytes::from("a:n"), "", 1))),
         plain(Need::Write, Request::Expire(Expire::of(Bytes::from("a:k"), 1))),

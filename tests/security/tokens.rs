@@ -1,9 +1,10 @@
 //! The life of tokens across restarts, outages and ring changes.
 
-use super::connection::{Connection, Message, Refusal};
+use super::connection::{Connection, Identity, Message, Refusal};
 use super::{Site, fails, json_lines, succeeds};
-use crate::harness::http::Request;
-use crate::harness::{Cluster, Folder, Frontend, Peer, assert_contains, henge, until};
+use crate::harness::http::{JSON, Request};
+use crate::harness::{Cluster, Folder, Frontend, Peer, Process, assert_contains, henge, until};
+use serde_json::{Value, json};
 
 async fn wait_for_code(site: &Site, token: &str, index: usize, code: i32) {
     until("the token's state", async || (site.as_token(token, index, "ring").await.code == Some(code)).then_some(())).await;
@@ -192,4 +193,29 @@ async fn a_tenant_deletes_only_its_own_prefix() {
     assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix acme/ --yes").await).stdout, &["deleted 2 keys"]);
     assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix files/mine/ --yes").await).stdout, &["not 1 key of S3"]);
     assert_eq!(succeeds(site.as_token("admin", 0, "scan").await).stdout, ".buckets/files\nacme2\nfiles/mine/1\n");
+}
+
+#[tokio::test]
+async fn a_revocation_ends_a_wait_for_changes() {
+    let site = Site::formed("security-changes", 1).await;
+    let token = site.token("reader", "--rights read --prefix a:").await;
+    let post = |body: Value| Message::Http(Request::new("POST /changes").headers(&[JSON]).body(body.to_string()));
+    let mut http = Connection::open(&site, 0, Frontend::Http, &Identity::of(&token)).unwrap();
+    let mut call = |body| serde_json::from_slice::<Value>(&http.exchange(&post(body)).unwrap()).unwrap();
+
+    // Only the prefix is authorized, so it must cover every key of the request.
+    assert_eq!(call(json!({"prefix": "a:", "refresh": ["b:secret"]}))["status"], 400);
+    let waiting = post(json!({"prefix": "a:", "cursor": call(json!({"prefix": "a:"}))["cursor"], "wait": 60}));
+    http.send(&waiting).unwrap();
+
+    let (ca, token_file) = (site.path("tls/ca.pem"), site.path("reader.token"));
+    let arguments = ["watch", "a:", "--peer", &site.peers[0].address, "--tls-ca", &ca, "--token-file", &token_file];
+    let mut watch = Process::start(site.folder.path(), "watch", &arguments.map(String::from));
+    until("a consumer that has caught up", async || watch.stdout().contains("as_of").then_some(())).await;
+
+    succeeds(site.as_token("admin", 0, "token revoke reader").await);
+    let refusal = http.receive(&waiting);
+    assert!(matches!(&refusal, Err(Refusal::Denied(text)) if text.contains("revoked")), "{refusal:?}");
+    assert_eq!(watch.wait().await.code(), Some(4));
+    assert_contains(&watch.stderr(), &["token reader has been revoked"]);
 }

@@ -1,0 +1,115 @@
+//! `POST /changes`.
+
+use super::{delete_unlogged, form, start};
+use crate::harness::http::{Endpoint, Response};
+use crate::harness::{Cluster, TIMEOUT};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+async fn post(http: &Endpoint, body: &Value) -> Response {
+    http.send_json("POST", "/changes", &body.to_string()).await
+}
+
+/// Requests pages until one has `as_of`, and returns their events by key. The cursor in `request` advances.
+async fn catch_up(http: &Endpoint, target: &str, request: &mut Value) -> Vec<Value> {
+    let mut events = Vec::new();
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        assert!(Instant::now() < deadline, "no page has as_of");
+        let page = http.send_json("POST", target, &request.to_string()).await.ok().json();
+        events.extend(page["events"].as_array().unwrap().clone());
+        request["cursor"] = page["cursor"].clone();
+        if page["as_of"].is_u64() {
+            events.sort_by_key(|event| event["key"].to_string());
+            return events;
+        }
+    }
+}
+
+#[tokio::test]
+async fn events_are_batch_results_and_only_a_cursor_of_the_same_feed_is_continued() {
+    let (mut cluster, db) = start("changes-http", 1).await;
+    let http = cluster.peers[0].http();
+    let context = db.put("a:siblings", "first").returning_context().await.unwrap();
+    for value in ["left", "right"] {
+        db.put("a:siblings", value).context(&context).await.unwrap();
+    }
+    db.put_stream("a:large", &vec![7; (1 << 20) + 1][..]).await.unwrap();
+    db.put_json(b"a:\xff", &json!({"n": 1})).await.unwrap();
+
+    let mut request = json!({"prefix": "a:", "cursor": null, "limit": 2, "wait": 0});
+    let keys = json!({"keys": ["a:large", "a:siblings", {"base64": "YTr/"}]}).to_string();
+    for query in ["?lww", ""] {
+        request["cursor"] = Value::Null;
+        let read = http.send_json("POST", &format!("/batch/get{query}"), &keys).await.ok().json();
+        assert_eq!(json!(catch_up(&http, &format!("/changes{query}"), &mut request).await), read["results"]);
+    }
+
+    db.delete("a:large").await.unwrap();
+    db.put("a:lease", "x").ttl(Duration::from_secs(600)).await.unwrap();
+    request["refresh"] = json!(["a:missing"]);
+    let announcing = post(&http, &request).await.ok().json();
+    request = json!({"prefix": "a:", "cursor": announcing["cursor"], "wait": 0});
+    let events = catch_up(&http, "/changes", &mut request).await;
+    assert_eq!([&events[0], &events[2]], [&json!({"key": "a:large", "status": 404}), &json!({"key": "a:missing", "status": 404})]);
+    assert!(events[1]["expiry_ms"].as_u64() > announcing["time_ms"].as_u64(), "{events:?}");
+
+    let cursor = request["cursor"].as_str().unwrap();
+    let forged = format!("{}{}{}", &cursor[..8], if &cursor[8..9] == "A" { "B" } else { "A" }, &cursor[9..]);
+    for (body, kind) in [
+        (json!({"prefix": "a:", "cursor": forged}), "bad-request"),
+        (json!({"prefix": "a:", "cursor": cursor[..24]}), "bad-request"),
+        (json!({"prefix": "a:", "cursor": "?"}), "bad-body"),
+        (json!({"prefix": "a", "cursor": cursor}), "bad-request"),
+        (json!({"key": "a:", "cursor": cursor}), "bad-request"),
+        (json!({"prefix": "a:", "key": "a:"}), "bad-body"),
+        (json!({}), "bad-body"),
+        (json!({"key": ""}), "bad-key"),
+        (json!({"key": "a", "wait": 61}), "bad-request"),
+        (json!({"key": "a", "wait": u32::MAX}), "bad-request"),
+        (json!({"key": "a", "limit": 0}), "bad-request"),
+        (json!({"key": "a", "refresh": ["b"]}), "bad-request"),
+    ] {
+        post(&http, &body).await.assert_status(400, kind);
+    }
+
+    delete_unlogged(&mut cluster, "a:lease").await;
+    post(&http, &request).await.assert_status(410, "cursor-gone");
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn half_of_the_connections_may_wait_until_a_change_or_a_shutdown() {
+    /// With so few descriptors, a frontend takes 64 connections.
+    const WRAPPER: [&str; 3] = ["sh", "-c", r#"ulimit -n 256 && exec "$0" "$@""#];
+    const WAITING_MAX: usize = 32;
+
+    let mut cluster = Cluster::new("changes-waits", 1);
+    cluster.peers[0].wrapper = WRAPPER.map(String::from).into();
+    let (mut cluster, _) = form(cluster).await;
+    let http = cluster.peers[0].http();
+    let mut request = json!({"key": "a", "wait": 60});
+
+    for stops in [false, true] {
+        catch_up(&http, "/changes", &mut request).await;
+        let mut waiting = JoinSet::new();
+        for _ in 0..=WAITING_MAX {
+            let (http, request) = (http.clone(), request.clone());
+            waiting.spawn(async move { post(&http, &request).await });
+        }
+        waiting.join_next().await.unwrap().unwrap().assert_status(503, "overloaded");
+        post(&http, &json!({"key": "a", "wait": 0})).await.ok();
+
+        if stops {
+            assert!(cluster.peers[0].stop().await.success());
+        } else {
+            http.put("/kv/a", "1").await.ok();
+        }
+        // A shutdown that waited for these requests would reach its deadline, and cut them off.
+        for response in waiting.join_all().await {
+            assert!(response.status == 200 || (stops && response.status == 503), "{response:?}");
+        }
+    }
+    cluster.check_events();
+}
