@@ -148,5 +148,9 @@ pub use ops::Comparison;
 mod client_guide {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../docs/use/changes.md")]
+mod changes_guide {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 mod readme {}
