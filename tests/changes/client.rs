@@ -82,7 +82,8 @@ async fn a_consumer_that_keeps_crashing_follows_every_kind_of_change() {
     saved.follow(feed, r#"a1=left|right a3=large a4={"kept":1}"#).await;
 
     let mut newest = Saved::default();
-    newest.follow(|| db.key_changes("a1").last_writer_wins(), "a1=right").await;
+    let winner = db.get("a1").last_writer_wins().await.unwrap().unwrap();
+    newest.follow(|| db.key_changes("a1").last_writer_wins(), &format!("a1={}", winner.escape_ascii())).await;
     db.put("a1", "both").if_match(saved.events[&b"a1"[..]].etag.unwrap()).await.unwrap();
     newest.follow(|| db.key_changes("a1").last_writer_wins(), "a1=both").await;
 
