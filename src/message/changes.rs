@@ -64,7 +64,7 @@ pub struct ChangesPage {
 /// A message of the feed between a coordinator and an owner.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum FeedMessage {
-    /// Asks what has changed since a cursor. From then on the owner logs the subject's changes.
+    /// Asks what has changed since a cursor. From then on the owner logs a prefix's changes.
     Question(Question),
     /// The response to a question.
     Answer(Answer),
@@ -85,6 +85,8 @@ pub struct Question {
     pub recent_ms: Option<u64>,
     /// The owner leaves out the remaining partitions once it has named this many keys.
     pub limit: u32,
+    /// True if the coordinator may wait, and so needs a notice at the next change.
+    pub wants_notice: bool,
     /// The partitions, in the order in which to answer.
     pub partitions: Vec<PartitionQuestion>,
 }

@@ -4,7 +4,7 @@ use super::Cursor;
 use super::position::Views;
 use crate::limits::CHANGES_KEY_BYTES_MAX;
 use crate::message::OperationId;
-use crate::message::changes::{Answer, PartitionQuestion, Question, ReplicaView, Subject};
+use crate::message::changes::{Answer, ChangesRequest, PartitionQuestion, Question, ReplicaView};
 use crate::ring::{MemberId, PartitionId};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ impl Comparison {
     }
 
     /// The question for each member. `is_presented` is true if the cursor has just come from the consumer.
-    pub fn questions(&self, operation: OperationId, subject: &Subject, is_presented: bool) -> Vec<(MemberId, Question)> {
+    pub fn questions(&self, operation: OperationId, request: &ChangesRequest, is_presented: bool) -> Vec<(MemberId, Question)> {
         let mut by_member: BTreeMap<MemberId, Vec<PartitionQuestion>> = BTreeMap::new();
         for index in self.turns() {
             let question = self.cursor.positions[index].question(self.cursor.partition_at(index));
@@ -84,7 +84,9 @@ impl Comparison {
         let is_old = is_presented && self.time_ms.abs_diff(self.cursor.compared_ms) > OLD_CURSOR_MS;
         let recent_ms = is_old.then_some(self.cursor.compared_ms);
         let Comparison { time_ms, limit, .. } = *self;
-        let question = |partitions| Question { operation, subject: subject.clone(), time_ms, recent_ms, limit, partitions };
+        let (subject, wants_notice) = (&request.subject, request.wait_ms > 0);
+        let question =
+            |partitions| Question { operation, subject: subject.clone(), time_ms, recent_ms, limit, wants_notice, partitions };
         by_member.into_iter().map(|(member, partitions)| (member, question(partitions))).collect()
     }
 

@@ -114,8 +114,15 @@ mod tests {
             listed: Listed::UpTo("p1".into()),
             delivered: vec!["p0".into()],
         };
-        let question =
-            Question { operation, subject: subject.clone(), time_ms: 5, recent_ms: Some(4), limit: 6, partitions: vec![asked] };
+        let question = Question {
+            operation,
+            subject: subject.clone(),
+            time_ms: 5,
+            recent_ms: Some(4),
+            limit: 6,
+            wants_notice: true,
+            partitions: vec![asked],
+        };
         let difference = Some(Difference { keys: vec![("p2".into(), 9)], listed: Listed::All });
         let view = ReplicaView { fingerprint: 7, delivered: vec![8], difference };
         let answer = Answer { operation, partitions: vec![(PartitionId(2), Some(view)), (PartitionId(3), None)] };

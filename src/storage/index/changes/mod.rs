@@ -3,6 +3,7 @@
 //! They exist only in memory. Losing any part of them can make a consumer start again, but never makes its copy wrong.
 
 mod queue;
+mod queues;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -10,45 +11,50 @@ mod view;
 pub use view::KeyBudget;
 
 use super::contexts::shared_prefix_len;
+use crate::limits::CHANGES_WAIT_MS_MAX;
 use crate::message::changes::{PartitionQuestion, Question, ReplicaView, Subject};
 use crate::message::is_reserved_name;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Trie;
 use bytes::Bytes;
 use queue::Queue;
+use queues::{QUEUE_BYTES_MAX, Queues};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Bounds the work of undoing a queue, and the keys that it adds to a cursor (bytes).
-const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// The memory of an empty queue, and of a log apart from its subject (bytes).
-const QUEUE_BYTES: usize = 96;
-const LOG_BYTES: usize = 768;
+/// The memory of a log apart from its subject and its queues (bytes).
+const LOG_BYTES: usize = 224;
 /// A log ends after this long without a question.
 const LOG_IDLE_MS_MAX: u64 = 24 * 3_600_000;
+/// A log that was asked about within this time never makes room for another, since its consumer may be waiting.
+const LOG_IN_USE_MS: u64 = 2 * CHANGES_WAIT_MS_MAX as u64;
+/// The least time between two searches for such room.
+const SEARCH_INTERVAL_MS: u64 = 1_000;
 
 /// All change logs of a store.
 #[derive(Debug, Default)]
 pub struct ChangeLogs {
+    /// These have no queues, because only that key can differ from a cursor. They exist for their notices.
     of_keys: BTreeMap<Bytes, Log>,
     of_prefixes: BTreeMap<Bytes, Log>,
     /// The memory of the queues, and that of the logs without them.
     queue_bytes: usize,
     log_bytes: usize,
     bytes_max: usize,
+    next_search_ms: u64,
     /// The subjects that have changed, each with the members to tell.
     notices: Vec<(Subject, Vec<MemberId>)>,
 }
 
 #[derive(Debug, Default)]
 struct Log {
-    queues: BTreeMap<PartitionId, Queue>,
+    queues: Queues,
     /// The time of the last question, on the clock of its coordinator.
     asked_ms: u64,
     /// The same time on this peer's monotonic clock.
     used_ms: u64,
-    /// The members that have asked since the last change.
+    /// The members that have asked for a notice since the last change.
     askers: Vec<MemberId>,
 }
 
@@ -63,11 +69,14 @@ impl ChangeLogs {
         self.log_bytes + self.queue_bytes
     }
 
-    /// Starts or extends the log of a question's subject. Its next change leaves a notice for the member.
+    /// Starts or extends the log of a question's subject, unless logs in use take all the memory.
     pub fn register(&mut self, question: &Question, from: MemberId, monotonic_ms: u64) {
         let name = question.subject.as_bytes();
         if !self.logs_of(&question.subject).contains_key(name) {
-            self.make_room_for_log();
+            let is_needed = question.wants_notice || matches!(question.subject, Subject::Prefix(_));
+            if !is_needed || !self.make_room_for_log(monotonic_ms) {
+                return;
+            }
             self.log_bytes += LOG_BYTES + name.len();
         }
 
@@ -75,19 +84,16 @@ impl ChangeLogs {
         let log = self.logs_of(&question.subject).entry(Bytes::copy_from_slice(name)).or_default();
         log.asked_ms = question.time_ms;
         log.used_ms = monotonic_ms;
-        if !log.askers.contains(&from) {
+        if question.wants_notice && !log.askers.contains(&from) {
             log.askers.push(from);
         }
     }
 
     /// Compares a replica with one partition of a question. Requires: the budget is not spent.
     pub fn view(&self, question: &Question, asked: &PartitionQuestion, trie: &Trie, budget: &mut KeyBudget) -> ReplicaView {
-        let log = match &question.subject {
-            Subject::Key(key) => self.of_keys.get(key),
-            Subject::Prefix(prefix) => self.of_prefixes.get(prefix),
-        };
+        let log = if let Subject::Prefix(prefix) = &question.subject { self.of_prefixes.get(prefix) } else { None };
         let empty = Queue::default();
-        let queue = log.and_then(|log| log.queues.get(&asked.partition)).unwrap_or(&empty);
+        let queue = log.and_then(|log| log.queues.get(asked.partition)).unwrap_or(&empty);
         view::Replica { question, trie, queue }.view(asked, budget)
     }
 
@@ -106,15 +112,14 @@ impl ChangeLogs {
         }
 
         let ChangeLogs { of_keys, of_prefixes, queue_bytes, notices, .. } = self;
-        let mut append_to = |log: &mut Log, subject: &dyn Fn() -> Subject| {
-            log.append(partition, key, delta, queue_bytes);
+        let mut notify = |log: &mut Log, subject: &dyn Fn() -> Subject| {
             if !log.askers.is_empty() {
                 notices.push((subject(), std::mem::take(&mut log.askers)));
             }
         };
 
         if let Some(log) = of_keys.get_mut(key) {
-            append_to(log, &|| Subject::Key(Bytes::copy_from_slice(key)));
+            notify(log, &|| Subject::Key(Bytes::copy_from_slice(key)));
         }
 
         // The greatest name up to `rest` is its longest prefix, or else shows how much shorter that must be.
@@ -123,7 +128,10 @@ impl ChangeLogs {
             && let Some((name, log)) = of_prefixes.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(upper))).next_back()
         {
             if upper.starts_with(name) {
-                append_to(log, &|| Subject::Prefix(name.clone()));
+                *queue_bytes -= log.queues.bytes();
+                log.queues.push(partition, key, delta, log.asked_ms);
+                *queue_bytes += log.queues.bytes();
+                notify(log, &|| Subject::Prefix(name.clone()));
                 rest = name.len().checked_sub(1).map(|length| &key[..length]);
             } else {
                 rest = Some(&key[..shared_prefix_len(name, upper)]);
@@ -131,7 +139,7 @@ impl ChangeLogs {
         }
 
         if self.bytes() > self.bytes_max {
-            self.shrink_longest_queues();
+            self.shrink_longest_logs();
         }
     }
 
@@ -158,65 +166,43 @@ impl ChangeLogs {
         }
     }
 
-    /// Leaves half of the memory to the queues, by ending the eighth of the logs that has been unused for longest.
-    fn make_room_for_log(&mut self) {
-        if self.log_bytes <= self.bytes_max / 2 {
-            return;
+    /// Leaves half of the memory to the queues. Up to an eighth of the logs ends at a time, those unused for longest.
+    fn make_room_for_log(&mut self, monotonic_ms: u64) -> bool {
+        if self.log_bytes > self.bytes_max / 2 && monotonic_ms >= self.next_search_ms {
+            self.next_search_ms = monotonic_ms + SEARCH_INTERVAL_MS;
+            let mut times = Vec::from_iter(self.of_keys.values().chain(self.of_prefixes.values()).map(|log| log.used_ms));
+            let oldest_eighth = times.len() / 8;
+            let cutoff_ms = *times.select_nth_unstable(oldest_eighth).1;
+            self.retain(|log| log.used_ms > cutoff_ms || log.used_ms + LOG_IN_USE_MS > monotonic_ms);
         }
-
-        let mut times = Vec::from_iter(self.of_keys.values().chain(self.of_prefixes.values()).map(|log| log.used_ms));
-        let oldest_eighth = times.len() / 8;
-        let cutoff_ms = *times.select_nth_unstable(oldest_eighth).1;
-        self.retain(|log| log.used_ms > cutoff_ms);
+        self.log_bytes <= self.bytes_max / 2
     }
 
     fn retain(&mut self, is_kept: impl Fn(&Log) -> bool) {
         for logs in [&mut self.of_keys, &mut self.of_prefixes] {
             for (name, log) in logs.extract_if(.., |_, log| !is_kept(log)) {
                 self.log_bytes -= LOG_BYTES + name.len();
-                self.queue_bytes -= log.queues.values().map(|queue| QUEUE_BYTES + queue.bytes()).sum::<usize>();
+                self.queue_bytes -= log.queues.bytes();
             }
         }
     }
 
-    /// A busy subject thus spares a quiet one. One call frees enough to pay for its pass over the queues.
+    /// A busy prefix thus spares a quiet one. One call frees enough to pay for its pass over the logs.
     #[cold]
-    fn shrink_longest_queues(&mut self) {
+    fn shrink_longest_logs(&mut self) {
         let target = self.bytes_max - (self.bytes_max / 16).min(QUEUE_BYTES_MAX);
         let mut excess = self.bytes() - target;
 
-        let logs = self.of_keys.values_mut().chain(self.of_prefixes.values_mut());
-        let mut queues = Vec::from_iter(logs.flat_map(|log| log.queues.values_mut()));
-        queues.sort_by_key(|queue| Reverse(queue.bytes()));
-        for queue in queues {
+        let mut logs = Vec::from_iter(self.of_prefixes.values_mut().map(|log| &mut log.queues));
+        logs.sort_by_key(|queues| Reverse(queues.bytes()));
+        for queues in logs {
+            let before = queues.bytes();
+            queues.shrink_to(before - excess.min(before.div_ceil(2)));
+            self.queue_bytes -= before - queues.bytes();
+            excess = excess.saturating_sub(before - queues.bytes());
             if excess == 0 {
                 break;
             }
-            let before = queue.bytes();
-            queue.halve();
-            self.queue_bytes -= before - queue.bytes();
-            excess = excess.saturating_sub(before - queue.bytes());
         }
-
-        for log in self.of_keys.values_mut().chain(self.of_prefixes.values_mut()) {
-            self.queue_bytes -= QUEUE_BYTES * log.queues.extract_if(.., |_, queue| queue.bytes() == 0).count();
-        }
-    }
-}
-
-impl Log {
-    /// Keeps `total_bytes`, the memory of all queues, up to date.
-    fn append(&mut self, partition: PartitionId, key: &[u8], delta: u64, total_bytes: &mut usize) {
-        let queue = self.queues.entry(partition).or_insert_with(|| {
-            *total_bytes += QUEUE_BYTES;
-            Queue::default()
-        });
-
-        *total_bytes -= queue.bytes();
-        queue.push(key, delta, self.asked_ms);
-        if queue.bytes() > QUEUE_BYTES_MAX {
-            queue.halve();
-        }
-        *total_bytes += queue.bytes();
     }
 }

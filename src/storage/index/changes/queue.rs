@@ -4,7 +4,7 @@ use crate::broken::mutant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The memory of a change apart from its key, with the slack of the queue and of the allocator (bytes).
-const CHANGE_BYTES: usize = 64;
+const CHANGE_BYTES: usize = 72;
 
 /// Oldest first.
 #[derive(Debug, Default)]
@@ -20,6 +20,8 @@ struct KeyChange {
     delta: u64,
     /// The time of the last question before it.
     asked_ms: u64,
+    /// Orders it among the changes of all partitions.
+    number: u64,
 }
 
 impl Queue {
@@ -27,9 +29,9 @@ impl Queue {
         self.bytes
     }
 
-    pub fn push(&mut self, key: &[u8], delta: u64, asked_ms: u64) {
+    pub fn push(&mut self, key: &[u8], delta: u64, asked_ms: u64, number: u64) {
         self.bytes += CHANGE_BYTES + key.len();
-        self.changes.push_back(KeyChange { key: key.into(), delta, asked_ms });
+        self.changes.push_back(KeyChange { key: key.into(), delta, asked_ms, number });
     }
 
     /// Undoes changes, newest first, until `fingerprint` has become one of `earlier`. The keys passed include all that differ
@@ -56,21 +58,22 @@ impl Queue {
         self.changes.iter().rev().take_while(move |change| change.asked_ms >= asked_ms).map(|change| &change.key[..])
     }
 
-    /// Frees at least half of its memory.
-    pub fn halve(&mut self) {
-        let target = self.bytes / 2;
-        self.merge();
-        while self.bytes > target
-            && let Some(oldest) = self.changes.pop_front()
-        {
+    pub fn oldest_number(&self) -> Option<u64> {
+        self.changes.front().map(|change| change.number)
+    }
+
+    pub fn drop_oldest(&mut self) {
+        if let Some(oldest) = self.changes.pop_front() {
             self.bytes -= CHANGE_BYTES + oldest.key.len();
         }
-        self.changes.shrink_to_fit();
+        if self.changes.len() < self.changes.capacity() / 2 {
+            self.changes.shrink_to(self.changes.len() * 3 / 2);
+        }
     }
 
     /// Leaves one change for each key between two questions. Cursors name the states at questions, so a hot counter costs a
     /// consumer that is away only one change.
-    fn merge(&mut self) {
+    pub fn merge(&mut self) {
         let mut newest: BTreeMap<(u64, &[u8]), usize> = BTreeMap::new();
         let mut deltas: Vec<Option<u64>> = vec![None; self.changes.len()];
         for (index, change) in self.changes.iter().enumerate().rev() {
@@ -80,6 +83,7 @@ impl Queue {
 
         let changes = std::mem::take(&mut self.changes).into_iter().zip(deltas);
         self.changes = changes.filter_map(|(change, delta)| Some(KeyChange { delta: delta?, ..change })).collect();
+        self.changes.shrink_to_fit();
         self.bytes = self.changes.iter().map(|change| CHANGE_BYTES + change.key.len()).sum();
     }
 }
