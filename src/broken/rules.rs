@@ -1133,6 +1133,8 @@ rules! {
     EarlyNoticeLost("early_notice_lost", "peer", Gate),
     /// A waiting request for changes ignores new links and ring changes.
     WaitIgnoresNewOwners("wait_ignores_new_owners", "peer", Gate),
+    /// The feed reports a value as expired by a clock that the other members have not confirmed.
+    FeedTrustsOwnClock("feed_trusts_own_clock", "peer", Gate),
     /// A consumer is told to empty its copy before it has dropped its cursor.
     ResetUnannounced("reset_unannounced", "ops", Gate),
     /// A consumer does not refresh a key whose value has expired.

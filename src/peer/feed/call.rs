@@ -37,7 +37,7 @@ pub(super) struct FeedCall {
     pub stage: Stage,
     /// All times of a call are monotonic, except for `as_of_ms`.
     pub arrived_ms: u64,
-    pub wait_until_ms: u64,
+    wait_until_ms: u64,
     /// The time that a page with the request's cursor would have.
     as_of_ms: Option<u64>,
     has_compared: bool,
@@ -134,9 +134,8 @@ impl FeedCall {
         }
 
         let Stage::Delivering(delivery) = std::mem::replace(&mut self.stage, Stage::Waiting) else { return None };
-        let Delivery { mut cursor, events, .. } = *delivery;
+        let Delivery { cursor, events, .. } = *delivery;
         if !events.is_empty() {
-            self.refresh(cx, &mut cursor, &events);
             return self.respond(cx, services, cursor, events);
         }
 
@@ -152,7 +151,7 @@ impl FeedCall {
         let comparison =
             Comparison::new(cursor, cx.now.wall_ms, self.request.limit, |partition| replicas_of(cx.cluster, partition));
         let operation = cx.next_operation_id();
-        for (member, question) in comparison.questions(operation, &self.request.subject, !self.has_compared) {
+        for (member, question) in comparison.questions(operation, &self.request, !self.has_compared) {
             send(cx, member, FeedMessage::Question(question));
         }
 
@@ -184,13 +183,17 @@ impl FeedCall {
                 self.stage = Stage::Queued { is_paced: true };
                 None
             }
-            // The consumer's next request begins with a comparison, so this one need not end with one.
-            Stage::Waiting => Some(Ok(self.page(cx, self.request.cursor.clone(), Vec::new()))),
+            Stage::Waiting => self.end_early(cx),
             Stage::Comparing(comparing) => {
                 comparing.check_ms = cx.now.monotonic_ms + ANSWER_CHECK_MS;
                 self.conclude_if_due(cx, services)
             }
         }
+    }
+
+    /// Responds with no events and the cursor so far, which is always right. The consumer's next request takes over.
+    pub fn end_early(&self, cx: &Cx<'_>) -> Ending {
+        Some(Ok(self.page(cx, self.request.cursor.clone(), Vec::new())))
     }
 
     fn conclude_if_due(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>) -> Ending {
@@ -202,7 +205,7 @@ impl FeedCall {
 
         let Stage::Comparing(comparing) = std::mem::replace(&mut self.stage, Stage::Waiting) else { return None };
         let (mut cursor, finding) = comparing.comparison.conclude();
-        let has_refreshed = self.refresh(cx, &mut cursor, &[]);
+        let has_refreshed = self.refresh(cx, &mut cursor);
         let has_caught_up = self.as_of_ms.is_none() && cursor.as_of_ms().is_some();
         match finding {
             Finding::Gone(partition) => {
@@ -232,7 +235,7 @@ impl FeedCall {
     fn retry(&mut self, cx: &Cx<'_>, services: &Services<'_>, cursor: Cursor, finding: Finding) -> Ending {
         let now_ms = cx.now.monotonic_ms;
         let elapsed_ms = now_ms - *self.inconclusive_since_ms.get_or_insert(now_ms);
-        if elapsed_ms >= RETRY_MS_MAX || services.requests.is_draining() {
+        if elapsed_ms >= RETRY_MS_MAX {
             let Finding::NoMajority(partition) = finding else { return self.respond(cx, services, cursor, Vec::new()) };
             let message = format!("no majority of the owners of partition {} has answered; try again", partition.0);
             return Some(Err(RequestError::new(FailureKind::Unavailable, message)));
@@ -246,11 +249,12 @@ impl FeedCall {
         None
     }
 
-    /// Announces the keys to refresh that the page lacks. True if any of them was not announced yet.
-    fn refresh(&self, cx: &Cx<'_>, cursor: &mut Cursor, events: &[(Bytes, Option<Found>)]) -> bool {
-        let delivered = BTreeSet::from_iter(events.iter().map(|(key, _)| key));
+    /// Announces the keys to refresh. True if any of them was not announced yet.
+    ///
+    /// Only a comparison does this. If deliveries did too, keys that keep expiring would put off the next comparison for good.
+    fn refresh(&self, cx: &Cx<'_>, cursor: &mut Cursor) -> bool {
         let mut has_announced = false;
-        for key in self.request.refresh.iter().filter(|key| !delivered.contains(key)) {
+        for key in &self.request.refresh {
             has_announced |= cursor.refresh(cx.cluster.partition_of(key), key);
         }
         has_announced
@@ -267,7 +271,9 @@ impl FeedCall {
     }
 
     fn page(&self, cx: &Cx<'_>, cursor: Bytes, events: Vec<(Bytes, Option<Found>)>) -> ChangesReply {
-        ChangesReply::Page(ChangesPage { events, cursor, as_of_ms: self.as_of_ms, time_ms: cx.now.wall_ms })
+        let delivered = BTreeSet::from_iter(events.iter().map(|(key, _)| key));
+        let as_of_ms = self.as_of_ms.filter(|_| self.request.refresh.iter().all(|key| delivered.contains(key)));
+        ChangesReply::Page(ChangesPage { events, cursor, as_of_ms, time_ms: cx.now.wall_ms })
     }
 }
 

@@ -10,8 +10,6 @@ use std::collections::VecDeque;
 
 /// A page ends once its keys and values have this size (bytes).
 const PAGE_BYTES: usize = VALUE_BYTES_MAX;
-/// The reads in flight before any size is known. Each result allows one more.
-const FIRST_READS: usize = 4;
 /// No read starts after this long, so that a page arrives within its client's timeout.
 const READING_MS_MAX: u64 = 2_000;
 
@@ -42,7 +40,8 @@ impl Delivery {
     /// The next key to read, if the page is likely to have room for it.
     pub fn next_read(&mut self, monotonic_ms: u64) -> Option<Bytes> {
         let fitting = PAGE_BYTES.saturating_sub(self.bytes).div_ceil(self.largest_bytes).min(self.limit - self.events.len());
-        let window = fitting.min(FIRST_READS + self.events.len()).min(BATCH_IN_FLIGHT_MAX);
+        // The window grows with each result, because the first may show that one value fills the page.
+        let window = fitting.min(1 + self.events.len()).min(BATCH_IN_FLIGHT_MAX);
         if self.in_flight >= window || monotonic_ms >= self.due_ms {
             return None;
         }

@@ -42,6 +42,7 @@ pub(super) struct Feeds {
     bytes: usize,
     /// Present while the store may have change logs.
     log_check_ms: Option<u64>,
+    is_draining: bool,
 }
 
 /// The components that a call uses.
@@ -69,14 +70,19 @@ impl Feeds {
         }
     }
 
-    fn make_room(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>) -> Result<(), RequestError> {
+    fn make_room(&mut self, cx: &mut Cx<'_>, services: &Services<'_>) -> Result<(), RequestError> {
+        if self.is_draining {
+            let message = format!("{} is stopping; use another peer", cx.cluster.config().name);
+            return Err(RequestError::new(FailureKind::Unavailable, message));
+        }
+
         while self.bytes >= services.replica.store().memory().bytes_max / MEMORY_SHARE {
             let old = self.calls.values().take_while(|call| call.arrived_ms + DISPLACEABLE_MS <= cx.now.monotonic_ms);
             let Some(oldest) = old.filter(|call| matches!(call.stage, Stage::Waiting)).map(|call| call.id).next() else {
                 let message = format!("{} has no memory for further requests for changes; try again", cx.cluster.config().name);
                 return Err(RequestError::new(FailureKind::Overloaded, message));
             };
-            self.update(cx, oldest, |call, cx| call.on_timer(cx, services));
+            self.update(cx, oldest, |call, cx| call.end_early(cx));
         }
         Ok(())
     }
@@ -107,13 +113,9 @@ impl Feeds {
         self.notify(self.calls.keys().copied().collect());
     }
 
-    /// Ends all waits.
+    /// Ends all calls in the next batch, and refuses further ones.
     pub fn on_drain(&mut self) {
-        for id in Vec::from_iter(self.calls.keys().copied()) {
-            let Some(mut call) = self.remove(id) else { continue };
-            call.wait_until_ms = 0;
-            self.insert(call);
-        }
+        self.is_draining = true;
     }
 
     /// True if [`Feeds::finish_batch`] has work, apart from results of reads and changes of keys.
@@ -127,13 +129,18 @@ impl Feeds {
         if self.calls.is_empty() {
             return self.log_check_ms;
         }
-        let next_run = self.next_to_run().map(|_| now.monotonic_ms);
+        let next_run = (self.is_draining || self.next_to_run().is_some()).then_some(now.monotonic_ms);
         [next_run, self.timers.first().map(|(due_ms, _)| *due_ms), self.log_check_ms].into_iter().flatten().min()
     }
 
     /// Takes one step of each call that can.
     pub fn finish_batch(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>) {
         self.tend_logs(cx, services);
+        while self.is_draining
+            && let Some(id) = self.calls.keys().next()
+        {
+            self.update(cx, *id, |call, cx| call.end_early(cx));
+        }
 
         for FeedRead { feed, value } in std::mem::take(&mut cx.outgoing.feed_reads) {
             if let Some(Stage::Delivering(delivery)) = self.calls.get_mut(&feed).map(|call| &mut call.stage) {

@@ -35,10 +35,6 @@ impl Requests {
         self.drain.round.get_or_insert_default();
     }
 
-    pub fn is_draining(&self) -> bool {
-        self.drain.round.is_some()
-    }
-
     /// See [`Peer::is_ready_to_stop`](crate::peer::Peer::is_ready_to_stop).
     pub fn is_drain_complete(&self, cluster: &Cluster) -> bool {
         mutant!(DrainSkipped, return true);

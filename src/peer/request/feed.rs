@@ -4,6 +4,7 @@ use super::Requests;
 use super::admit::{check_clock, deadline, unconfirmed};
 use super::operation::{ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
+use crate::broken::mutant;
 use crate::coordinator::{Merged, Target, read_reply};
 use crate::message::{PlainReply, RequestError};
 use crate::peer::env::Cx;
@@ -19,7 +20,7 @@ impl Requests {
         if !cx.cluster.is_confirmed() {
             return Err(unconfirmed(cx.cluster));
         }
-        if cx.cluster.has_wrong_clock() {
+        if cx.cluster.has_wrong_clock() && replica.store().expiring_keys() > 0 {
             check_clock(cx, "tell which keys have expired")?;
         }
         Ok(())
@@ -48,6 +49,14 @@ impl Requests {
 }
 
 pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId, key: &Bytes, merged: &Merged, lww: bool) {
+    // Expiry changes no hash, so a live value that a fast clock has hidden would never be delivered.
+    let expiries = merged.entry.expiries();
+    let mut hides_values = merged.entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
+    mutant!(FeedTrustsOwnClock, hides_values = false);
+    if hides_values && cx.checked_time().is_none() {
+        return cx.outgoing.feed_reads.push(FeedRead { feed, value: None });
+    }
+
     let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
     let found = match read_reply(merged, key, target, cx.now.wall_ms, lww) {
         PlainReply::Found(found) => Some(found),
