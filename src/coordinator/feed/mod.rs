@@ -4,6 +4,8 @@ mod comparison;
 mod cursor;
 mod position;
 mod sealing;
+#[cfg(test)]
+mod tests;
 
 pub use comparison::{Comparison, Finding, Replicas};
 pub use cursor::Cursor;
