@@ -156,6 +156,9 @@ struct ForcedFeatures {
     /// Adds increments of plain integers, renewals of sessions and range operations to every seed with Redis clients.
     #[arg(long)]
     values: bool,
+    /// Adds consumers of the change feed to every seed.
+    #[arg(long)]
+    changes: bool,
     /// Skews the wall clocks in every seed.
     #[arg(long)]
     skew: bool,
@@ -191,6 +194,7 @@ impl ForcedFeatures {
             (self.field_ttls, Feature::FieldTtls),
             (self.geo, Feature::Geo),
             (self.values, Feature::Values),
+            (self.changes, Feature::Changes),
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
             (self.old_links, Feature::OldLinks),

@@ -5,9 +5,11 @@
 //! transactions. `lock` assumes that, and adds expiry and plain writes. `object` does the same for garbage collection.
 //! `tokens` checks the replication of the token table. `ordering` checks that Redis writes under the key lock are linearizable.
 //! `rounds` also covers appends and peeks. `reads` assumes those, and checks that the serial port is linearizable.
+//! `feed` is too large to search, so it is randomized, and runs as a directed run.
 //! Members are named by letters, and sets of them by strings.
 
 mod consensus;
+pub(crate) mod feed;
 mod lock;
 mod object;
 mod ordering;

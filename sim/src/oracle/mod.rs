@@ -25,9 +25,11 @@
 //! | serial | a serial database is linearizable and loses no job; no key or field expires early or returns; a field keeps its expiry time, and ends then; no removal lacks memory; all copies are equal; an evicted key stays gone, and PERSIST protects a key from `volatile-lru` | after healing (`serial`, `serial_cache`, `world::serial`); fields in every reply (`serial_fields`) |
 //! | tracking | a client that caches its reads keeps no stale value for over 1.5 s of its peer's running time, or half of that in a healthy cluster | every 100 ms, and against the whole database after healing (`tracking`, `world::serial`) |
 //! | fairness | with one owner down or one link cut, no command fails or waits long, and no request runs more than twice | after healing (`fairness`) |
+//! | feed | a consumer's copy ends equal to the store, and has every write that a majority acknowledged before a page's `as_of` | after healing (`changes`); pages count as reads (`reads`) |
 //! | pace | without faults, only a machine that has been slow steps back | after every batch (`world::slowdowns`) |
 //! | site | with distant zones, a site with an owner answers plain Redis commands at R = W = 1 without a round trip to another, also when cut off; none of their additions is lost; majority commands succeed a second after one of three zones is lost | for every reply and after healing (`world::sites`) |
 
+pub mod changes;
 pub mod channels;
 pub mod collections;
 pub mod crdts;

@@ -46,10 +46,12 @@ pub enum Feature {
     Values,
     /// Machines get a slow disk, stutter or have lossy links, unless the run is calm. A healthy run stays one.
     Slow,
+    /// Consumers follow the change feed.
+    Changes,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 18] = [
+const TABLE: [(Feature, &str, f64); 19] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -68,13 +70,15 @@ const TABLE: [(Feature, &str, f64); 18] = [
     (Feature::Geo, "geo", 0.2),
     (Feature::Values, "values", 0.5),
     (Feature::Slow, "slow", 0.25),
+    (Feature::Changes, "changes", 0.2),
 ];
 
 /// The gate searches this many of the first seeds for each mutant that has no directed run.
 pub const MUTANT_SEEDS: u64 = 200;
 /// Features that those seeds never draw. No such mutant needs them, and their commands would change which seeds detect the
 /// others.
-const LATE_FEATURES: [Feature; 5] = [Feature::Tracking, Feature::FieldTtls, Feature::Geo, Feature::Values, Feature::Slow];
+const LATE_FEATURES: [Feature; 6] =
+    [Feature::Tracking, Feature::FieldTtls, Feature::Geo, Feature::Values, Feature::Slow, Feature::Changes];
 
 /// A ring change is short, so few appends would meet one if these seeds had only the usual share of serial databases.
 const SERIAL_SHARE_OF_RING: f64 = 0.2;

@@ -146,6 +146,8 @@ pub struct Plan {
     pub has_geo_commands: bool,
     /// See [`Feature::Values`].
     pub has_native_values: bool,
+    /// See [`Feature::Changes`].
+    pub has_consumers: bool,
     /// Whether the cluster starts at the newest protocol of all its founders, which is at least 6. Otherwise it starts at 1.
     pub is_upgraded: bool,
     /// See [`Feature::Serial`].
@@ -419,6 +421,7 @@ impl Plan {
         plan.has_web_clients = features.has(Feature::Web);
         plan.has_geo_commands = features.has(Feature::Geo);
         plan.has_native_values = features.has(Feature::Values);
+        plan.has_consumers = features.has(Feature::Changes);
         // A calm run loses a zone, and relies on all peers of the others.
         plan.has_rolling_restarts = features.has(Feature::Restarts) && (plan.is_fault_free() || !plan.is_healthy_or_calm());
         if plan.has_serial_clients {
@@ -518,6 +521,7 @@ impl Plan {
             has_web_clients: false,
             has_geo_commands: false,
             has_native_values: false,
+            has_consumers: false,
             is_upgraded: true,
             has_serial_clients: false,
             serial: SerialPlan::default(),

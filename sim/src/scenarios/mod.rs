@@ -2,6 +2,7 @@
 
 mod abandonment;
 mod appends;
+mod changes;
 mod channels;
 mod clocks;
 pub mod directed;

@@ -1,6 +1,7 @@
 //! The random workload: plain values and documents on a few contended keys, written with an earlier causal context or blindly.
 
 pub mod collections;
+pub(crate) mod consumer;
 pub mod crdt;
 pub mod leases;
 pub mod redis;

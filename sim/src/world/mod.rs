@@ -9,6 +9,7 @@ mod client;
 mod collections;
 mod conditions;
 mod consensus;
+mod consumers;
 mod convergence;
 mod delivery;
 mod disasters;
@@ -41,6 +42,7 @@ pub(crate) mod turns;
 use calls::{Calls, Response};
 use client::Client;
 use collections::CollectionClient;
+use consumers::FeedClient;
 pub use faults::Fault;
 pub(crate) use interceptor::Action;
 use objects::Objects;
@@ -193,6 +195,7 @@ pub struct World {
     s3: S3,
     sites: Sites,
     collections: Vec<CollectionClient>,
+    pub(crate) consumers: Vec<FeedClient>,
     pub(crate) stats: Stats,
     /// The bootstrap membership change (change 0).
     change: Option<Change>,
@@ -284,6 +287,7 @@ impl World {
             s3: S3::default(),
             sites: Sites::default(),
             collections: Vec::new(),
+            consumers: Vec::new(),
             stats: Stats::default(),
             change: None,
             faults_active: false,

@@ -171,6 +171,7 @@ impl World {
         self.converge();
         self.audit_plain_redis_keys();
         self.audit_site_keys();
+        self.finish_consumers();
         self.poll_until(CONVERGENCE, "ring", "former owners hold nothing", World::only_owners_hold_data);
         self.poll_until(CONVERGENCE, "membership", "membership views converge", |world| world.find_stale_view().is_none());
         if self.violations.last().is_some_and(|last| last.oracle == "membership") {

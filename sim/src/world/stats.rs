@@ -112,6 +112,12 @@ pub struct Stats {
     pub filtered_scans: u64,
     /// Completed deletes of a prefix.
     pub prefix_deletes: u64,
+    /// Replies to consumers of the change feed.
+    pub feed_pages: u64,
+    /// The events in them.
+    pub feed_events: u64,
+    /// Those that told a consumer to start again.
+    pub feed_resets: u64,
     /// The times that a slow peer has stepped back.
     pub step_backs: u64,
     /// Scans that the Redis oracle checked.

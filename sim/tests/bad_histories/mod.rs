@@ -5,6 +5,7 @@
 //! (`dots`, `expiry`), the per-peer durability model (`durability`) and the chaos harness's `verdict`. The Redis oracle has
 //! histories of its own kind, in `redis`, and the serial and fairness oracles in `serial`.
 
+mod changes;
 mod dots;
 mod durability;
 mod expiry;

@@ -6,6 +6,7 @@ use crate::rng::SimRng;
 use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
+use henge::unstable::changes;
 use henge::unstable::{
     decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_slow, decode_writes,
     encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_slow, encode_writes,
@@ -95,6 +96,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("writes", || frames_of_kinds(111..=111), check_writes, result_memory_max),
         body("write-refusals", || frames_of_kinds(112..=112), check_refusal, list_memory_max),
         body("slow-notices", || frames_of_kinds(113..=113), check_slow, list_memory_max),
+        body("changes", || [47..=48, 114..=114].map(frames_of_kinds).concat(), check_changes, result_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
         Target {
@@ -398,6 +400,14 @@ fn check_browsing(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match input.get(4) {
         Some(31) => check_frame(input, probe, decode_browse_request, encode_browse_request),
         _ => check_frame(input, probe, decode_browse_reply, encode_browse_reply),
+    }
+}
+
+fn check_changes(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    match input.get(4) {
+        Some(47) => check_frame(input, probe, changes::decode_changes_request, changes::encode_changes_request),
+        Some(48) => check_frame(input, probe, changes::decode_changes_reply, changes::encode_changes_reply),
+        _ => check_frame(input, probe, changes::decode_feed, |_, message, out: &mut BytesMut| changes::encode_feed(message, out)),
     }
 }
 

@@ -3,6 +3,7 @@
 mod address;
 mod backup;
 mod collections;
+mod cursors;
 mod disk;
 mod etag;
 mod frames;
@@ -43,6 +44,7 @@ pub fn all() -> Vec<Target> {
         address::targets(),
         backup::targets(),
         collections::targets(),
+        cursors::targets(),
         etag::targets(),
         hosts::targets(),
         inquiries::targets(),

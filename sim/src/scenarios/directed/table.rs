@@ -5,12 +5,13 @@ use super::{
     retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward,
     unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
+use crate::model;
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, handovers, installs,
     isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{appends, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
+use crate::scenarios::{appends, changes, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
 use henge::broken::Rule;
 
 /// All directed runs.
@@ -1353,4 +1354,46 @@ pub const DIRECTED: &[Directed] = &[
         run: peeks::asked_owner_is_late,
         detects: &[Rule::PeekAsksAllOwners, Rule::PeekUnhedged],
     },
+    Directed {
+        name: "a consumer follows abstract replicas",
+        run: model::feed::run,
+        detects: &[
+            Rule::GapSkipped,
+            Rule::ReadNotCompared,
+            Rule::OwnReadUnreported,
+            Rule::OneOwnerSettles,
+            Rule::OneOwnerConfirms,
+            Rule::OneOwnerIsCurrent,
+            Rule::UnreadKeyDropped,
+            Rule::UnlistedKeySettles,
+            Rule::ResetUnannounced,
+        ],
+    },
+    Directed { name: "peers restart in turn beside consumers", run: changes::peers_restart_in_turn, detects: &[] },
+    Directed { name: "the members change beside consumers", run: changes::members_change, detects: &[] },
+    Directed {
+        name: "all members are replaced beside a consumer",
+        run: changes::all_members_are_replaced,
+        detects: &[Rule::FutureOwnersUnasked],
+    },
+    Directed { name: "N changes beside consumers", run: changes::replication_factor_changes, detects: &[] },
+    Directed { name: "a disk is full beside a consumer", run: changes::one_disk_is_full, detects: &[] },
+    Directed {
+        name: "the owners restart while a consumer waits",
+        run: changes::owners_restart_during_a_wait,
+        detects: &[Rule::WaitIgnoresNewOwners],
+    },
+    Directed {
+        name: "writes meet a consumer's comparisons",
+        run: changes::writes_meet_comparisons,
+        detects: &[Rule::EarlyNoticeLost],
+    },
+    Directed { name: "a value in a consumer's copy expires", run: changes::value_expires, detects: &[Rule::ExpiryUnrefreshed] },
+    Directed {
+        name: "a consumer's coordinator has a fast clock",
+        run: changes::coordinator_has_a_fast_clock,
+        detects: &[Rule::FeedTrustsOwnClock],
+    },
+    Directed { name: "the feed awaits the upgrade", run: changes::feed_awaits_the_upgrade, detects: &[Rule::FeedUngated] },
+    Directed { name: "the values in a slow consumer's copy keep expiring", run: changes::values_keep_expiring, detects: &[] },
 ];

@@ -6,6 +6,8 @@
 
 mod responses;
 
+pub(super) use responses::shown_in;
+
 use crate::history::crdt::{self, CrdtOp, CrdtWrite};
 use crate::history::{Expiry, KeyId, Outcome, Scope, Values, Write, WriteId};
 use crate::node::Node;
@@ -133,6 +135,7 @@ impl World {
         self.start_s3_clients();
         self.start_site_clients();
         self.start_serial_clients();
+        self.start_consumers();
     }
 
     /// Starts the counter and set clients.

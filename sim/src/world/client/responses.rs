@@ -130,8 +130,7 @@ impl World {
     fn on_found(&mut self, c: usize, found: Found) {
         let Some(key) = self.clients[c].pending.as_ref().map(|pending| pending.operation.key) else { return };
         let partition = self.partition(key).0;
-        let mut shown = values_of(found.value.as_ref());
-        found.conflicts.iter().flat_map(|conflict| &conflict.values).for_each(|value| shown.extend(values_of(Some(value))));
+        let mut shown = shown_in(&found);
         let from_dots = self.dots.values(partition, &found.dots);
         let all_known = found.dots.iter().all(|dot| self.dots.is_known(partition, *dot));
         self.stats.conflicts += u64::from(!found.conflicts.is_empty());
@@ -242,10 +241,16 @@ impl World {
     }
 }
 
-fn values_of(value: Option<&Value>) -> BTreeSet<ValueId> {
+/// The values in a response and its siblings.
+pub(in crate::world) fn shown_in(found: &Found) -> Values {
+    let siblings = found.conflicts.iter().flat_map(|conflict| &conflict.values);
+    found.value.iter().chain(siblings).flat_map(values_of).collect()
+}
+
+fn values_of(value: &Value) -> BTreeSet<ValueId> {
     match value {
-        Some(Value::Bytes(bytes) | Value::Json(bytes)) => values_in(bytes),
-        Some(Value::Typed(typed)) => typed_values(typed),
-        Some(Value::Counter(_) | Value::Set(_)) | None => Values::new(),
+        Value::Bytes(bytes) | Value::Json(bytes) => values_in(bytes),
+        Value::Typed(typed) => typed_values(typed),
+        Value::Counter(_) | Value::Set(_) => Values::new(),
     }
 }

@@ -242,7 +242,11 @@ impl World {
     }
 
     /// Makes an attempt at one member after the other, until it has a result. `None` only after a violation.
-    pub(super) fn repeat_after_healing<T>(&mut self, what: &str, attempt: impl Fn(&mut World, usize) -> Option<T>) -> Option<T> {
+    pub(in crate::world) fn repeat_after_healing<T>(
+        &mut self,
+        what: &str,
+        attempt: impl Fn(&mut World, usize) -> Option<T>,
+    ) -> Option<T> {
         for node in self.contacts().into_iter().cycle().take(TRIES_MAX) {
             let result = attempt(self, node);
             if result.is_some() || !self.violations.is_empty() {
