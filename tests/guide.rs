@@ -32,6 +32,7 @@ chapters! {
     a_join_passes_through_every_phase_and_loses_nothing: "11-ring-changes.md",
     three_sites_survive_one_loss_and_a_lone_site_serves_itself: "12-distant-sites.md",
     every_peer_appends_to_one_journal: "13-journal.md",
+    a_cursor_outlives_the_peers_that_issued_it: "14-change-feed.md",
 }
 
 fn guide() -> PathBuf {
