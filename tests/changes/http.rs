@@ -1,8 +1,8 @@
 //! `POST /changes`.
 
 use super::{delete_unlogged, form, start};
-use crate::harness::http::{Endpoint, Response};
-use crate::harness::{Cluster, TIMEOUT};
+use crate::harness::http::{Endpoint, Request, Response, begin};
+use crate::harness::{Cluster, TIMEOUT, machine};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -112,4 +112,35 @@ async fn half_of_the_connections_may_wait_until_a_change_or_a_shutdown() {
         }
     }
     cluster.check_events();
+}
+
+#[tokio::test]
+async fn consumers_that_pause_make_nobody_wait_for_memory() {
+    const KEYS: usize = 200;
+    machine::reserve_a_core();
+    let (cluster, db) = form(Cluster::new("changes-unread", 1).flags(&["--memory", "128MiB"])).await;
+    let http = cluster.peers[0].http();
+    // JSON needs six bytes for each of these, so a full page has 6 MB.
+    for number in 0..KEYS {
+        db.put(format!("a:{number}"), "\u{1}".repeat(5_000)).await.unwrap();
+    }
+    db.put("large", "x".repeat(900_000)).await.unwrap();
+
+    let announcing = post(&http, &json!({"prefix": "a:"})).await.ok().json();
+    let body = json!({"prefix": "a:", "cursor": announcing["cursor"]}).to_string();
+    let request = Request::new("POST /changes").header("Host", "localhost").header("Content-Type", "application/json").body(body);
+    let paused = Vec::from_iter((0..30).map(|_| {
+        let socket = begin(&http.0, &request);
+        socket.peek(&mut [0]).expect("a response begins");
+        socket
+    }));
+
+    assert_eq!(catch_up(&http, "/changes", &mut json!({"prefix": "a:", "wait": 0})).await.len(), KEYS);
+    assert_eq!(http.get("/kv/large").await.ok().body.len(), 900_000);
+    // A request that had waited for memory would have disconnected some of them.
+    let counts = Vec::from_iter(
+        paused.into_iter().map(|mut socket| Response::read(&mut socket).unwrap().json()["events"].as_array().unwrap().len()),
+    );
+    assert!(counts.contains(&KEYS) && counts.iter().any(|count| (1..KEYS).contains(count)), "{counts:?}");
+    cluster.peers[0].assert_peak_memory_below(128 << 20);
 }

@@ -8,8 +8,8 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::HandlerResult;
-use super::state::AppState;
-use crate::limits::{BATCH_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS};
+use super::state::{Admission, AppState, wait_for_room};
+use crate::limits::{BATCH_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS, HTTP_BODY_BYTES_STEP};
 use crate::message::changes::{ChangesReply, ChangesRequest, Subject};
 use crate::message::{FailureKind, Found, RequestError};
 use crate::vclock::strip_bom;
@@ -19,7 +19,6 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// An event: a result of `/batch/get`, and its expiry. It is also a line of `henge watch`.
 #[derive(Serialize)]
@@ -77,14 +76,34 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
     let request = parse_request(&read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?.bytes, lww)?;
     note_keys([&request.subject.as_bytes()[..]]);
     let _place = (request.wait_ms > 0).then(|| state.reserve_wait()).transpose()?;
-
-    // A page that finds no memory is requested again once some is reserved, which must not be held through another wait.
-    let wait_ms = AtomicU32::new(request.wait_ms);
-    let next_request = || ChangesRequest { wait_ms: wait_ms.swap(0, Ordering::Relaxed), ..request.clone() };
-    state.read_within_budget(|| next_page(&state, next_request())).await
+    respond_within_budget(&state, request).await
 }
 
-async fn next_page(state: &AppState, request: ChangesRequest) -> HandlerResult {
+/// A page that finds no memory is requested again with fewer keys. Only one that cannot shrink waits for memory.
+async fn respond_within_budget(state: &AppState, mut request: ChangesRequest) -> HandlerResult {
+    let mut awaited = None;
+    loop {
+        let page = next_page(state, request.clone()).await?;
+        // An empty page is large if its cursor announces many keys.
+        let keys = if page.events.is_empty() { request.limit as usize } else { page.events.len() };
+        let response = json_response(StatusCode::OK, &page);
+        drop(page);
+        let bytes = match state.admit(&state.pages, response, awaited.take()).await? {
+            Admission::Send(response) => return Ok(response),
+            Admission::NoRoom { bytes } => bytes,
+        };
+
+        // Reserved memory must not be held through another wait for a change.
+        request.wait_ms = 0;
+        // Half of the size that needs no reservation is left to the cursor.
+        request.limit = (keys * (HTTP_BODY_BYTES_STEP / 2) / bytes).max(1) as u32;
+        if keys == 1 {
+            awaited = Some(wait_for_room(&state.pages, bytes).await?);
+        }
+    }
+}
+
+async fn next_page(state: &AppState, request: ChangesRequest) -> Result<PageJson, Problem> {
     let ChangesRequest { last_writer_wins, wait_ms, .. } = request;
     let reply = state.backend().changes(request).await;
     if wait_ms > 0 {
@@ -95,8 +114,7 @@ async fn next_page(state: &AppState, request: ChangesRequest) -> HandlerResult {
         return Err(Problem::new(Kind::CursorGone, "the owners no longer know what has changed since this cursor"));
     };
     let events = page.events.iter().map(|(key, found)| EventJson::new(key, found.as_ref(), last_writer_wins)).collect();
-    let cursor = URL_SAFE_NO_PAD.encode(&page.cursor);
-    Ok(json_response(StatusCode::OK, &PageJson { events, cursor, as_of: page.as_of_ms, time_ms: page.time_ms }))
+    Ok(PageJson { events, cursor: URL_SAFE_NO_PAD.encode(&page.cursor), as_of: page.as_of_ms, time_ms: page.time_ms })
 }
 
 /// The peer checks the ranges, as it does for native clients.

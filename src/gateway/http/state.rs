@@ -24,19 +24,31 @@ pub(super) struct AppState {
     body_budget: Arc<Semaphore>,
     /// Memory for the responses to large batch reads. The largest fits beside one that its client is slow to take.
     pub(super) batches: Arc<Pool>,
+    /// Memory for the pages of the change feed, so that slow consumers do not delay reads.
+    pub(super) pages: Arc<Pool>,
     /// Memory for the responses to other reads.
     responses: Arc<Pool>,
     /// Places for the requests that wait for a change. They may take half of the connections, so that writers can still connect.
     waits: Arc<Semaphore>,
 }
 
+/// The result of [`AppState::admit`].
+pub(super) enum Admission {
+    Send(Response),
+    /// The response has been dropped. Any number of requests may wait, so they must not hold their values.
+    NoRoom {
+        bytes: usize,
+    },
+}
+
 impl AppState {
     pub(super) fn new(client: LocalClient, connections_max: usize) -> AppState {
         let steps = HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / HTTP_BODY_BYTES_STEP;
         let batches = Arc::new(Pool::new(2 * client.bytes_max().max(BATCH_RESPONSE_BYTES_MAX)));
+        let pages = Arc::new(Pool::new(client.bytes_max()));
         let responses = Arc::new(Pool::new(client.bytes_max()));
         let waits = Arc::new(Semaphore::new(connections_max / 2));
-        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), batches, responses, waits }
+        AppState { client, is_tls: false, body_budget: Arc::new(Semaphore::new(steps)), batches, pages, responses, waits }
     }
 
     /// The state for one request.
@@ -46,6 +58,7 @@ impl AppState {
             is_tls,
             body_budget: self.body_budget.clone(),
             batches: self.batches.clone(),
+            pages: self.pages.clone(),
             responses: self.responses.clone(),
             waits: self.waits.clone(),
         }
@@ -55,24 +68,31 @@ impl AppState {
     pub(super) async fn read_within_budget<F: Future<Output = HandlerResult>>(&self, read: impl Fn() -> F) -> HandlerResult {
         let mut awaited = None;
         loop {
-            let response = read().await?;
-            let length = response.body().size_hint().exact().unwrap_or(0) as usize;
-            let marks = response.extensions();
-            if length <= HTTP_BODY_BYTES_STEP || marks.get::<Streamed>().is_some() || marks.get::<Reserved>().is_some() {
-                return Ok(response);
+            match self.admit(&self.responses, read().await?, awaited.take()).await? {
+                Admission::Send(response) => return Ok(response),
+                Admission::NoRoom { bytes } => awaited = Some(wait_for_room(&self.responses, bytes).await?),
             }
-            if let Some(permit) = awaited.take().or_else(|| self.responses.reserve(length)) {
-                return hold(&self.responses, response, permit).await;
-            }
-            // Slow clients can hold the whole pool for minutes, which must not delay others while there is memory.
-            if self.has_spare_memory() {
-                return Ok(response);
-            }
-
-            // Any number of requests may wait, so they must not hold their values.
-            drop(response);
-            awaited = Some(wait_for_room(&self.responses, length).await?);
         }
+    }
+
+    /// Reserves the memory of a response without waiting. `awaited` is what an earlier attempt has waited for.
+    pub(super) async fn admit(
+        &self,
+        pool: &Pool,
+        response: Response,
+        awaited: Option<OwnedSemaphorePermit>,
+    ) -> Result<Admission, Problem> {
+        let bytes = response.body().size_hint().exact().unwrap_or(0) as usize;
+        let marks = response.extensions();
+        if bytes <= HTTP_BODY_BYTES_STEP || marks.get::<Streamed>().is_some() || marks.get::<Reserved>().is_some() {
+            return Ok(Admission::Send(response));
+        }
+        if let Some(permit) = awaited.or_else(|| pool.reserve(bytes)) {
+            return hold(pool, response, permit).await.map(Admission::Send);
+        }
+
+        // Slow clients can hold the whole pool for minutes, which must not delay others while there is memory.
+        Ok(if self.has_spare_memory() { Admission::Send(response) } else { Admission::NoRoom { bytes } })
     }
 
     /// A server that is embedded in another program cannot tell, and presumes so.
