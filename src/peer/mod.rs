@@ -598,8 +598,13 @@ impl Peer {
     /// driver calls [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
     pub fn begin_drain(&mut self) {
         self.requests.start_draining();
-        self.feeds.on_drain();
+        self.end_feeds();
         self.env.cluster.stages.advance_own(Stage::Stopping);
+    }
+
+    /// Ends all requests for changes in the next step, and refuses further ones.
+    pub(crate) fn end_feeds(&mut self) {
+        self.feeds.on_drain();
     }
 
     /// True after [`Peer::begin_drain`] once closing the links would fail no request.

@@ -523,7 +523,7 @@ async fn stop(driver: &SharedDriver) -> Result<(), ServeError> {
     }
 
     // A command of a frontend can take several calls, which the peer refuses once it drains. An overrun fails only those.
-    driver.borrow().frontends.begin_drain();
+    driver.borrow_mut().drain_frontends();
     let closed = wait_until(|| driver.borrow().frontends.connections().all(|(_, open)| open == 0) || signals.halted().is_some());
     let handover = driver.borrow().frontends.serial_usage().map_or(Duration::ZERO, |_| limits::SERIAL_HANDOVER);
     let _ = timeout(handover + CLOSE_TIMEOUT, closed).await;

@@ -4,6 +4,7 @@ use super::{delete_unlogged, form, start};
 use crate::harness::http::{Endpoint, Request, Response, begin};
 use crate::harness::{Cluster, TIMEOUT, machine};
 use serde_json::{Value, json};
+use std::io::Write;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -101,13 +102,23 @@ async fn half_of_the_connections_may_wait_until_a_change_or_a_shutdown() {
         waiting.join_next().await.unwrap().unwrap().assert_status(503, "overloaded");
         post(&http, &json!({"key": "a", "wait": 0})).await.ok();
 
-        if stops {
-            assert!(cluster.peers[0].stop().await.success());
+        let responses = if stops {
+            // A shutdown that waited for these requests would reach its deadline, and refuse the write that ends after them.
+            let mut write = begin(&http.0, &Request::new("PUT /kv/b").header("Content-Length", 1).header("Expect", "100-continue"));
+            assert_eq!(Response::read_head(&mut write).unwrap().status, 100);
+            let (status, responses) = tokio::join!(cluster.peers[0].stop(), async {
+                let responses = waiting.join_all().await;
+                write.write_all(b"1").unwrap();
+                Response::read(&mut write).unwrap().ok();
+                responses
+            });
+            assert!(status.success());
+            responses
         } else {
             http.put("/kv/a", "1").await.ok();
-        }
-        // A shutdown that waited for these requests would reach its deadline, and cut them off.
-        for response in waiting.join_all().await {
+            waiting.join_all().await
+        };
+        for response in responses {
             assert!(response.status == 200 || (stops && response.status == 503), "{response:?}");
         }
     }

@@ -495,6 +495,13 @@ impl Driver {
         self.links.get(&member).map(|link| link.generation)
     }
 
+    /// Lets the frontends drain, and ends the waits for changes, which would keep their connections open.
+    pub(super) fn drain_frontends(&mut self) {
+        self.frontends.begin_drain();
+        self.peer.end_feeds();
+        self.step(Event::Wake);
+    }
+
     /// Refuses new client requests and asks the other members to stop forwarding requests here.
     pub(super) fn begin_drain(&mut self) {
         self.phase = Phase::Draining;
