@@ -8,6 +8,9 @@ use crate::plan::{ClockFault, ProcessPlan};
 use crate::rng::SimRng;
 use henge::message::SyncMode;
 
+/// The longest jump of a wall clock short of years. The hybrid clocks follow it if a majority has made it.
+pub(super) const JUMP_MS: i64 = 120_000;
+
 /// A randomly scheduled fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
@@ -230,7 +233,7 @@ impl World {
         let what = match fault {
             ClockFault::Jump => {
                 let years = 10 * 365 * 24 * 3_600 * 1_000;
-                let offset_ms = *rng.pick(&[0, 1_000, -1_000, 120_000, -120_000, years, -years]);
+                let offset_ms = *rng.pick(&[0, 1_000, -1_000, JUMP_MS, -JUMP_MS, years, -years]);
                 clock.set_wall_offset(time, offset_ms);
                 format!("wall clock is off by {offset_ms} ms")
             }

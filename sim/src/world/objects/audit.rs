@@ -4,6 +4,7 @@ use super::operations::USER;
 use super::{DownloadSpec, object_key};
 use crate::oracle::Violation;
 use crate::world::World;
+use crate::world::faults::JUMP_MS;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
@@ -49,7 +50,9 @@ impl World {
         what: &str,
         check: impl AsyncFnOnce(Task) -> Result<bool, E> + Copy + 'static,
     ) {
-        let end = self.time + TIMEOUT;
+        // The grace period of a deadline without values begins at its timestamp, which a jump may have put ahead.
+        let lead = if self.clocks_jumped { JUMP_MS as u64 * 1_000 } else { 0 };
+        let end = self.time + lead + TIMEOUT;
         for node in self.contacts().into_iter().cycle() {
             let result = self.run_task(node, check);
             if matches!(result, Some(Ok(true))) || !self.violations.is_empty() {
