@@ -1135,6 +1135,8 @@ rules! {
     WaitIgnoresNewOwners("wait_ignores_new_owners", "peer", Gate),
     /// The feed reports a value as expired by a clock that the other members have not confirmed.
     FeedTrustsOwnClock("feed_trusts_own_clock", "peer", Gate),
+    /// An event's expiry leaves out the versions that only its ETag shows.
+    HiddenExpiryUnreported("hidden_expiry_unreported", "peer", Gate),
     /// A consumer is told to empty its copy before it has dropped its cursor.
     ResetUnannounced("reset_unannounced", "ops", Gate),
     /// A consumer does not refresh a key whose value has expired.

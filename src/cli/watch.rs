@@ -81,7 +81,6 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         if let Progress::CatchingUp { target_ms } = progress
             && let Some(as_of_ms) = page.as_of_ms
             && as_of_ms >= target_ms
-            && follower.refreshes().all(|(_, expiry_ms)| expiry_ms > target_ms)
         {
             progress = Progress::CaughtUp;
             lines += &format!("{}\n", json!({ "as_of": as_of_ms }));

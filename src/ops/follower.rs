@@ -27,6 +27,7 @@ pub struct FollowedPage {
     pub events: Vec<(Bytes, Option<Found>)>,
     /// Empty if the next page is a reset.
     pub cursor: Bytes,
+    /// Unlike the peer's, this also covers expiry: no key is left to be refreshed up to this time.
     pub as_of_ms: Option<u64>,
 }
 
@@ -100,6 +101,11 @@ impl Follower {
         }
         self.offset_ms = time_ms.wrapping_sub(wall_ms).cast_signed();
         self.request.cursor = cursor.clone();
+
+        let as_of_ms = match self.by_time.first() {
+            Some((due_ms, _)) => as_of_ms.and_then(|as_of_ms| Some(as_of_ms.min(due_ms.checked_sub(1)?))),
+            None => as_of_ms,
+        };
         FollowedPage { is_reset, events, cursor, as_of_ms }
     }
 }

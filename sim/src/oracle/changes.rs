@@ -17,9 +17,17 @@ pub fn check_copy(copy: &Contents, [before, after]: [&Contents; 2], uncertain_ms
     copy.keys().chain(after.keys()).find_map(|key| {
         let [held, first, second] = [copy, before, after].map(|contents| contents.get(key));
         let is_expiring = [held, second].into_iter().flatten().any(|found| uncertain_ms.contains(&found.expiry_ms));
-        let is_wrong = are_equal(first, second) && !is_expiring && !are_equal(held, second);
+        let is_wrong = are_equal(first, second) && !is_expiring && !is_event_of(held, second);
         is_wrong.then(|| Violation::new("feed", format!("a consumer has {held:?} for {key:?}, but a read returns {second:?}")))
     })
+}
+
+/// Of several versions, a hidden one may end first. An event then has that time, unlike a read.
+fn is_event_of(held: Option<&Found>, read: Option<&Found>) -> bool {
+    let (Some(event), Some(found)) = (held, read) else { return are_equal(held, read) };
+    let ends_earlier = event.expiry_ms != 0 && (found.expiry_ms == 0 || event.expiry_ms < found.expiry_ms);
+    let expiry_ms = if ends_earlier && found.dots.len() > 1 { found.expiry_ms } else { event.expiry_ms };
+    are_equal(Some(&Found { expiry_ms, ..event.clone() }), read)
 }
 
 /// Contexts and the numbers of replicas may differ.

@@ -44,8 +44,11 @@ fn follow_at(world: &mut World, peer: usize, follower: Follower) -> usize {
 }
 
 fn put(world: &mut World, peer: usize, key: &str, expiry: Expiry) {
-    let change = Change::Put(Body::Json("{}".into()));
-    let write = Write { key: key.to_string().into(), change, options: WriteOptions { expiry, ..WriteOptions::default() } };
+    put_with(world, peer, key, "{}", WriteOptions { expiry, ..WriteOptions::default() });
+}
+
+fn put_with(world: &mut World, peer: usize, key: &str, json: &'static str, options: WriteOptions) {
+    let write = Write { key: key.to_string().into(), change: Change::Put(Body::Json(json.into())), options };
     let is_written = world.run_task(peer, async move |task| write.send(&Frontend::new(task)).await.is_ok());
     expect(world, "scenario", is_written == Some(true), &format!("the write of {key} has failed"));
 }
@@ -188,6 +191,24 @@ pub(super) fn value_expires(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.violations
 }
 
+/// The value stays as it is, but its ETag changes.
+pub(super) fn equal_sibling_expires(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, 3), print_trace);
+    let c = follow_at(&mut world, 0, prefix("k"));
+    put(&mut world, 1, "k", Expiry::Never);
+    expect_in_copy(&mut world, c, "k", true, SECOND / 2);
+
+    let context = world.consumers[c].consumer.copy[&b"k"[..]].context.clone();
+    for expiry in [Expiry::Never, Expiry::After(2_000)] {
+        put_with(&mut world, 1, "k", "true", WriteOptions { expiry, context: context.clone(), ..WriteOptions::default() });
+    }
+    for count in [2, 1] {
+        let has_count = world.run_until(3 * SECOND, |world| world.consumers[c].consumer.copy[&b"k"[..]].dots.len() == count);
+        expect(&mut world, "feed", has_count, &format!("a consumer's ETag never covers just {count} of the versions"));
+    }
+    world.violations
+}
+
 /// Each request of a slow consumer has new keys to refresh.
 pub(super) fn values_keep_expiring(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, 3), print_trace);
@@ -198,8 +219,11 @@ pub(super) fn values_keep_expiring(seed: u64, print_trace: bool) -> Vec<Violatio
     world.consumers[c].pause_max = SECOND / 2;
     expect_in_copy(&mut world, c, "k0", false, 3 * SECOND);
 
+    let written_ms = world.true_wall_ms();
     put(&mut world, 1, "k", Expiry::Never);
     expect_in_copy(&mut world, c, "k", true, 2 * SECOND);
+    let has_caught_up = world.run_until(2 * SECOND, |world| world.consumers[c].consumer.as_of_ms >= Some(written_ms));
+    expect(&mut world, "feed", has_caught_up, "expiring values have kept as_of from advancing");
     world.violations
 }
 

@@ -14,11 +14,13 @@ pub(crate) struct Consumer {
     pub copy: BTreeMap<Bytes, Found>,
     /// How often it was told to start again.
     pub resets: u64,
+    /// The latest time that a saved page has had.
+    pub as_of_ms: Option<u64>,
 }
 
 impl Consumer {
     pub fn new(follower: Follower) -> Consumer {
-        Consumer { saved: follower.clone(), follower, copy: BTreeMap::new(), resets: 0 }
+        Consumer { saved: follower.clone(), follower, copy: BTreeMap::new(), resets: 0, as_of_ms: None }
     }
 
     /// Applies a page and saves its cursor, unless it crashes first. Returns the page's `as_of` if it has got that far.
@@ -45,6 +47,7 @@ impl Consumer {
             return None;
         }
         self.saved = self.follower.clone();
+        self.as_of_ms = self.as_of_ms.max(page.as_of_ms);
         page.as_of_ms
     }
 

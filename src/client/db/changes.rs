@@ -33,7 +33,8 @@ pub struct ChangePage {
     pub events: Vec<ChangeEvent>,
     /// Save this for [`Changes::resume`] after applying the page. It is empty if the next page is a reset.
     pub cursor: Bytes,
-    /// If present, the copy now has every write that a majority of owners acknowledged before this time (Unix milliseconds).
+    /// If present, the copy now has every write that a majority of owners acknowledged before this time (Unix milliseconds),
+    /// and no value that had expired by then.
     pub as_of_ms: Option<u64>,
 }
 
@@ -53,7 +54,7 @@ pub struct ChangeEvent {
     pub etag: Option<ETag>,
     /// Pass this to a write to supersede exactly these values. That of a deleted key is empty.
     pub context: CausalContext,
-    /// When the first part of the value expires (Unix milliseconds). The feed then reports the key again.
+    /// When the first part of the value expires, which may be a hidden one (Unix milliseconds). The feed then reports the key again.
     pub expiry_ms: Option<u64>,
 }
 

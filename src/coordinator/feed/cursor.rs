@@ -2,6 +2,7 @@
 
 use super::position::Position;
 use crate::broken::mutant;
+use crate::limits::CHANGES_KEY_BYTES_MAX;
 use crate::ring::PartitionId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -43,10 +44,19 @@ impl Cursor {
         self.position_mut(partition).deliver(key, hashes);
     }
 
-    /// Announces a key of the subject that the consumer has asked for. False if it was announced already.
-    pub fn refresh(&mut self, partition: PartitionId, key: &Bytes) -> bool {
+    /// Announces keys of the subject that the consumer has asked for. True if any was not announced yet.
+    pub fn refresh<'a>(&mut self, keys: impl Iterator<Item = (PartitionId, &'a Bytes)>) -> bool {
         mutant!(OwnReadUnreported, return false);
-        self.position_mut(partition).announce(key)
+        // A refreshed key stays in the cursor until its partition is compared, which a backlog puts off. The consumer asks again.
+        if self.has_backlog && self.positions.iter().map(Position::delivered_bytes).sum::<usize>() >= CHANGES_KEY_BYTES_MAX {
+            return false;
+        }
+
+        let mut has_announced = false;
+        for (partition, key) in keys {
+            has_announced |= self.position_mut(partition).announce(key);
+        }
+        has_announced
     }
 
     /// If nothing is left to deliver, the time up to which the copy has all acknowledged writes (Unix milliseconds).

@@ -55,6 +55,11 @@ impl Position {
         self.announced.keys()
     }
 
+    /// The size of the delivered keys and their hashes.
+    pub fn delivered_bytes(&self) -> usize {
+        self.delivered.iter().map(|(key, hashes)| key.len() + size_of_val(hashes)).sum()
+    }
+
     /// True if a view answers this position's question.
     pub fn is_answered_by(&self, view: &ReplicaView) -> bool {
         view.delivered.len() == self.delivered.len()

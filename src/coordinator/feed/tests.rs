@@ -4,6 +4,7 @@ use super::*;
 use crate::message::OperationId;
 use crate::message::changes::{Answer, Difference, Listed, ReplicaView, Subject};
 use crate::ring::{MemberId, PartitionId};
+use bytes::Bytes;
 
 const PARTITION: PartitionId = PartitionId(5);
 
@@ -80,4 +81,20 @@ fn a_cursor_that_only_a_stale_owner_knows_ends_after_two_minutes() {
 
     let findings = [122_000, 122_001].map(|time_ms| compare(cursor.clone(), time_ms, &views).1);
     assert_eq!(findings, [Finding::Unconfirmed, Finding::Gone(PARTITION)]);
+}
+
+#[test]
+fn refreshes_do_not_pile_up_behind_a_backlog() {
+    let mut cursor = current_cursor();
+    cursor.has_backlog = true;
+    let keys = Vec::from_iter((0..1_000).map(|number| Bytes::from(format!("{number:1000}"))));
+    for key in &keys {
+        if cursor.refresh([(PARTITION, key)].into_iter()) {
+            cursor.deliver(PARTITION, key, [1, 2]);
+        }
+    }
+    assert_eq!(cursor.positions[0].question(PARTITION).delivered.len(), 130);
+
+    cursor.has_backlog = false;
+    assert!(cursor.refresh([(PARTITION, &keys[999])].into_iter()));
 }

@@ -15,7 +15,6 @@ use crate::peer::env::Cx;
 use crate::peer::outgoing::FeedId;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 /// The least time between a consumer's comparisons of all partitions. Changes gather meanwhile.
 const PACE_MS: u64 = 50;
@@ -253,11 +252,7 @@ impl FeedCall {
     ///
     /// Only a comparison does this. If deliveries did too, keys that keep expiring would put off the next comparison for good.
     fn refresh(&self, cx: &Cx<'_>, cursor: &mut Cursor) -> bool {
-        let mut has_announced = false;
-        for key in &self.request.refresh {
-            has_announced |= cursor.refresh(cx.cluster.partition_of(key), key);
-        }
-        has_announced
+        cursor.refresh(self.request.refresh.iter().map(|key| (cx.cluster.partition_of(key), key)))
     }
 
     fn respond(&mut self, cx: &Cx<'_>, services: &Services<'_>, cursor: Cursor, events: Vec<(Bytes, Option<Found>)>) -> Ending {
@@ -271,9 +266,7 @@ impl FeedCall {
     }
 
     fn page(&self, cx: &Cx<'_>, cursor: Bytes, events: Vec<(Bytes, Option<Found>)>) -> ChangesReply {
-        let delivered = BTreeSet::from_iter(events.iter().map(|(key, _)| key));
-        let as_of_ms = self.as_of_ms.filter(|_| self.request.refresh.iter().all(|key| delivered.contains(key)));
-        ChangesReply::Page(ChangesPage { events, cursor, as_of_ms, time_ms: cx.now.wall_ms })
+        ChangesReply::Page(ChangesPage { events, cursor, as_of_ms: self.as_of_ms, time_ms: cx.now.wall_ms })
     }
 }
 

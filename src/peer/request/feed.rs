@@ -6,11 +6,11 @@ use super::operation::{ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Target, read_reply};
-use crate::message::{PlainReply, RequestError};
+use crate::message::{Found, PlainReply, RequestError};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{FeedId, FeedRead, FeedValue};
 use crate::peer::replica::Replica;
-use crate::vclock::Path;
+use crate::vclock::{Entry, Path, tagged};
 use bytes::Bytes;
 
 impl Requests {
@@ -59,9 +59,17 @@ pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId,
 
     let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
     let found = match read_reply(merged, key, target, cx.now.wall_ms, lww) {
-        PlainReply::Found(found) => Some(found),
+        PlainReply::Found(found) => Some(with_first_expiry(found, &merged.entry, cx.now.wall_ms)),
         _ => None,
     };
     let value = FeedValue { key: key.clone(), found, hashes: replica.store().hashes_of(key, &merged.entry) };
     cx.outgoing.feed_reads.push(FeedRead { feed, value: Some(value) });
+}
+
+/// The ETag also changes when a version ends that the value does not show, such as an equal sibling or a former deadline.
+fn with_first_expiry(found: Found, entry: &Entry, wall_ms: u64) -> Found {
+    mutant!(HiddenExpiryUnreported, return found);
+    let expiries = entry.expiries();
+    let pending = tagged(entry.live()).map(|version| expiries.of(version)).filter(|expires_at| !expires_at.has_passed(wall_ms));
+    Found { expiry_ms: pending.fold(found.expires_at(), Ord::min).to_stored(), ..found }
 }

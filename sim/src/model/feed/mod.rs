@@ -122,12 +122,10 @@ impl Run<'_> {
                 return ChangesReply::Gone;
             }
             cursor = next;
-            request.refresh.iter().for_each(|key| _ = cursor.refresh(partition_of(key, partitions), key));
+            cursor.refresh(request.refresh.iter().map(|key| (partition_of(key, partitions), key)));
         }
 
         let (as_of_ms, time_ms) = (cursor.as_of_ms(), self.cluster.time_ms);
-        let is_refreshed = request.refresh.iter().all(|key| events.iter().any(|(delivered, _)| delivered == key));
-        let as_of_ms = as_of_ms.filter(|_| is_refreshed || events.is_empty());
         ChangesReply::Page(ChangesPage { events, cursor: self.cursor_key.seal(&cursor, &request.subject), as_of_ms, time_ms })
     }
 

@@ -1390,6 +1390,11 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "a value in a consumer's copy expires", run: changes::value_expires, detects: &[Rule::ExpiryUnrefreshed] },
     Directed {
+        name: "an equal sibling in a consumer's copy expires",
+        run: changes::equal_sibling_expires,
+        detects: &[Rule::HiddenExpiryUnreported],
+    },
+    Directed {
         name: "a consumer's coordinator has a fast clock",
         run: changes::coordinator_has_a_fast_clock,
         detects: &[Rule::FeedTrustsOwnClock],
