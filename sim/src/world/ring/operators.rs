@@ -142,7 +142,9 @@ impl World {
             let can_vote = |node: &&Node| voters.contains(&node.member) && !node.is_lost && node.voter == Some(node.actor);
             if self.nodes.iter().filter(can_vote).count() <= voters.len() / 2 {
                 nodes.into_iter().for_each(|n| self.retire(n));
-                self.propose(n, Command::Recover(lost));
+                // A member may have learned of its own removal, and stopped, before this peer has heard of that.
+                let has_left = |member: &MemberId| self.index_of(*member).is_some_and(|n| self.nodes[n].is_retired);
+                self.propose(n, Command::Recover(config.participants().filter(has_left).collect()));
             } else if !lost.is_empty() && (rng.chance(0.3) || !self.propose(n, Command::Remove(lost))) {
                 self.propose(n, Command::Cancel);
             }
