@@ -336,6 +336,8 @@ rules! {
     LockIgnoresBridge("lock_ignores_bridge", "peer", Gate),
     /// The two ends of a cut link choose different proposers.
     ProposerIgnoresBridge("proposer_ignores_bridge", "peer", Gate),
+    /// An owner is no bridge until it has left the stage Starting.
+    StartingPeerNoBridge("starting_peer_no_bridge", "peer", Gate),
     /// A crash that only some members have noticed counts as a cut link.
     BridgeChosenAtOnce("bridge_chosen_at_once", "peer", Gate),
     /// A locked change of expiry skips its read, even if the lock server has another state.

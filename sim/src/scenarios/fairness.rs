@@ -5,6 +5,7 @@ use super::ring_changes::{expect, finish};
 use super::serial::lose_a_race;
 use super::transactions::{self, MOMENT, sever};
 use crate::node::Down;
+use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::oracle::fairness::SETTLING;
 use crate::plan::Plan;
@@ -13,6 +14,7 @@ use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::{Promise, Task};
 use crate::world::turns::long_increment;
+use henge::unstable::Stage;
 use henge::unstable::redis::Response;
 
 const KEY: &str = "{busy}count";
@@ -213,6 +215,28 @@ pub(super) fn busy_database_across_a_cut(seed: u64, print_trace: bool) -> Vec<Vi
 
 pub(super) fn busy_partition_across_a_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
     write_across_a_cut(seed, print_trace, Port::Sharded)
+}
+
+/// The only bridge has stepped back. Its return waits for the locks that were held when the link was cut.
+pub(super) fn bridge_returns_from_stepping_back(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [a, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    let clients = owners.map(|owner| keep_sending(&mut world, Port::Serial, owner, format!("INCR {KEY}"), 7 * SECOND));
+    world.slow_down(b, Slowdown::LossyLinks);
+    let has_stepped_back = world.run_until(4 * SECOND, |world| world.stage_of(b) == Some(Stage::SteppedBack));
+    expect(&mut world, "scenario", has_stepped_back, "the slow peer has not stepped back");
+
+    let began = world.time;
+    sever(&mut world, a, c);
+    let has_returned = world.run_until(SETTLING + SECOND / 2, |world| world.stage_of(b) == Some(Stage::Serving));
+    expect(&mut world, "fairness", has_returned, "the bridge has not returned");
+
+    world.speed_up(b);
+    world.network.heal();
+    for client in clients {
+        world.join(client);
+    }
+    world.check_turns(&(began..world.time));
+    finish(world)
 }
 
 /// Peer b loses its link to a shortly before that to c. The partition must keep its proposer.

@@ -76,11 +76,17 @@ impl Health<'_> {
             return None;
         }
 
-        let can_serve = |owner: &MemberId| self.meets(*owner, Criterion::Responsive) && cluster.stages.of(*owner) == Stage::Serving;
-        let first = owners.iter().copied().find(can_serve)?;
-        let best = owners.iter().copied().filter(can_serve).min_by_key(|owner| missing.of(*owner).links)?;
+        let is_in = |stage, owner: &MemberId| self.meets(*owner, Criterion::Responsive) && cluster.stages.of(*owner) == stage;
+        let first = owners.iter().copied().find(|owner| is_in(Stage::Serving, owner))?;
+        // Starting ends only once the older locks are released, and a holder at one end of the cut may need the bridge for that.
+        let can_bridge = |owner: &MemberId| {
+            mutant!(StartingPeerNoBridge, return is_in(Stage::Serving, owner));
+            is_in(Stage::Serving, owner) || is_in(Stage::Starting, owner)
+        };
+        let best = owners.iter().copied().filter(can_bridge).min_by_key(|owner| missing.of(*owner).links)?;
 
+        let is_better = missing.of(best).links < missing.of(first).links;
         let is_settled = |owner| missing.of(owner).settled_ms <= self.now.monotonic_ms;
-        (best != first && is_settled(first) && is_settled(best)).then_some(best)
+        (is_better && is_settled(first) && is_settled(best)).then_some(best)
     }
 }

@@ -187,7 +187,9 @@ impl Health<'_> {
 
         let mut needs_bridge = has_faults && purpose == Purpose::Transaction;
         mutant!(ProposerIgnoresBridge, needs_bridge = false);
-        let is_bridged = needs_bridge && self.bridge(self.cluster.owners_of(partition)).is_some_and(|bridge| bridge != owner);
+        let bridge = if needs_bridge { self.bridge(self.cluster.owners_of(partition)) } else { None };
+        let is_bridged = bridge.is_some_and(|bridge| bridge != owner);
+        is_handing_over &= bridge != Some(owner);
 
         let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked) && fails(Criterion::NotCutOff);
         mutant!(CutOffOwnerWrites, is_cut_off = false);

@@ -81,6 +81,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ProposerIgnoresBridge],
     },
     Directed {
+        name: "the bridge returns from stepping back",
+        run: fairness::bridge_returns_from_stepping_back,
+        detects: &[Rule::StartingPeerNoBridge],
+    },
+    Directed {
         name: "the loss of a peer is noticed in steps",
         run: fairness::loss_is_noticed_in_steps,
         detects: &[Rule::BridgeChosenAtOnce],
