@@ -1141,6 +1141,8 @@ rules! {
     HiddenExpiryUnreported("hidden_expiry_unreported", "peer", Gate),
     /// A consumer is told to empty its copy before it has dropped its cursor.
     ResetUnannounced("reset_unannounced", "ops", Gate),
+    /// A consumer reports `as_of` although its copy has a value that had expired by then.
+    AsOfIgnoresExpiry("as_of_ignores_expiry", "ops", Gate),
     /// A consumer does not refresh a key whose value has expired.
     ExpiryUnrefreshed("expiry_unrefreshed", "ops", Gate),
 }

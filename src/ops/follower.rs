@@ -102,7 +102,9 @@ impl Follower {
         self.offset_ms = time_ms.wrapping_sub(wall_ms).cast_signed();
         self.request.cursor = cursor.clone();
 
-        let as_of_ms = match self.by_time.first() {
+        let mut next_refresh = self.by_time.first();
+        mutant!(AsOfIgnoresExpiry, next_refresh = None);
+        let as_of_ms = match next_refresh {
             Some((due_ms, _)) => as_of_ms.and_then(|as_of_ms| Some(as_of_ms.min(due_ms.checked_sub(1)?))),
             None => as_of_ms,
         };

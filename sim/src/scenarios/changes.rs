@@ -217,6 +217,8 @@ pub(super) fn values_keep_expiring(seed: u64, print_trace: bool) -> Vec<Violatio
     }
     let c = follow_at(&mut world, 0, prefix("k"));
     world.consumers[c].pause_max = SECOND / 2;
+    // The comparisons of a quick one are paced, so values expire between its request and its page.
+    world.add_consumer(prefix("k"));
     expect_in_copy(&mut world, c, "k0", false, 3 * SECOND);
 
     let written_ms = world.true_wall_ms();

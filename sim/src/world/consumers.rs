@@ -5,7 +5,7 @@ use super::redis::Frontend;
 use super::{Event, World};
 use crate::history::{Read, Values, key_name};
 use crate::oracle::Violation;
-use crate::oracle::changes::{Contents, check_copy};
+use crate::oracle::changes::{Contents, check_copy, check_expiries};
 use crate::plan::EPOCH_MS;
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
@@ -128,6 +128,7 @@ impl World {
 
         let as_of_ms = client.consumer.on_reply(reply, wall_ms, client.crash_chance, &mut client.rng);
         client.current_pages = if as_of_ms.is_some() && events == 0 { client.current_pages + 1 } else { 0 };
+        self.violations.extend(as_of_ms.and_then(|as_of_ms| check_expiries(&client.consumer.copy, as_of_ms)));
         if let Some(as_of_ms) = as_of_ms
             && !self.clocks_jumped
             && !self.is_recovered

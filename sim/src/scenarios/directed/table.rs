@@ -1405,5 +1405,9 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::FeedTrustsOwnClock],
     },
     Directed { name: "the feed awaits the upgrade", run: changes::feed_awaits_the_upgrade, detects: &[Rule::FeedUngated] },
-    Directed { name: "the values in a slow consumer's copy keep expiring", run: changes::values_keep_expiring, detects: &[] },
+    Directed {
+        name: "the values in a slow consumer's copy keep expiring",
+        run: changes::values_keep_expiring,
+        detects: &[Rule::AsOfIgnoresExpiry],
+    },
 ];
