@@ -61,6 +61,23 @@ impl MissingLinks {
         }
     }
 
+    /// Chooses among the responsive owners, which are in preference order.
+    fn bridge_among(&self, owners: impl Iterator<Item = (MemberId, Stage)> + Clone, now_ms: u64) -> Option<MemberId> {
+        let (first, _) = owners.clone().find(|(_, stage)| *stage == Stage::Serving)?;
+
+        // Starting ends only once the older locks are released, and a holder at one end of the cut may need the bridge for that.
+        let can_bridge = |stage| {
+            mutant!(StartingPeerNoBridge, return stage == Stage::Serving);
+            matches!(stage, Stage::Serving | Stage::Starting)
+        };
+        // A serving owner wins a tie, since the end that does not reach `first` sees no need for a bridge, and chooses that one.
+        let rank = |(owner, stage): &(MemberId, Stage)| (self.of(*owner).links, *stage != Stage::Serving);
+        let (best, _) = owners.filter(|(_, stage)| can_bridge(*stage)).min_by_key(rank)?;
+
+        let is_settled = |owner| self.of(owner).settled_ms <= now_ms;
+        (best != first && is_settled(first) && is_settled(best)).then_some(best)
+    }
+
     fn of(&self, member: MemberId) -> Count {
         self.counts.get(&member).copied().unwrap_or_default()
     }
@@ -76,17 +93,23 @@ impl Health<'_> {
             return None;
         }
 
-        let is_in = |stage, owner: &MemberId| self.meets(*owner, Criterion::Responsive) && cluster.stages.of(*owner) == stage;
-        let first = owners.iter().copied().find(|owner| is_in(Stage::Serving, owner))?;
-        // Starting ends only once the older locks are released, and a holder at one end of the cut may need the bridge for that.
-        let can_bridge = |owner: &MemberId| {
-            mutant!(StartingPeerNoBridge, return is_in(Stage::Serving, owner));
-            is_in(Stage::Serving, owner) || is_in(Stage::Starting, owner)
-        };
-        let best = owners.iter().copied().filter(can_bridge).min_by_key(|owner| missing.of(*owner).links)?;
+        let responsive = owners.iter().filter(|owner| self.meets(**owner, Criterion::Responsive));
+        missing.bridge_among(responsive.map(|owner| (*owner, cluster.stages.of(*owner))), self.now.monotonic_ms)
+    }
+}
 
-        let is_better = missing.of(best).links < missing.of(first).links;
-        let is_settled = |owner| missing.of(owner).settled_ms <= self.now.monotonic_ms;
-        (is_better && is_settled(first) && is_settled(best)).then_some(best)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starting_owner_is_the_bridge_only_if_no_serving_one_is_as_well_connected() {
+        let [a, b, c, outsider] = [0, 1, 2, 3].map(MemberId);
+        let owners = [(a, Stage::Starting), (b, Stage::Serving), (c, Stage::Serving)];
+        for (cut, expected) in [([b, c], Some(a)), ([b, outsider], Some(c)), ([c, outsider], None), ([a, b], Some(c))] {
+            let mut missing = MissingLinks { is_outdated: true, ..MissingLinks::default() };
+            missing.update([(&cut[0], &Faults { is_stalled: false, unreachable: vec![cut[1]] })].into_iter(), 0);
+            assert_eq!(missing.bridge_among(owners.into_iter(), SILENCE_MS), expected, "{cut:?}");
+        }
     }
 }
