@@ -1,7 +1,7 @@
 //! The readiness of each port, and the shipped HAProxy file that checks it.
 
 use crate::harness::process::PROGRAM;
-use crate::harness::{Cluster, Frontend, assert_contains, pytest, tools, until};
+use crate::harness::{Cluster, Frontend, assert_contains, machine, pytest, tools, until};
 
 #[tokio::test]
 async fn a_port_is_ready_only_if_the_peer_opens_it_and_reaches_its_quorums() {
@@ -30,6 +30,8 @@ async fn clients_behind_haproxy_outlast_failed_peers() {
         return;
     }
 
+    // A peer steps back only if it lags far more than the others, which a crowded machine hides.
+    machine::reserve_a_core();
     let mut python = pytest::isolated_python(&namespaces);
     python.env("HENGE", PROGRAM);
     pytest::run("deploy-haproxy", python, &["tests/deployment/test_haproxy.py"]).await;
