@@ -110,7 +110,8 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         // The names of a page share one buffer, since an allocation for each would double their memory.
         let mut names = Bytes::from(Vec::from_iter(page.iter().map(|key| key_name(key))).concat());
         let page_bytes = names.len() + page.len() * size_of::<Response>();
-        db.claim(page_bytes)?;
+        // The vector of all keys is copied whenever it doubles.
+        db.claim(page_bytes + page.len() * size_of::<Response>())?;
         bytes += page_bytes;
         keys.extend(page.iter().map(|key| Response::Bulk(names.split_to(key_name(key).len()))));
         if bytes > RESP_RESPONSE_BYTES_MAX {
