@@ -44,13 +44,13 @@ def pid_of(peer: Peer) -> int:
 
 @contextmanager
 def stuttering(peer: Peer) -> Iterator[None]:
-    """Stops the peer for 80 of each 200 ms, as a CPU quota would."""
+    """Stops the peer for 150 of each 200 ms, as a CPU quota would. That stands out even if a crowded machine delays all peers."""
     has_ended = threading.Event()
 
     def stutter() -> None:
-        while not has_ended.wait(0.12):
+        while not has_ended.wait(0.05):
             os.kill(pid_of(peer), signal.SIGSTOP)
-            time.sleep(0.08)
+            time.sleep(0.15)
             os.kill(pid_of(peer), signal.SIGCONT)
 
     thread = threading.Thread(target=stutter)
