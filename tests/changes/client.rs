@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// What a consumer keeps across its crashes.
+/// The state that survives a consumer's crashes.
 #[derive(Default)]
 struct Saved {
     events: BTreeMap<Bytes, ChangeEvent>,

@@ -61,7 +61,8 @@ fn expect_in_copy(world: &mut World, c: usize, key: &str, is_present: bool, limi
 
 fn finish_without_reset(mut world: World) -> Vec<Violation> {
     wait(&mut world, SECOND);
-    let (events, resets) = (world.stats.feed_events, world.stats.feed_resets);
+    let events = world.stats.feed_events;
+    let resets = world.stats.feed_resets;
     expect(&mut world, "scenario", events > 0, "no consumer has got an event");
     expect(&mut world, "feed", resets == 0, "a running consumer had to start again");
     finish(world)

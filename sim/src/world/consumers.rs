@@ -84,7 +84,8 @@ impl World {
     }
 
     fn request_changes(&mut self, c: usize) {
-        let (contacts, wall_ms) = (self.contacts(), self.true_wall_ms());
+        let contacts = self.contacts();
+        let wall_ms = self.true_wall_ms();
         let client = &mut self.consumers[c];
         if client.phase == Phase::Stopped {
             return;
@@ -138,7 +139,8 @@ impl World {
     }
 
     fn record_copy_as_reads(&mut self, c: usize, as_of_ms: u64) {
-        let (invoked, wall_ms) = (as_of_ms.saturating_sub(EPOCH_MS) * 1_000, self.latest_wall());
+        let invoked = as_of_ms.saturating_sub(EPOCH_MS) * 1_000;
+        let wall_ms = self.latest_wall();
         for key in self.keys() {
             let FeedClient { consumer, id: client, .. } = &self.consumers[c];
             if !consumer.follower.request.subject.covers(&key_name(key)) {

@@ -27,7 +27,8 @@ pub(super) fn targets() -> Vec<Target> {
 /// Exactly the cursors that were issued open, and only for their own subject.
 fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let class = outcome_class("cursor", &[input.len()]);
-    let (key, was_issued) = (&*KEY, ISSUED.iter().any(|issued| issued == input));
+    let key = &*KEY;
+    let was_issued = ISSUED.iter().any(|issued| issued == input);
     let opens = probe.decode(|| key.open(input, &Subject::Prefix("k".into())).is_ok());
     if opens != was_issued || key.open(input, &Subject::Key("k".into())).is_ok() {
         return Err("a cursor opens that was not issued for its subject, or the reverse".into());

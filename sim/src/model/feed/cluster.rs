@@ -81,7 +81,8 @@ impl Cluster {
     pub fn read(&mut self, key: &Bytes) -> Option<Dots> {
         self.meanwhile();
         let first = self.reachable()[0];
-        let (member, entry) = (self.replicas[first].member, self.replicas[first].get(key));
+        let member = self.replicas[first].member;
+        let entry = self.replicas[first].get(key);
 
         self.meanwhile();
         let second = self.reachable().into_iter().find(|index| *index != first)?;

@@ -125,7 +125,8 @@ impl Run<'_> {
             cursor.refresh(request.refresh.iter().map(|key| (partition_of(key, partitions), key)));
         }
 
-        let (as_of_ms, time_ms) = (cursor.as_of_ms(), self.cluster.time_ms);
+        let as_of_ms = cursor.as_of_ms();
+        let time_ms = self.cluster.time_ms;
         ChangesReply::Page(ChangesPage { events, cursor: self.cursor_key.seal(&cursor, &request.subject), as_of_ms, time_ms })
     }
 
