@@ -4,7 +4,6 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod changes;
-mod compat;
 mod http;
 mod pace;
 mod resp;
@@ -13,7 +12,6 @@ pub(crate) mod s3;
 mod server;
 
 pub(crate) use changes::*;
-pub use compat::*;
 pub use http::*;
 pub(crate) use pace::*;
 pub use resp::*;

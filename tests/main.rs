@@ -11,8 +11,6 @@ mod backup;
 mod changes;
 mod client;
 mod clocks;
-#[allow(deprecated, reason = "it is written against the first release")]
-mod compat;
 mod console;
 mod corruption;
 mod dependency_features;
@@ -58,6 +56,7 @@ mod s3;
 mod security;
 mod siblings;
 mod stale_data_dir;
+mod stored_data;
 mod tour;
 mod transactions;
 mod values;

@@ -18,7 +18,6 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod clock_gaps;
-mod compat;
 mod context_page;
 mod gap_detection;
 mod orphans;
@@ -31,7 +30,6 @@ mod transfer;
 mod walk;
 
 pub use clock_gaps::{ClockGap, GapSealer};
-pub use compat::*;
 pub(crate) use gap_detection::find_open_gaps;
 pub use orphans::OrphanDetector;
 pub use pull::{Pull, PullAction, PullMetrics, PulledItem};

@@ -4,7 +4,6 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod compat;
 mod grant;
 mod request;
 mod table;

@@ -7,7 +7,6 @@ mod cgroup;
 mod check;
 mod clock;
 mod cluster;
-mod compat;
 mod compatibility;
 mod completions;
 mod condition;
@@ -77,7 +76,6 @@ mod update;
 mod watch;
 mod why;
 
-pub use compat::Global;
 pub use exit::Exit;
 use global::GlobalArgs;
 

@@ -1,8 +1,6 @@
 //! The time by which a write deletes the expired values that it finds.
 
-use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::vclock::{CheckedTime, DotSet, Entry, Kind, pack, unpack};
-use bytes::Bytes;
+use crate::vclock::{CheckedTime, DotSet, Entry, Kind};
 
 /// A Unix time by which a draft or a transaction deletes expired values. Other modules can make one only from a [`CheckedTime`].
 #[derive(Clone, Copy, Debug)]
@@ -44,13 +42,4 @@ impl Cutoff {
         }
         expired.into_iter().collect()
     }
-}
-
-/// Implements the deprecated `hinted_handoff::without_expired`, whose caller passes the time.
-pub(crate) fn released_without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
-    let mut entry = unpack(packed).ok()?;
-    let mut expired = Cutoff::unchecked(wall_ms.checked_sub(CLOCK_AHEAD_MS_MAX)?).expired_dots(&entry);
-    let counters = entry.live().iter().filter(|version| version.kind.is_counter()).map(|version| version.dot);
-    expired.subtract(&counters.chain(entry.marked_dots()).collect());
-    (!entry.supersede(&expired).is_empty()).then(|| pack(&entry))
 }

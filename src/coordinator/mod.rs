@@ -5,7 +5,6 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod compat;
 mod counter_compaction;
 mod cutoff;
 mod dedup;
@@ -24,9 +23,8 @@ pub(crate) mod update;
 mod why;
 mod write;
 
-pub use compat::*;
 pub use counter_compaction::CounterCompaction;
-pub(crate) use cutoff::{Cutoff, released_without_expired};
+pub(crate) use cutoff::Cutoff;
 pub use dedup::{Acknowledged, DedupTable, FirstAttempt, RecordedWrite};
 pub use draft::{Draft, DraftError, Intent, View};
 pub(crate) use draft::{FoldScope, Lifetime};

@@ -6,7 +6,6 @@
 
 mod accept;
 mod authenticator;
-mod compat;
 pub(crate) mod health;
 pub mod http;
 pub mod json;

@@ -15,7 +15,6 @@
 
 mod broadcast;
 mod clock_skew;
-mod compat;
 mod config;
 mod health;
 mod probe;
@@ -28,7 +27,6 @@ mod testing;
 mod tests;
 mod view;
 
-pub use compat::*;
 pub use config::GossipConfig;
 pub use swim::{ClockReading, Event, GossipOutput, Swim};
 pub use view::{MemberState, Transition, View};

@@ -6,7 +6,6 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod compat;
 pub(crate) mod round_trip;
 
 use crate::limits::{HEDGE_BURST, HEDGE_MS_MAX, HEDGE_MS_MIN, HEDGE_MS_UNKNOWN, HEDGE_PERCENT, SLOW_MS_MAX, SLOW_MS_MIN};

@@ -6,12 +6,10 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod compat;
 mod delivery;
 #[cfg(test)]
 mod tests;
 
-pub use compat::*;
 pub use delivery::{Delivery, Handoff};
 
 mod delivery_message;

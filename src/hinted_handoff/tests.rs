@@ -3,8 +3,6 @@ use crate::limits::{HINT_BACKOFF_MS_MIN, HINT_TIMEOUT_MS, HINTS_IN_FLIGHT_MAX};
 use crate::message::{Lsn, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::PendingHint;
-use crate::vclock::version::{Life, Version};
-use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Path, Timestamp, pack, unpack};
 use bytes::Bytes;
 
 const TARGET: MemberId = MemberId(1);
@@ -128,34 +126,4 @@ fn delivery_starts_over_after_the_target_goes_down() {
     assert_eq!(fixture.handoff.on_delivered(id, TARGET), None, "a stale ack is ignored");
     assert_eq!(fixture.handoff.next_wake(), None);
     assert_eq!(fixture.send().iter().map(|(_, lsn)| *lsn).collect::<Vec<_>>(), [1, 2, 3]);
-}
-
-#[test]
-#[allow(deprecated)]
-fn expired_version_is_delivered_as_its_dot_only() {
-    let dot = |counter| Dot { actor: Actor(1), counter };
-    let version = |counter, expiry_ms| Version {
-        dot: dot(counter),
-        path: Path::ROOT,
-        kind: Kind::Bytes,
-        value: Bytes::from_static(b"x"),
-        time: Timestamp(0),
-        expires_at: ExpiresAt::from_stored(expiry_ms),
-        life: Life::OWN,
-    };
-    let entry = |versions: &[(u64, u64)], expired: &[u64]| {
-        let versions = versions.iter().map(|(counter, expiry)| version(*counter, *expiry)).collect::<Vec<_>>();
-        Entry::of(versions, expired.iter().map(|counter| dot(*counter)).collect::<DotSet>())
-    };
-    let packed = pack(&entry(&[(1, 0), (2, 1_000), (3, 100_000)], &[9]));
-    assert_eq!(without_expired(&packed, 60_999), None, "still within the grace period");
-    let remaining = without_expired(&packed, 61_000).expect("one version has expired");
-    assert_eq!(unpack(&remaining).expect("an entry"), entry(&[(1, 0), (3, 100_000)], &[2, 9]));
-    let dots_only = without_expired(&pack(&entry(&[(2, 1_000)], &[])), 61_000).expect("the version has expired");
-    assert_eq!(unpack(&dots_only).expect("an entry"), entry(&[], &[2]));
-    let amount = Version { kind: Kind::Amount, value: Bytes::from_static(&[1; 8]), ..version(1, 0) };
-    let ttl = Version { kind: Kind::Term, value: Bytes::new(), ..version(2, 1_000) };
-    let counter = pack(&Entry::of(vec![amount, ttl], DotSet::new()));
-    assert!(unpack(&counter).is_ok());
-    assert_eq!(without_expired(&counter, 61_000), None, "the owners may have a later TTL for the same amounts");
 }

@@ -6,7 +6,6 @@ pub(crate) mod browse;
 pub(crate) mod bucket_key;
 pub(crate) mod changes;
 pub(crate) mod channel;
-mod compat;
 mod etag;
 mod exchange;
 pub(crate) mod expiry_limit;
@@ -44,8 +43,6 @@ pub(crate) mod writes;
 
 pub(crate) use crate::ring::database::{DatabaseId, database_suffix, key_name, prefix_covers};
 pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
-#[doc(hidden)]
-pub use compat::*;
 pub use etag::{ETag, ParseETagError};
 #[doc(hidden)]
 pub use exchange::{

@@ -10,7 +10,6 @@
 
 mod balance;
 mod bounded_load;
-mod compat;
 pub(crate) mod database;
 mod member;
 mod partition;
@@ -22,7 +21,6 @@ mod virtual_nodes;
 mod tests;
 
 pub use balance::Balance;
-pub use compat::*;
 pub(crate) use member::MemberInfo;
 pub use member::{Change, ClusterId, Founder, MemberId, MemberIndex};
 pub use partition::{PartitionId, partition_of, routing_hash, routing_key};

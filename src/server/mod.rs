@@ -11,7 +11,6 @@ mod backlog;
 mod browser;
 mod clients;
 mod clock;
-mod compat;
 mod completions;
 mod config;
 mod connection;
@@ -62,8 +61,6 @@ pub(crate) use access::{AuthenticationError, Identity, Principal, S3Credentials}
 pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
 pub(crate) use browser::Browser;
-#[allow(deprecated)]
-pub use compat::{Door, Seat};
 pub(crate) use config::SERIAL_MEMORY_OPTION;
 #[cfg(feature = "cli")]
 pub(crate) use config::Tuning;

@@ -24,7 +24,6 @@ mod cache;
 mod check;
 mod checkpoint;
 pub mod codec;
-mod compat;
 mod index;
 mod io;
 mod job;
@@ -44,7 +43,6 @@ pub use check::{
     CheckError, CheckReport, CheckedSegment, Finding, RecoveredState, StoppedStore, StoppedStoreError, StoredKey, check, repair,
 };
 pub use checkpoint::{BlockCursor, StoreCheckpointFile, StoreManifest};
-pub use compat::*;
 pub(crate) use index::changes;
 pub(crate) use index::contexts::shared_prefix_len;
 pub use index::expiry::{Expiry, has_expired};

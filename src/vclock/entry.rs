@@ -38,7 +38,7 @@ impl Entry {
     }
 
     /// The live versions, sorted by path, then dot.
-    pub(crate) fn live(&self) -> &[Version] {
+    pub fn live(&self) -> &[Version] {
         &self.versions
     }
 

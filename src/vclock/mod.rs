@@ -3,7 +3,6 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod checked_time;
-mod compat;
 mod counter;
 mod deadline;
 mod document;
@@ -36,7 +35,6 @@ mod varint;
 pub(crate) mod version;
 
 pub(crate) use checked_time::{CheckedClock, CheckedTime};
-pub use compat::*;
 pub use counter::counter_add;
 pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES};
 pub(crate) use document::normalize as normalize_json;

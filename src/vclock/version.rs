@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 /// One written leaf of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Version {
+pub struct Version {
     /// The write's unique id.
     pub dot: Dot,
     /// The leaf's path in the document; empty for a plain value.

@@ -13,7 +13,6 @@ mod authentication;
 mod body_reader;
 mod body_writer;
 mod codec;
-mod compat;
 mod contents;
 mod error;
 mod exchange;

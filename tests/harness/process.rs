@@ -107,7 +107,7 @@ pub struct CommandOutput {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
-    /// `stdout` under the name that the frozen tests in `tests/compat` use.
+    /// `stdout` under the name that the frozen tests in `tests/stored_data` use.
     pub said: String,
 }
 

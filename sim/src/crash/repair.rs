@@ -198,9 +198,9 @@ impl CorruptStore {
             return;
         }
         let lost = self.store.lost_record(PARTITION, key).expect("the key is live");
-        let versions = self.entries[key].versions().to_vec();
-        assert!(self.store.is_lost_state(key, &lost, &versions));
-        self.store.repair_record(PARTITION, key, &lost, versions).expect("the record has not been superseded");
+        let versions = self.entries[key].live().to_vec();
+        assert!(self.store.has_lost_hash(key, &lost, &versions));
+        self.store.restore_record(PARTITION, key, &lost, versions).expect("the record has not been superseded");
     }
 
     /// Repairs as if a read had hit the corruption, cutting power at call `crash`. Returns false if the disk failed.

@@ -12,8 +12,6 @@ mod status;
 mod value;
 mod why;
 
-#[allow(deprecated)]
-pub use super::compat::{ConflictShown, KeyShown, ValueShown};
 pub(crate) use activity::activity_json;
 pub(crate) use membership::{RingChange, membership_json, role_text};
 pub(crate) use object::checksum_text;

@@ -10,8 +10,6 @@ use bytes::{Buf, BytesMut};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-#[allow(deprecated)]
-pub use crate::gateway::compat::Words;
 
 /// Size limits for one command.
 #[derive(Clone, Copy, Debug)]

@@ -362,11 +362,6 @@ impl Index {
         Some(old)
     }
 
-    /// True if the author of this dot has an alias, or can be given one.
-    pub fn can_alias(&mut self, dot: Dot) -> bool {
-        self.authors.alias(dot).is_some()
-    }
-
     /// The keyed hash of a key's live state.
     pub fn leaf_hash(&self, key: &[u8], entry: &Entry) -> u64 {
         leaf_hash(key, entry, &self.hash_key)

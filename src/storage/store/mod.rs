@@ -156,14 +156,6 @@ pub struct ApplyOutcome {
     pub newest: Timestamp,
 }
 
-/// The state of a key that a plain value is about to replace.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct PlainKeyState {
-    /// The dot of its only version; `None` if the key is absent.
-    pub dot: Option<Dot>,
-}
-
 /// Why an operation on a key cannot complete immediately.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StoreError {

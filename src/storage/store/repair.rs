@@ -24,7 +24,7 @@ impl Store {
     }
 
     /// True if these versions hash to exactly the state of the unreadable record.
-    pub(crate) fn has_lost_hash(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
+    pub fn has_lost_hash(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
         let entry = Entry::of(versions.to_vec(), DotSet::new());
         !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
     }
@@ -33,7 +33,7 @@ impl Store {
     /// the record has since been replaced.
     ///
     /// The partition clock must already contain the versions' dots.
-    pub(crate) fn restore_record(
+    pub fn restore_record(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
