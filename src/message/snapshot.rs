@@ -140,11 +140,7 @@ impl KeySnapshot {
     }
 
     /// The versions, sorted by path and dot.
-    pub fn versions(&self) -> &[crate::vclock::Version] {
-        self.0.versions()
-    }
-
-    pub(crate) fn live(&self) -> &[Version] {
+    pub fn live(&self) -> &[Version] {
         self.0.live()
     }
 

@@ -1,6 +1,5 @@
 //! Entries: the replicated state of a key, and its merge function.
 
-use super::released::Converted;
 use super::version::{Life, Version, Versions};
 use super::{Dot, DotSet, Dots, Kind, Path, Timestamp};
 use crate::broken::mutant;
@@ -17,14 +16,13 @@ pub struct Entry {
     versions: Versions,
     /// Explicit context. May or may not list the dots of the live versions.
     context: DotSet,
-    pub(super) converted: Converted,
 }
 
 impl Entry {
     /// Creates an entry from versions in any order and an explicit context. If two versions share a dot, the greater is kept (see
     /// `normalize`).
     #[inline]
-    pub(crate) fn of(versions: impl Into<Versions>, context: DotSet) -> Entry {
+    pub fn of(versions: impl Into<Versions>, context: DotSet) -> Entry {
         let mut entry = Entry::from_sorted(versions, context);
         if entry.versions.len() > 1 {
             normalize(&mut entry.versions);
@@ -34,7 +32,7 @@ impl Entry {
 
     /// Like [`Entry::of`], for versions that are sorted and have distinct dots.
     pub(crate) fn from_sorted(versions: impl Into<Versions>, context: DotSet) -> Entry {
-        Entry { versions: versions.into(), context, converted: Converted::default() }
+        Entry { versions: versions.into(), context }
     }
 
     /// The live versions, sorted by path, then dot.
@@ -48,7 +46,7 @@ impl Entry {
     }
 
     /// Returns the versions and the explicit context.
-    pub(crate) fn split(self) -> (Versions, DotSet) {
+    pub fn split(self) -> (Versions, DotSet) {
         (self.versions, self.context)
     }
 
@@ -75,7 +73,6 @@ impl Entry {
     /// Merges another state of the same key. A version survives if both sides hold it, or one holds it and the other has not seen
     /// it.
     pub fn merge(&mut self, mut other: Entry) {
-        self.converted = Converted::default();
         drop_superseded(&mut self.versions, &other.context, &other.versions);
         mutant!(MergeKeeps, self.versions.extend(other.versions.iter().cloned()));
         // The versions just dropped are not in `other`, so dropping them first does not affect this step.
@@ -104,7 +101,6 @@ impl Entry {
         for (ours, theirs) in self.versions.iter_mut().zip(&other.versions) {
             if ours.sort_key() < theirs.sort_key() {
                 *ours = theirs.clone();
-                self.converted = Converted::default();
             }
         }
 
@@ -149,8 +145,6 @@ impl Entry {
 
     /// Supersedes the versions whose dots are in `context`, and returns those dots.
     pub fn supersede(&mut self, context: &DotSet) -> Vec<Dot> {
-        self.converted = Converted::default();
-
         let mut superseded = Vec::new();
         self.versions.retain(|version| {
             let keep = !context.contains(version.dot);

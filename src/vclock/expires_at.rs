@@ -6,7 +6,7 @@ use std::fmt;
 /// A time in Unix milliseconds, or never. Never is the greatest, so `min` picks the first to expire and `max` the last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct ExpiresAt {
+pub struct ExpiresAt {
     last_live_ms: u64,
 }
 
@@ -21,7 +21,7 @@ impl ExpiresAt {
         ExpiresAt { last_live_ms: unix_ms.saturating_sub(1) }
     }
 
-    /// Decodes the form that files, messages and released types use: Unix milliseconds, or 0 for never.
+    /// Decodes the form that files and messages use: Unix milliseconds, or 0 for never.
     #[inline]
     pub const fn from_stored(expiry_ms: u64) -> ExpiresAt {
         ExpiresAt { last_live_ms: expiry_ms.wrapping_sub(1) }

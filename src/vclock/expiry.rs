@@ -1,6 +1,6 @@
 //! When each version of an entry expires, and when it may be dropped.
 
-use super::inherited::Marks;
+use super::legacy::Marks;
 use super::version::Version;
 use super::{Deadline, EXPIRY_PATH, Entry, ExpiresAt, Kind, Newest, Path};
 use crate::broken::mutant;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// Computes the effective expiries of an entry's versions.
 #[derive(Default)]
-pub(crate) struct Expiries {
+pub struct Expiries {
     /// The deadlines of the whole key.
     of_key: SmallVec<[Deadline; 1]>,
     /// `None` in the usual case that no path has a change of its own.
@@ -121,8 +121,9 @@ impl Expiries {
 }
 
 impl Entry {
+    /// The effective expiries of its versions.
     #[inline]
-    pub(crate) fn expiries(&self) -> Expiries {
+    pub fn expiries(&self) -> Expiries {
         Expiries::new(self.live())
     }
 

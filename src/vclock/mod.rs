@@ -14,12 +14,11 @@ mod entry;
 mod expires_at;
 mod expiry;
 mod indexed;
-mod inherited;
 mod leaf_hash;
+mod legacy;
 mod lifetimes;
 mod packed;
 mod path;
-mod released;
 mod selection;
 mod short_bytes;
 mod signed_context;
@@ -52,14 +51,14 @@ pub(crate) use element::element_text;
 pub use element::{element_member, element_name};
 pub use entry::Entry;
 pub(crate) use entry::strip_context;
-pub(crate) use expires_at::ExpiresAt;
+pub use expires_at::ExpiresAt;
 pub(crate) use expiry::{Expiries, at_path, unused_at};
 #[doc(hidden)]
 pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, POSITION_BITS, member_position};
-pub(crate) use inherited::{counter_ttl, tagged, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
+pub(crate) use legacy::{counter_ttl, tagged, without_markers};
 pub(crate) use packed::{
     LiveDots, Unpacker, count_versions, has_no_versions, has_one_member, is_general_form, live_bytes, live_dots,
     needs_general_form, pack_versions, packed_bytes_min, split_context,
@@ -69,7 +68,6 @@ pub use packed::{
     without_context,
 };
 pub use path::{Path, PathError};
-pub use released::{Version, Versions, effective_expiry, increment_expiry};
 pub use selection::Selection;
 pub use signed_context::{ContextError, SignedContext, SigningKey, SigningKeys};
 pub use time::{HybridClock, Timestamp};
@@ -77,4 +75,4 @@ pub use totals::Size;
 pub(crate) use totals::Totals;
 pub(crate) use typed::PROTOCOL_ATTRIBUTES;
 pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};
-pub use version::Kind;
+pub use version::{Kind, Version, Versions};

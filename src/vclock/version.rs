@@ -19,12 +19,13 @@ pub struct Version {
     pub time: Timestamp,
     /// The expiry that it was written with. [`Expiries`](super::Expiries) has the effective one.
     pub expires_at: ExpiresAt,
+    /// The life of its key to which it belongs.
     pub life: Life,
 }
 
 /// The life of its key to which a value belongs: the timestamp of the write that created or replaced the key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub(crate) struct Life(pub Timestamp);
+pub struct Life(pub Timestamp);
 
 /// The type of a version's value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -50,7 +51,7 @@ pub enum Kind {
 }
 
 /// A list of versions that does not allocate in the usual case of one.
-pub(crate) type Versions = SmallVec<[Version; 1]>;
+pub type Versions = SmallVec<[Version; 1]>;
 
 impl Life {
     /// Stands for the value's own timestamp, and takes no space when encoded.

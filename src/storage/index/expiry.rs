@@ -35,12 +35,6 @@ impl Expiry {
     }
 }
 
-/// True if a live version has expired at `wall_ms`. Reads hide it immediately; replicas drop it later.
-#[must_use]
-pub fn has_expired(entry: &Entry, version: &crate::vclock::Version, wall_ms: u64) -> bool {
-    ExpiresAt::from_stored(entry.expiry_of(version)).has_passed(wall_ms)
-}
-
 /// The times that the changed keys of a partition had when its checkpoint began.
 pub(in crate::storage) type FormerExpiries = BTreeMap<Bytes, Option<Expiry>>;
 

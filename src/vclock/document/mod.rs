@@ -103,7 +103,7 @@ impl Leaf {
     }
 
     /// The version that this leaf becomes when it is written.
-    pub(crate) fn stamp(self, dot: Dot, time: Timestamp, expires_at: ExpiresAt) -> Version {
+    pub fn stamp(self, dot: Dot, time: Timestamp, expires_at: ExpiresAt) -> Version {
         Version { dot, path: self.path, kind: self.kind, value: self.value, time, expires_at, life: Life::OWN }
     }
 }

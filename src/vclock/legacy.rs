@@ -1,5 +1,5 @@
-//! The marks with which expiries were changed before deadlines. Stored data keeps them, and 0.4.0 writes them until its cluster
-//! requires protocol 6. Each is a [`Kind::Term`] without bytes.
+//! The marks with which releases up to 0.4.0 changed expiries, before deadlines. Each is a [`Kind::Term`] without bytes. Stored
+//! entries keep them, since a peer that converted its own would differ from the other replicas in their hashes.
 //!
 //! A *counter TTL* ends the amounts at its path that were written before it ends. Two kinds of *marker* let a value that has
 //! copied its key's expiry follow a concurrent change of that:
