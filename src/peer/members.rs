@@ -110,9 +110,6 @@ impl Peer {
             return;
         }
 
-        // Any member may send lives. Among members that are all refused as too old, the directory stays as their release left it.
-        self.replica.store_mut().allow_lives();
-
         self.env.cluster.add_link(member, link);
         let protocol = self.env.cluster.protocol_of(member).unwrap_or_default();
         self.env.cluster.heartbeats.on_link_up(member, protocol, now.monotonic_ms);

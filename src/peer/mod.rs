@@ -134,6 +134,8 @@ const CHECK_MS: u64 = 250;
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
+        store.mark_format();
+
         let env = Env::new(&store, config, seed, now);
         let channels = Channels::new(now, &env.cluster, store.generation());
         let requests = Requests::new(store.take_dedup_entries(), seed, now);

@@ -1,10 +1,11 @@
 //! The storage engine: the write-ahead log, its segments and records, recovery, and the disk interface.
 //!
-//! Apart from tests and the deprecated aliases in `compat`, a module imports only those above it:
+//! Apart from tests, a module imports only those above it:
 //!
 //! | Module | Purpose |
 //! |---|---|
 //! | `io` | The `Disk` trait and byte-level helpers |
+//! | `legacy` | The marks of formats that are only read |
 //! | `trie` | The Merkle trie of one partition |
 //! | `log` | Records, segments, the WAL writer and its flush policy |
 //! | `meta` | Identity, member records, completeness, fences |
@@ -27,6 +28,7 @@ pub mod codec;
 mod index;
 mod io;
 mod job;
+mod legacy;
 mod log;
 mod maintenance;
 mod meta;
@@ -45,7 +47,7 @@ pub use check::{
 pub use checkpoint::{BlockCursor, StoreCheckpointFile, StoreManifest};
 pub(crate) use index::changes;
 pub(crate) use index::contexts::shared_prefix_len;
-pub use index::expiry::{Expiry, has_expired};
+pub use index::expiry::Expiry;
 pub(crate) use index::walk::KeyWalk;
 pub use index::watches::LateArrivals;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};

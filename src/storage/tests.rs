@@ -15,7 +15,6 @@ use crate::storage::checkpoint::{
 use crate::storage::index::Index;
 use crate::storage::index::hints::Hint;
 use crate::storage::log::corrupt_range::CorruptRange;
-use crate::storage::log::format::Format;
 use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
 use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
@@ -186,9 +185,9 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
             "record-hint-paid",
             Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
-        ("record-membership", Record::Membership { index: 0, change: &change }),
-        ("record-ring-state", Record::ring_state(&state, &ring_state, Format::Base)),
-        ("record-register", Record::register(PartitionId(PARTITION), &register(&entry).encode())),
+        ("record-membership", Record::Formation(&change)),
+        ("record-ring-state", Record::RingState(&ring_state)),
+        ("record-register", Record::Register { partition: PartitionId(PARTITION), register: &register(&entry).encode() }),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
         ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
         ("record-seal", Record::Seal { durable: Lsn(41), next: 8 }),
@@ -267,7 +266,6 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let view = GlobalState {
         membership: &[],
         ring_state: None,
-        format: Format::Base,
         registers: &Default::default(),
         fences: &fences,
         members: &members,

@@ -250,11 +250,6 @@ impl Requests {
         let mut draft = self.draft(cx, replica, pending, local, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
 
-        // A write that builds on the key may log lives or deadlines, which need storage format 7. Every format can hold a new
-        // value that keeps nothing of its key.
-        if pending.intent.needs_values() || pending.kept.is_some() || draft.has_life() {
-            replica.store_mut().allow_lives();
-        }
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
             // The increment folds earlier amounts. An owner may have missed an earlier fold, so this one also supersedes what the

@@ -17,6 +17,7 @@ use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError};
 use crate::storage::io::fields::Reader;
 use crate::storage::io::window::Window;
+use crate::storage::legacy;
 use crate::storage::log::frame::{self, FRAME_BYTES};
 use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -24,20 +25,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// Offset of the first block.
 pub(in crate::storage) const HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"HENGECHK";
-/// The format version of a file without a ring state or registers.
-pub(super) const VERSION: u32 = 1;
-/// The format version of a file with a ring state, which a format 1 reader must refuse instead of discarding it as corrupt.
-pub(super) const VERSION_RING_STATE: u32 = 2;
-/// The format version of a file with registers.
-pub(super) const VERSION_REGISTERS: u32 = 3;
-/// The format version of a file with the deltas of hints.
-pub(super) const VERSION_HINT_DELTAS: u32 = 5;
-/// The format version of a file with the ring state of a cluster whose values may have attributes.
-pub(super) const VERSION_ATTRIBUTES: u32 = 6;
-/// The version of a global file whose cluster writes lives and deadlines.
-pub(super) const VERSION_LIVES: u32 = 7;
-/// The version of a global file whose registers may have heads.
-pub(super) const VERSION_HEADS: u32 = 8;
+/// The storage format. A release that would misread a file refuses this version, instead of discarding the file as corrupt.
+const VERSION: u32 = 8;
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,7 +87,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program supports only versions up to {VERSION_HEADS}")]
+    #[error("format version {0}, but this program supports only versions up to {VERSION}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -122,11 +111,7 @@ pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
 impl Writer {
     pub(in crate::storage) fn new(header: &Header) -> Writer {
-        Writer::with_version(header, VERSION)
-    }
-
-    pub(super) fn with_version(header: &Header, version: u32) -> Writer {
-        Writer { bytes: BytesMut::from(&encode_header(header, version)[..]), salt: header.salt, blocks: 0 }
+        Writer { bytes: BytesMut::from(&encode_header(header)[..]), salt: header.salt, blocks: 0 }
     }
 
     /// Allocates room for this many more bytes, so that no later step has to copy the whole file.
@@ -172,7 +157,7 @@ impl Writer {
     }
 }
 
-fn encode_header(header: &Header, version: u32) -> [u8; HEADER_BYTES] {
+fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
     let (kind, partition) = match header.kind {
         FileKind::Partition(partition) => (1u32, partition),
         FileKind::Global => (2, 0),
@@ -181,7 +166,7 @@ fn encode_header(header: &Header, version: u32) -> [u8; HEADER_BYTES] {
 
     let mut out = Vec::with_capacity(HEADER_BYTES);
     out.put_slice(&MAGIC);
-    out.put_u32_le(version);
+    out.put_u32_le(VERSION);
     out.put_u32_le(kind);
     out.put_u64_le(header.number);
     out.put_u64_le(header.salt);
@@ -203,7 +188,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
 
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
-    if !matches!(version, VERSION..=VERSION_REGISTERS | VERSION_HINT_DELTAS..=VERSION_HEADS) {
+    if version != VERSION && !legacy::CHECKPOINT_VERSIONS.contains(&version) {
         return Err(BadFile::Version(version));
     }
 

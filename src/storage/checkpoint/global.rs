@@ -1,15 +1,12 @@
 //! The checkpoint file for store-wide state, encoded as WAL records.
 //!
 //! ```text
-//! records  as in a batch: Membership, RingState, Register, Fence, Member, and one Entry without key and entry per dedup entry
+//! records  as in a batch: Formation, RingState, Register, Fence, Member, and one Entry without key and entry per dedup entry
 //! gaps     per repaired range: segment u32 · from u64 · to u64 · first u64 · next u64
 //! ```
 
 use super::dedup::DedupLog;
-use super::file::{
-    BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_HEADS, VERSION_LIVES, VERSION_REGISTERS, VERSION_RING_STATE, Writer,
-    block, corrupt,
-};
+use super::file::{BadFile, Header, Writer, block, corrupt};
 use crate::base::msgpack;
 use crate::membership::RingState;
 use crate::message::Lsn;
@@ -18,7 +15,6 @@ use crate::storage::index::registers::Registers;
 use crate::storage::io::fields::{Reader, put_slice};
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::BadRecord;
-use crate::storage::log::format::Format;
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::{Members, with_logged_member};
@@ -30,31 +26,11 @@ use std::ops::Range;
 pub(in crate::storage) struct GlobalState<'a> {
     pub membership: &'a [Change],
     pub ring_state: Option<&'a RingState>,
-    pub format: Format,
     pub registers: &'a Registers,
     pub fences: &'a Fences,
     pub members: &'a Members,
     pub repaired: &'a BTreeSet<CorruptRange>,
     pub dedup: &'a DedupLog,
-}
-
-impl GlobalState<'_> {
-    /// The oldest format that can hold this state.
-    fn version(&self) -> u32 {
-        if self.format == Format::Heads {
-            VERSION_HEADS
-        } else if self.format == Format::Lives {
-            VERSION_LIVES
-        } else if self.ring_state.is_some_and(RingState::needs_format_6) {
-            VERSION_ATTRIBUTES
-        } else if !self.registers.is_empty() {
-            VERSION_REGISTERS
-        } else if self.ring_state.is_some() {
-            VERSION_RING_STATE
-        } else {
-            VERSION
-        }
-    }
 }
 
 /// Encodes a snapshot of the store-wide state. Only the dedup entries can take several steps.
@@ -97,16 +73,13 @@ pub(super) fn encode_spare(header: &Header, global: &GlobalState<'_>) -> Bytes {
 }
 
 fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
-    let mut writer = Writer::with_version(header, global.version());
-    writer.rows(block::RECORDS, global.membership.iter().enumerate(), |out, (index, change)| {
-        let change = msgpack::encode(change);
-        Batch::push(out, &Record::Membership { index: index as u32, change: &change });
+    let mut writer = Writer::new(header);
+    writer.rows(block::RECORDS, global.membership.iter(), |out, change| {
+        Batch::push(out, &Record::Formation(&msgpack::encode(change)))
     });
-    writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| {
-        Batch::push(out, &Record::ring_state(state, &state.encode(), global.format))
-    });
+    writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| Batch::push(out, &Record::RingState(&state.encode())));
     writer.rows(block::RECORDS, global.registers.iter(), |out, (partition, register)| {
-        Batch::push(out, &Record::register(partition, &register.encode()));
+        Batch::push(out, &Record::Register { partition, register: &register.encode() });
     });
 
     writer.rows(block::RECORDS, global.fences.iter(), |out, (actor, fence)| {

@@ -13,7 +13,7 @@
 //! A trie slot identifies its dot's author (actor and generation) by an alias. In the file, the alias is an index into the author
 //! list; loading remaps it to the store's own aliases.
 
-use super::file::{BLOCK_BYTES, BadFile, Header, VERSION, VERSION_HINT_DELTAS, Writer, block, corrupt};
+use super::file::{BLOCK_BYTES, BadFile, Header, Writer, block, corrupt};
 use crate::limits::STEP_BYTES_PER_KEY;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
@@ -51,8 +51,7 @@ pub(in crate::storage) struct PartitionEncoder {
 impl PartitionEncoder {
     /// Takes the snapshot, and the first step.
     pub fn new(header: &Header, index: &mut Index, partition: PartitionId, budget: &mut usize) -> PartitionEncoder {
-        let has_deltas = index.hints().in_partition(partition).any(|(_, hint)| !hint.deltas.is_empty());
-        let writer = Writer::with_version(header, if has_deltas { VERSION_HINT_DELTAS } else { VERSION });
+        let writer = Writer::new(header);
         let mut encoder = PartitionEncoder { partition, writer, expiries: KeyWalk::default() };
 
         let state = index.partition(partition);

@@ -50,7 +50,12 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
                 each(part_of(moved.partition.0));
             }
         }
-        Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) | Record::Healed { .. } => each(0),
+        Record::Formation(_)
+        | Record::RingState(_)
+        | Record::Register { .. }
+        | Record::Fence { .. }
+        | Record::Member(_)
+        | Record::Healed { .. } => each(0),
         Record::Batch(batch) => {
             for record in batch.iter() {
                 parts_of(&record, each);
@@ -418,7 +423,6 @@ impl Checkpoints {
                 let view = GlobalState {
                     membership: index.membership(),
                     ring_state: index.ring_state(),
-                    format: index.format(),
                     registers: index.registers(),
                     fences,
                     members,

@@ -19,7 +19,6 @@ use crate::message::Lsn;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::error::BadRecord;
 use crate::storage::log::fields::decode_targets;
-use crate::storage::log::format::Format;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
 use crate::vclock::{
@@ -42,7 +41,6 @@ use usage::Usage;
 pub(super) struct Index {
     membership: Vec<Change>,
     ring_state: Option<RingState>,
-    format: Format,
     partitions: Vec<Partition>,
     registers: Registers,
     /// Hints for owners that are down.
@@ -143,16 +141,7 @@ impl Index {
     }
 
     pub fn set_ring_state(&mut self, state: RingState) {
-        self.raise_format(Format::required_by(state.config()));
         self.ring_state = Some(state);
-    }
-
-    pub fn format(&self) -> Format {
-        self.format
-    }
-
-    pub fn raise_format(&mut self, format: Format) {
-        self.format = self.format.max(format);
     }
 
     /// The number of members in the newest known configuration.

@@ -4,7 +4,6 @@ pub(super) mod corrupt_range;
 pub(super) mod error;
 pub(super) mod fields;
 pub(super) mod flush;
-pub(super) mod format;
 pub(super) mod frame;
 pub(super) mod job;
 pub(super) mod location;

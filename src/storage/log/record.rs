@@ -3,26 +3,25 @@
 //! A small entry record (no `retry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
 
 use super::corrupt_range::CorruptRange;
-use super::format::Format;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
-use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::io::fields::{Reader, StackBuffer, put_slice, put_varint};
+use crate::storage::legacy;
 use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, BytesMut};
 
 /// Record kinds. Numbers are never reused.
 ///
-/// Kind 7 is reserved for blob references.
+/// Kind 7 is reserved for blob references, and `legacy` has the kinds that are only read.
 pub(in crate::storage) mod kind {
     pub const ENTRY: u8 = 1;
     pub const BATCH: u8 = 2;
     pub const CLOCK: u8 = 3;
     pub const HINT: u8 = 4;
     pub const HINT_DELIVERED: u8 = 5;
-    pub const MEMBERSHIP: u8 = 6;
+    pub const FORMATION: u8 = 6;
     pub const PARTITION_DROPPED: u8 = 8;
     pub const MARK: u8 = 9;
     pub const SEAL: u8 = 10;
@@ -31,42 +30,15 @@ pub(in crate::storage) mod kind {
     pub const MEMBER: u8 = 13;
     pub const REPAIRED: u8 = 14;
     pub const MOVED: u8 = 15;
-    /// Since format 2. A kind of its own makes a format 1 reader refuse the log as newer instead of invalid.
-    pub const RING_STATE: u8 = 16;
-    /// Since format 3.
     pub const REGISTER: u8 = 17;
-    /// Since format 4.
     pub const DELTA: u8 = 18;
-    /// Since format 5.
     pub const HINT_DELTA: u8 = 19;
-    /// Since format 6.
-    pub const UPGRADED_RING_STATE: u8 = 20;
-    /// Since format 7.
-    pub const LIVES_RING_STATE: u8 = 21;
-    /// Since format 8.
-    pub const HEADS_RING_STATE: u8 = 22;
+    /// Names the directory's format, 8. A release that would misread its entries refuses this kind as unknown.
+    pub const RING_STATE: u8 = 22;
 }
-
-/// The index of the [`Record::Membership`] that holds the ring state.
-pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
-/// The index of the ring state in a cluster whose values may have attributes. Older releases would misread those, and refuse this
-/// record instead.
-const UPGRADED_RING_STATE_INDEX: u32 = 2;
-/// The index of the ring state in a cluster whose values may have lives and deadlines.
-pub(in crate::storage) const LIVES_RING_STATE_INDEX: u32 = 3;
-/// The index of the ring state in a directory whose registers may have heads.
-pub(in crate::storage) const HEADS_RING_STATE_INDEX: u32 = 4;
-/// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
-pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
-pub(in crate::storage) const LAST_REGISTER_INDEX: u32 = FIRST_REGISTER_INDEX + u16::MAX as u32;
 
 /// The epoch of a [`Record::Hint`] that is merged with the key's earlier hint instead of replacing it.
 pub(in crate::storage) const HINT_DELTA_EPOCH: u32 = u32::MAX;
-
-/// The partition whose register has this index.
-pub(in crate::storage) fn register_partition(index: u32) -> PartitionId {
-    PartitionId((index - FIRST_REGISTER_INDEX) as u16)
-}
 
 /// A log record. Decoding is zero-copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -138,12 +110,16 @@ pub enum Record<'a> {
         /// The key.
         key: &'a [u8],
     },
-    /// The cluster's formation, or consensus state that replaces the previous record with the same index.
-    Membership {
-        /// 0 for the formation, 1 for the ring state, 65,536 + n for the register of partition n.
-        index: u32,
-        /// The encoded formation, ring state or register.
-        change: &'a [u8],
+    /// The cluster's encoded formation.
+    Formation(&'a [u8]),
+    /// The encoded ring state, replacing the previous one.
+    RingState(&'a [u8]),
+    /// A partition's consensus register, replacing its previous one.
+    Register {
+        /// The partition.
+        partition: PartitionId,
+        /// The encoded register.
+        register: &'a [u8],
     },
     /// All earlier records of this partition and epoch are void.
     PartitionDropped {
@@ -310,6 +286,8 @@ pub enum Malformed {
     },
 }
 
+/// The formation's place in the list of membership changes, of which it is the only one.
+const FORMATION_INDEX: u64 = 0;
 const FLAG_RETRY: u8 = 1;
 const FLAG_GONE: u8 = 2;
 const FLAG_CLEAN: u8 = 1;
@@ -322,22 +300,6 @@ pub(in crate::storage) const REPAIR_MARKER_BYTES: usize = FRAME_BYTES + 4 + 7 * 
 pub(in crate::storage) const ENDED_BYTES: usize = 12;
 
 impl<'a> Record<'a> {
-    /// The record for an encoded ring state. It has at least this format, whatever the protocol.
-    pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8], format: Format) -> Record<'a> {
-        let index = match format.max(Format::required_by(state.config())) {
-            Format::Heads => HEADS_RING_STATE_INDEX,
-            Format::Lives => LIVES_RING_STATE_INDEX,
-            Format::Base if state.needs_format_6() => UPGRADED_RING_STATE_INDEX,
-            Format::Base => RING_STATE_INDEX,
-        };
-        Record::Membership { index, change: encoded }
-    }
-
-    /// The record for a partition's encoded register.
-    pub(in crate::storage) fn register(partition: PartitionId, encoded: &'a [u8]) -> Record<'a> {
-        Record::Membership { index: FIRST_REGISTER_INDEX + u32::from(partition.0), change: encoded }
-    }
-
     fn kind(&self) -> u8 {
         match self {
             Record::Entry { .. } => kind::ENTRY,
@@ -347,12 +309,9 @@ impl<'a> Record<'a> {
             Record::Hint { epoch: HINT_DELTA_EPOCH, .. } => kind::HINT_DELTA,
             Record::Hint { .. } => kind::HINT,
             Record::HintPaid { .. } => kind::HINT_DELIVERED,
-            Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
-            Record::Membership { index: UPGRADED_RING_STATE_INDEX, .. } => kind::UPGRADED_RING_STATE,
-            Record::Membership { index: LIVES_RING_STATE_INDEX, .. } => kind::LIVES_RING_STATE,
-            Record::Membership { index: HEADS_RING_STATE_INDEX, .. } => kind::HEADS_RING_STATE,
-            Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => kind::REGISTER,
-            Record::Membership { .. } => kind::MEMBERSHIP,
+            Record::Formation(_) => kind::FORMATION,
+            Record::RingState(_) => kind::RING_STATE,
+            Record::Register { .. } => kind::REGISTER,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
             Record::Mark { .. } => kind::MARK,
             Record::Seal { .. } => kind::SEAL,
@@ -397,14 +356,14 @@ impl<'a> Record<'a> {
                 put_varint(out, position.0);
                 out.put_slice(key);
             }
-            Record::Membership { index: RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => out.put_slice(change),
-            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
-                put_varint(out, register_partition(index).0.into());
-                out.put_slice(change);
+            Record::Formation(formation) => {
+                put_varint(out, FORMATION_INDEX);
+                out.put_slice(formation);
             }
-            Record::Membership { index, change } => {
-                put_varint(out, index.into());
-                out.put_slice(change);
+            Record::RingState(state) => out.put_slice(state),
+            Record::Register { partition, register } => {
+                put_varint(out, partition.0.into());
+                out.put_slice(register);
             }
             Record::PartitionDropped { partition, epoch } => {
                 put_varint(out, partition.into());
@@ -451,12 +410,12 @@ impl<'a> Record<'a> {
             }
             kind::HINT | kind::HINT_DELTA => decode_hint(&mut reader).filter(|hint| hint.kind() == kind),
             kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
-            kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
-            kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),
-            kind::UPGRADED_RING_STATE => Some(Record::Membership { index: UPGRADED_RING_STATE_INDEX, change: body }),
-            kind::LIVES_RING_STATE => Some(Record::Membership { index: LIVES_RING_STATE_INDEX, change: body }),
-            kind::HEADS_RING_STATE => Some(Record::Membership { index: HEADS_RING_STATE_INDEX, change: body }),
-            kind::REGISTER => reader.varint_u16().map(|partition| Record::register(PartitionId(partition), reader.rest())),
+            kind::FORMATION => reader.varint().filter(|index| *index == FORMATION_INDEX).map(|_| Record::Formation(reader.rest())),
+            kind::RING_STATE => Some(Record::RingState(body)),
+            kind if legacy::RING_STATE_KINDS.contains(&kind) => Some(Record::RingState(body)),
+            kind::REGISTER => {
+                reader.varint_u16().map(|partition| Record::Register { partition: PartitionId(partition), register: reader.rest() })
+            }
             kind::PARTITION_DROPPED => reader
                 .partition_and_epoch()
                 .filter(|_| reader.is_empty())

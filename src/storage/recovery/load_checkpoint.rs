@@ -204,7 +204,7 @@ fn mark_lost(replay: &mut Replay, corruption: &mut CheckpointCorruption, partiti
 fn apply_global_block(replay: &mut Replay, header: &Header, kind: u8, body: &[u8]) -> Result<(), BadFile> {
     let mut repaired = BTreeSet::new();
     decode_global_block(kind, body, &mut repaired, |record| match record {
-        Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => {
+        Record::Formation(_) | Record::RingState(_) | Record::Register { .. } | Record::Fence { .. } | Record::Member(_) => {
             replay.apply_from_checkpoint(header.position, record)
         }
         Record::Entry { partition, retry: Some(dedup_entry), key: [], entry: [], .. } => {

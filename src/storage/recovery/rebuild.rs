@@ -17,7 +17,6 @@ use crate::storage::io::quarantine::{QUARANTINE_DIR, exists, quarantine};
 use crate::storage::job::{DiskDone, DiskJob, execute};
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{encode_dots, encode_targets};
-use crate::storage::log::format::Format;
 use crate::storage::log::job::{OpenFiles, PrepareSegment, prepare_segment};
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name, segment_path};
@@ -72,15 +71,13 @@ pub(in crate::storage) fn rebuild<D: Disk>(
 
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, rng, first, identity.start)?;
-    // The salvaged entries may have lives, even if the record that allowed them is lost.
-    let format = if salvaged.registers.is_empty() { Format::Lives } else { Format::Heads };
     let encoded = ring_state.encode();
-    log.append_metadata(&formed, Record::ring_state(&ring_state, &encoded, format), &salvaged.fences, &salvaged.members)?;
+    log.append_metadata(&formed, Record::RingState(&encoded), &salvaged.fences, &salvaged.members)?;
 
     for (partition, register) in &mut salvaged.registers {
         // Later votes may be lost.
         register.set_recovering(true);
-        log.append(&Record::register(*partition, &register.encode()))?;
+        log.append(&Record::Register { partition: *partition, register: &register.encode() })?;
     }
 
     let mut deltas = std::mem::take(&mut salvaged.deltas);
@@ -122,12 +119,8 @@ pub(in crate::storage) fn rebuild<D: Disk>(
 
 /// The formation and ring state for a rebuilt log. The state never names the new actor as its voter, since votes may be lost.
 fn salvaged_membership(salvaged: &Salvaged, member: MemberId) -> Result<(Change, RingState), OpenError> {
-    if salvaged.changes.is_empty() {
-        return Err(OpenError::MembersLost(member));
-    }
-
-    let changes: Result<Vec<Change>, _> = salvaged.changes.values().map(|change| decode_change(change)).collect();
-    let changes = changes.map_err(OpenError::Members)?;
+    let encoded = salvaged.formation.as_ref().ok_or(OpenError::MembersLost(member))?;
+    let changes = [decode_change(encoded).map_err(OpenError::Members)?];
     let formed = ring::validate_changes(&changes).map_err(|error| OpenError::Members(error.to_string()))?;
 
     let initial = RingConfig::initial(formed);
@@ -190,12 +183,7 @@ pub fn replace_in<D: Disk>(
     let first = newest_segment(disk)? + 1;
     let mut log = NewLog::begin(disk, options, &mut rng, first, last)?;
     let ring_state = RingState::new(config.clone(), None);
-    log.append_metadata(
-        formed,
-        Record::ring_state(&ring_state, &ring_state.encode(), Format::Base),
-        &BTreeMap::new(),
-        &Members::default(),
-    )?;
+    log.append_metadata(formed, Record::RingState(&ring_state.encode()), &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;
 
     let actor = Actor(rng.next_u64());
@@ -268,7 +256,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
     ) -> Result<(), OpenError> {
         let Change::Formed { partitions, .. } = formed;
         let mut batch = BytesMut::new();
-        Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
+        Batch::push(&mut batch, &Record::Formation(&encode_change(formed)));
         Batch::push(&mut batch, &ring_state);
         for (actor, (member, below)) in fences {
             Batch::push(&mut batch, &Record::Fence { actor: *actor, member: *member, below: *below });

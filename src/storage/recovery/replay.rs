@@ -21,12 +21,8 @@ use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::{BadRecord, RecoveryError};
 use crate::storage::log::fields::decode_dots;
-use crate::storage::log::format::Format;
 use crate::storage::log::location::Location;
-use crate::storage::log::record::{
-    Batch, DedupRecord, FIRST_REGISTER_INDEX, HEADS_RING_STATE_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX,
-    LIVES_RING_STATE_INDEX, RING_STATE_INDEX, Record, register_partition,
-};
+use crate::storage::log::record::{Batch, DedupRecord, HINT_DELTA_EPOCH, Record};
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::meta::dedup::DedupEntry;
@@ -314,7 +310,9 @@ impl Replay {
             | Record::Hint { partition, .. }
             | Record::HintPaid { partition, .. }
             | Record::Standing { partition, .. } => !lacks(&self.reflects, usize::from(*partition) + 1, position),
-            Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => !self.global_lacks(position),
+            Record::Formation(_) | Record::RingState(_) | Record::Register { .. } | Record::Fence { .. } | Record::Member(_) => {
+                !self.global_lacks(position)
+            }
             _ => false,
         }
     }
@@ -328,24 +326,18 @@ impl Replay {
         }
 
         match record {
-            Record::Membership { index: format @ RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => {
-                let state = RingState::decode(change).ok_or(BadRecord::RingState)?;
+            Record::RingState(encoded) => {
+                let state = RingState::decode(encoded).ok_or(BadRecord::RingState)?;
                 let index = self.index.as_mut().ok_or(BadRecord::BeforeMembership)?;
                 index.set_ring_state(state);
-                index.raise_format(match *format {
-                    HEADS_RING_STATE_INDEX => Format::Heads,
-                    LIVES_RING_STATE_INDEX => Format::Lives,
-                    _ => Format::Base,
-                });
                 Ok(())
             }
-            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
-                let register = Register::decode(change).ok_or(BadRecord::Register)?;
-                let partition = register_partition(*index);
-                self.index(partition)?.registers_mut().insert(partition, register, Lsn(0));
+            Record::Register { partition, register } => {
+                let register = Register::decode(register).ok_or(BadRecord::Register)?;
+                self.index(*partition)?.registers_mut().insert(*partition, register, Lsn(0));
                 Ok(())
             }
-            Record::Membership { change, .. } => {
+            Record::Formation(change) => {
                 let change = msgpack::decode(change)?;
                 ring::validate_changes(std::slice::from_ref(&change))?;
                 self.index.get_or_insert_default().apply_membership(change);

@@ -20,10 +20,7 @@ use crate::storage::io::window::Window;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
-use crate::storage::log::record::{
-    FIRST_REGISTER_INDEX, HEADS_RING_STATE_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record,
-    register_partition,
-};
+use crate::storage::log::record::{HINT_DELTA_EPOCH, Malformed, Record};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
@@ -57,8 +54,8 @@ pub(in crate::storage) struct SalvagedHint {
 /// The state salvaged from a corrupt log.
 #[derive(Default)]
 pub(in crate::storage) struct Salvaged {
-    /// Encoded membership changes by index.
-    pub changes: BTreeMap<u32, Vec<u8>>,
+    /// The encoded formation.
+    pub formation: Option<Vec<u8>>,
     /// The newest readable ring state, and the LSN at which it was current.
     pub ring_state: Option<(RingState, Lsn)>,
     /// Each partition's newest readable register.
@@ -120,14 +117,10 @@ impl Salvaged {
     /// Merges metadata from the checkpoint that may be missing from the log.
     fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => {
-                self.offer_ring_state(position, change)
-            }
-            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
-                self.offer_register(register_partition(*index), change)
-            }
-            Record::Membership { index, change } => {
-                self.changes.entry(*index).or_insert_with(|| change.to_vec());
+            Record::RingState(state) => self.offer_ring_state(position, state),
+            Record::Register { partition, register } => self.offer_register(*partition, register),
+            Record::Formation(formation) => {
+                self.formation.get_or_insert_with(|| formation.to_vec());
             }
             Record::Fence { actor, member, below } => {
                 let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
@@ -192,15 +185,9 @@ impl Salvaged {
 
     fn apply(&mut self, record: &Record<'_>, location: RecordOffset, position: Lsn) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX..=HEADS_RING_STATE_INDEX, change } => {
-                self.offer_ring_state(position, change)
-            }
-            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
-                self.offer_register(register_partition(*index), change)
-            }
-            Record::Membership { index, change } => {
-                self.changes.insert(*index, change.to_vec());
-            }
+            Record::RingState(state) => self.offer_ring_state(position, state),
+            Record::Register { partition, register } => self.offer_register(*partition, register),
+            Record::Formation(formation) => self.formation = Some(formation.to_vec()),
             Record::Entry { partition, key, entry, gone, .. } => {
                 mutant!(HoleClock, self.remember_clock(*partition, entry, gone));
                 mutant!(HoleFill, self.remember_clock(*partition, entry, gone));

@@ -4,7 +4,6 @@ use super::Store;
 use crate::consensus::Register;
 use crate::message::Lsn;
 use crate::ring::PartitionId;
-use crate::storage::log::format::Format;
 use crate::storage::log::record::Record;
 
 impl Store {
@@ -15,7 +14,7 @@ impl Store {
     }
 
     /// Replaces a partition's register, which is durable once the returned LSN is. Requests no sync, and logs nothing if the
-    /// register is unchanged. The first change moves the data directory to format 3, and the first with heads to format 8.
+    /// register is unchanged.
     ///
     /// # Panics
     /// If the partition does not exist, or the register exceeds the log's record size limit.
@@ -43,12 +42,7 @@ impl Store {
     }
 
     fn log_register(&mut self, partition: PartitionId, register: Register) {
-        // The proposer may have learned of the cluster's upgrade before this peer.
-        if register.has_heads() {
-            self.raise_format(Format::Heads);
-        }
-
-        let (position, _) = self.append(&Record::register(partition, &register.encode()));
+        let (position, _) = self.append(&Record::Register { partition, register: &register.encode() });
         self.index.registers_mut().insert(partition, register, position);
         self.flush.enable_idle_marks();
     }

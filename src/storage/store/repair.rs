@@ -153,13 +153,13 @@ impl Store {
     /// Logs the current ring state, registers, clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
         if let Some(state) = self.ring_state().cloned() {
-            self.append(&Record::ring_state(&state, &state.encode(), self.index.format()));
+            self.append(&Record::RingState(&state.encode()));
         }
 
         let registers: Vec<PartitionId> = self.index.registers().iter().map(|(partition, _)| partition).collect();
         for partition in registers {
             let encoded = self.register(partition).encode();
-            self.append(&Record::register(partition, &encoded));
+            self.append(&Record::Register { partition, register: &encoded });
         }
 
         for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {

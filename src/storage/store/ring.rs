@@ -5,7 +5,6 @@ use crate::membership::{PartitionUsage, Resources, RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::{Change, PartitionId};
 use crate::storage::codec::encode_change;
-use crate::storage::log::format::Format;
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use bytes::BytesMut;
@@ -18,7 +17,7 @@ impl Store {
 
     /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
     pub fn append_membership(&mut self, change: &Change) -> Lsn {
-        self.form(change, &Record::Membership { index: 0, change: &encode_change(change) })
+        self.form(change, &Record::Formation(&encode_change(change)))
     }
 
     /// Atomically logs a running cluster's formation and ring state. Unless this member is a founder, the same record marks every
@@ -29,8 +28,8 @@ impl Store {
         let incomplete = if is_founder { 0 } else { *partitions };
 
         let mut batch = BytesMut::new();
-        Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
-        Batch::push(&mut batch, &Record::ring_state(state, &state.encode(), self.index.format()));
+        Batch::push(&mut batch, &Record::Formation(&encode_change(formed)));
+        Batch::push(&mut batch, &Record::RingState(&state.encode()));
         for partition in 0..incomplete {
             Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
         }
@@ -56,16 +55,15 @@ impl Store {
         position
     }
 
-    /// The newest ring state. `None` until the store has allowed lives, voted, joined a running cluster, or been rebuilt.
+    /// The newest ring state. `None` until the cluster is formed, and in a directory whose release did not always log one.
     pub fn ring_state(&self) -> Option<&RingState> {
         self.index.ring_state()
     }
 
-    /// Replaces the ring state, and requests a sync in every mode. The first call moves the data directory to format 2. Panics if
-    /// the store is not formed.
+    /// Replaces the ring state, and requests a sync in every mode. Panics if the store is not formed.
     pub fn set_ring_state(&mut self, state: &RingState) -> Lsn {
         assert!(!self.index.membership().is_empty(), "a ring state follows the formation");
-        let (position, _) = self.append(&Record::ring_state(state, &state.encode(), self.index.format()));
+        let (position, _) = self.append(&Record::RingState(&state.encode()));
         self.want_sync(position);
         self.index.set_ring_state(state.clone());
         position
@@ -77,19 +75,10 @@ impl Store {
         Some(self.ring_state().cloned().unwrap_or_else(|| RingState::new(RingConfig::initial(formed), Some(self.actor()))))
     }
 
-    /// Moves the directory to format 7. This must precede any record with lives or deadlines, which 0.3.0 would take for corrupt.
-    #[inline]
-    pub(crate) fn allow_lives(&mut self) {
-        self.raise_format(Format::Lives);
-    }
-
-    /// Logs the ring state in this format, unless the directory has reached it. No later record is durable before that one.
-    #[inline]
-    pub(super) fn raise_format(&mut self, format: Format) {
-        if self.index.format() < format
-            && let Some(state) = self.ring_state_or_initial()
-        {
-            self.index.raise_format(format);
+    /// Logs the ring state again, whose record names the directory's format. An earlier release may have written the directory, and
+    /// must refuse it before it could misread a later record. No later record is durable before this one.
+    pub(crate) fn mark_format(&mut self) {
+        if let Some(state) = self.ring_state_or_initial() {
             self.set_ring_state(&state);
         }
     }

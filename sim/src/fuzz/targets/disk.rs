@@ -105,7 +105,9 @@ fn member_records() -> Vec<Vec<u8>> {
 fn membership_bodies(example: &str) -> Vec<Vec<u8>> {
     let framed = examples(example);
     let change = framed.iter().filter_map(|bytes| match decode_record(bytes, SEGMENT, OFFSET) {
-        Some(Ok((_, Record::Membership { change, .. }))) => Some(change.to_vec()),
+        Some(Ok((_, Record::Formation(change) | Record::RingState(change) | Record::Register { register: change, .. }))) => {
+            Some(change.to_vec())
+        }
         _ => None,
     });
     change.collect()

@@ -511,8 +511,6 @@ impl Rounds {
             return;
         };
 
-        replica.store_mut().allow_lives();
-
         // Issuing no dots returns the next one. The number needed is known only after the evaluation.
         let first_dot = replica.store_mut().issue_dots(self.partition, 0);
         let store = replica.store();

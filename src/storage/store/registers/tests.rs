@@ -61,36 +61,13 @@ fn a_register_is_synced_on_request_and_survives_a_reset() {
 }
 
 #[test]
-fn the_first_register_raises_the_checkpoint_version_and_the_spare_has_it_too() {
-    for format in [1, 2] {
-        let mut harness = Harness::new(1);
-        if format == 2 {
-            harness.set_epoch(1);
-        }
-        for (register, version) in [(Register::BLANK, format), (accepted(1, 10), 3)] {
-            vote(&mut harness, &register);
-            harness.checkpoint();
-            assert_eq!(harness.disk.clone_files()[&path_of(&harness, Part::Global)][8], version);
-        }
-        harness.disk.flip(&path_of(&harness, Part::Global), 100);
-        assert!(harness.restart().has_images);
-        assert_eq!(harness.store.register(PARTITION), &accepted(1, 10));
-    }
-}
-
-#[test]
-fn a_register_with_heads_begins_format_8_at_any_protocol() {
+fn the_spare_of_a_checkpoint_has_the_registers() {
     let mut harness = Harness::new(1);
-    vote(&mut harness, &appended(1));
-
-    // The first restart finds the format in the log, and the second in the checkpoint.
-    for epoch in [1, 2] {
-        harness.restart();
-        harness.set_epoch(epoch);
-        harness.checkpoint();
-        assert_eq!(harness.disk.clone_files()[&path_of(&harness, Part::Global)][8], 8);
-        assert_eq!(harness.store.register(PARTITION), &appended(1));
-    }
+    vote(&mut harness, &accepted(1, 10));
+    harness.checkpoint();
+    harness.disk.flip(&path_of(&harness, Part::Global), 100);
+    assert!(harness.restart().has_images);
+    assert_eq!(harness.store.register(PARTITION), &accepted(1, 10));
 }
 
 #[test]
@@ -191,7 +168,7 @@ fn an_invalid_register_record_prevents_startup() {
         (PartitionId(u16::MAX), accepted(1, 10).encode(), "no partition 65535"),
     ] {
         let mut harness = Harness::new(1);
-        harness.store.append(&Record::register(partition, &encoded));
+        harness.store.append(&Record::Register { partition, register: &encoded });
         harness.write();
         let error = Store::open(&harness.disk, &options(2)).map(drop).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");

@@ -28,20 +28,18 @@ fn joining(member: MemberId) -> Snapshot {
 }
 
 #[test]
-fn only_a_ring_state_raises_the_checkpoint_version_and_the_spare_has_it_too() {
+fn the_spare_of_a_checkpoint_has_the_ring_state() {
     let mut harness = with_checkpoint();
-    assert!(harness.disk.files("checkpoint/").iter().all(|(_, bytes)| bytes[8] == 1));
     let state = harness.set_epoch(1);
     harness.checkpoint();
     let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
-    assert_eq!(harness.disk.clone_files()[&path][8], 2);
     harness.disk.flip(&path, 100);
     assert!(harness.restart().has_images);
     assert_eq!(harness.store.ring_state(), Some(&state));
 }
 
 #[test]
-fn a_vote_for_another_n_raises_the_checkpoint_version() {
+fn a_checkpoint_keeps_a_vote_for_another_n() {
     let mut harness = with_checkpoint();
     let (state, actor) = (harness.set_epoch(1), harness.store.actor());
     let proposed = state.config().after(&Command::Replicate(state.config().members.clone(), 7)).unwrap();
@@ -49,39 +47,8 @@ fn a_vote_for_another_n_raises_the_checkpoint_version() {
     agent.on_message(OTHER, Control::Accept(1, Ballot { round: 1, actor }, proposed));
     harness.store.set_ring_state(agent.state());
     harness.checkpoint();
-    let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
-    assert_eq!((agent.config().protocol, harness.disk.clone_files()[&path][8]), (1, 6));
     harness.restart();
     assert_eq!(harness.store.ring_state(), Some(agent.state()));
-}
-
-#[test]
-fn a_directory_that_allows_lives_keeps_format_7_at_any_protocol() {
-    let mut harness = with_checkpoint();
-    harness.store.allow_lives();
-    harness.write();
-
-    // The first restart finds the format in the log, and the second in the checkpoint.
-    for epoch in [1, 2] {
-        harness.restart();
-        let state = harness.set_epoch(epoch);
-        harness.checkpoint();
-        let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
-        assert_eq!((state.config().protocol, harness.disk.clone_files()[&path][8]), (1, 7));
-    }
-}
-
-#[test]
-fn format_8_begins_with_protocol_8() {
-    let mut harness = with_checkpoint();
-    let initial = harness.set_epoch(1);
-    for version in [7u8, 8] {
-        let config = RingConfig { protocol: version.into(), ..initial.config().clone() };
-        harness.store.set_ring_state(&RingState::new(config, None));
-        harness.checkpoint();
-        let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
-        assert_eq!(harness.disk.clone_files()[&path][8], version);
-    }
 }
 
 #[test]
