@@ -2,7 +2,7 @@
 
 use super::r#gen::GenError;
 use crate::client::ClientError;
-use crate::message::{Failure, FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 
 /// An early exit from a command, with an exit code and an optional message.
 ///
@@ -39,12 +39,6 @@ impl Exit {
     /// An exit without a message.
     pub fn silent(code: u8) -> Exit {
         Exit { code, message: None }
-    }
-}
-
-impl From<RequestError> for Exit {
-    fn from(failure: RequestError) -> Exit {
-        Failure::from(failure).into()
     }
 }
 

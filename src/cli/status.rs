@@ -158,7 +158,7 @@ async fn ask(client: Client, expected: Founder) -> Report {
     match response {
         Ok(status) if status.member.member != member => {
             let message = describe_stranger(&expected, status.member.cluster);
-            let response = Err(Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 });
+            let response = Err(Failure::new(FailureKind::Unavailable, message));
             Report::new(member, name, address, response)
         }
         response => {

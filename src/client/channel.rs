@@ -8,11 +8,11 @@ use super::request::encode;
 use super::{ClientError, Connector};
 use crate::limits;
 use crate::message::changes::{ChangesRequest, ChangesResult};
-use crate::message::{Attempt, List, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Attempt, Reply, Request, Transaction, TransactionReply};
 use crate::transport::Writer;
 use crate::wire::{
     ExtensionKind, Frame, WireError, decode_changes_reply, decode_reply, decode_slow, decode_transaction_reply,
-    encode_changes_request, encode_reverse_list, encode_slow, encode_transaction,
+    encode_changes_request, encode_slow, encode_transaction,
 };
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
@@ -172,11 +172,6 @@ impl Channel {
     /// Like `call_until`. The channel's protocol must have transactions.
     pub(super) async fn transact(&self, transaction: &Transaction, deadline: Instant) -> Result<TransactionReply, CallError> {
         self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, deadline).await
-    }
-
-    /// Like `call_until`. The channel's protocol must have reverse scans.
-    pub(super) async fn list_in_reverse(&self, list: &List, deadline: Instant) -> Result<Reply, CallError> {
-        self.exchange(|id, out| encode_reverse_list(id, list, out), Caller::Request, deadline).await
     }
 
     /// Like `call_until`. The channel's protocol must have the change feed.

@@ -163,7 +163,7 @@ impl Endpoint {
         }
 
         // An older peer exits without a dismissal, so send it nothing more. The calls in flight keep the connection open.
-        if failure.reason() == Some(FailureReason::Stopping) {
+        if failure.reason == Some(FailureReason::Stopping) {
             state.channel = None;
         }
     }

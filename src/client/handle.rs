@@ -114,12 +114,12 @@ impl Client {
 
     /// Writes a whole value. Fails as described for [`Client::request`].
     pub async fn put(&self, put: Put) -> Result<Receipt, Failure> {
-        into_receipt(self.request(Request::Put(put)).await)
+        into_receipt(self.request(put.into()).await)
     }
 
     /// Deletes a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn remove(&self, remove: Remove) -> Result<Receipt, Failure> {
-        into_receipt(self.request(Request::Remove(remove)).await)
+        into_receipt(self.request(remove.into()).await)
     }
 
     /// Changes some paths of a document, a counter or a set. Fails as described for [`Client::request`].
@@ -136,18 +136,18 @@ impl Client {
                 let write = Write { key, change: ops::Change::Increment { path, amount }, options };
                 Ok(write.send(self).await?.into_receipt()?)
             }
-            update => into_receipt(self.request(Request::Update(update)).await),
+            update => into_receipt(self.request(update.into()).await),
         }
     }
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
-        Ok(Read::of(self.request(Request::Get(get)).await.into())?)
+        Ok(Read::of(self.request(get.into()).await.into())?)
     }
 
     /// Lists a page of keys. Fails as described for [`Client::request`].
     pub async fn list(&self, list: List) -> Result<Listed, Failure> {
-        match self.request(Request::List(list)).await {
+        match self.request(list.into()).await {
             Reply::Listed(listed) => Ok(listed),
             other => Err(unexpected(other).into()),
         }
@@ -366,7 +366,9 @@ impl Routed for Request {
     async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> AttemptResult<Result<Reply, Failure>> {
         let Target { endpoint, channel, owner, backup } = target;
         let outcome = match backup {
-            Some(backup) if matches!(self, Request::Get(_)) => client.send_hedged(endpoint, &channel, backup, self, deadline).await,
+            Some(backup) if matches!(self, Request::Read(_)) => {
+                client.send_hedged(endpoint, &channel, backup, self, deadline).await
+            }
             _ => client.send_to(endpoint, &channel, self, owner, deadline).await,
         };
 

@@ -21,7 +21,6 @@ mod manifests;
 mod ops_backend;
 mod options;
 mod request;
-mod reverse_list;
 mod ring;
 mod routing;
 mod stream;

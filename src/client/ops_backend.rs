@@ -1,7 +1,6 @@
 //! Runs operations over the network.
 
 use super::Client;
-use crate::message::folders::Direction;
 use crate::message::{PlainReply, PlainRequest, TransactionRequest, TransactionResult};
 use crate::ops::Backend;
 use crate::system::SystemRuntime;
@@ -9,16 +8,12 @@ use crate::system::SystemRuntime;
 impl Backend for Client {
     type Runtime = SystemRuntime;
 
-    async fn call(&self, request: PlainRequest) -> PlainReply {
-        match request {
-            // Boxed, so that it does not enlarge the future of every other request.
-            PlainRequest::Scan { list, direction: Direction::Reverse, .. } => Box::pin(self.list_in_reverse(list)).await.into(),
-            request => self.request_with_manifests(&mut request.into()).await.into(),
-        }
+    async fn call(&self, mut request: PlainRequest) -> PlainReply {
+        self.request_with_manifests(&mut request).await
     }
 
     async fn transact(&self, transaction: TransactionRequest) -> TransactionResult {
-        Ok(self.transact_with_manifests(transaction.to_released().expect("a client runs no Redis commands")).await?)
+        self.transact_with_manifests(transaction.to_client_form().expect("a client runs no Redis commands")).await
     }
 
     fn runtime(&self) -> &SystemRuntime {

@@ -9,30 +9,19 @@ use std::time::Duration;
 /// The routing key, if the request has one.
 pub(super) fn key(request: &Request) -> Option<&[u8]> {
     match request {
-        Request::Put(put) => Some(&put.key),
-        Request::Remove(remove) => Some(&remove.key),
-        Request::Update(update) => Some(&update.key),
-        Request::Expire(expire) => Some(&expire.key),
-        Request::Get(get) => Some(&get.key),
         Request::Why(why) => Some(&why.key),
-        Request::List(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => None,
+        other => other.key().map(|key| &key[..]),
     }
 }
 
 /// Whether repeating the request could change its effect. `Form` is idempotent, so it does not count.
 pub(super) fn is_write(request: &Request) -> bool {
-    matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_))
+    matches!(request, Request::Write(_))
 }
 
 /// The idempotency token field of a write.
 pub(super) fn retry_mut(request: &mut Request) -> Option<&mut Option<Retry>> {
-    match request {
-        Request::Put(put) => Some(&mut put.retry),
-        Request::Remove(remove) => Some(&mut remove.retry),
-        Request::Update(update) => Some(&mut update.retry),
-        Request::Expire(expire) => Some(&mut expire.retry),
-        _ => None,
-    }
+    if let Request::Write(write) = request { Some(&mut write.retry) } else { None }
 }
 
 /// Marks a write as a retry by recording the first attempt's coordinator.
@@ -46,12 +35,9 @@ pub(super) fn set_first_attempt(request: &mut Request, first: Attempt) {
 /// client.
 pub(super) fn resolve_deadline(request: &mut Request, default: Duration) -> Duration {
     let field = match request {
-        Request::Put(put) => &mut put.deadline_ms,
-        Request::Remove(remove) => &mut remove.deadline_ms,
-        Request::Update(update) => &mut update.deadline_ms,
-        Request::Expire(expire) => &mut expire.deadline_ms,
-        Request::Get(get) => &mut get.deadline_ms,
-        Request::List(list) => &mut list.deadline_ms,
+        Request::Write(write) => &mut write.deadline_ms,
+        Request::Read(read) => &mut read.deadline_ms,
+        Request::Scan { list, .. } => &mut list.deadline_ms,
         Request::Why(why) => &mut why.deadline_ms,
         Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return default,
     };
@@ -72,7 +58,7 @@ pub(super) fn failed(kind: FailureKind, message: String) -> Reply {
 }
 
 pub(super) fn failure(kind: FailureKind, message: String) -> Failure {
-    Failure { kind, message, retry_after_ms: 0 }
+    Failure::new(kind, message).retry_after(0)
 }
 
 /// Appends a request to a send buffer. Rejects an oversized one, which would make the peer close a connection that other requests

@@ -1,7 +1,7 @@
 //! Convenience methods for counters, sets and expiry.
 
 use super::Client;
-use crate::message::{Expire, Failure, Receipt, Reply, Request, Update};
+use crate::message::{Expire, Failure, Receipt, Reply, Update};
 use crate::ops::unexpected;
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ impl Client {
 
     /// Sets or clears a key's expiry. Returns `None` if the key does not exist. Fails as described for [`Client::request`].
     pub async fn expire(&self, expire: Expire) -> Result<Option<Receipt>, Failure> {
-        match self.request(Request::Expire(expire)).await {
+        match self.request(expire.into()).await {
             Reply::Missing(_) => Ok(None),
             Reply::Written(receipt) => Ok(Some(receipt)),
             other => Err(unexpected(other).into()),

@@ -4,7 +4,7 @@ use super::handle::{AttemptResult, Client, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, StreamError, within};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
-use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SNAPSHOTS};
+use crate::message::{Failure, FailureKind, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SNAPSHOTS};
 use crate::object::Publication;
 use crate::ops::{Retry, Upload, Verdict};
 use crate::system::SystemRuntime;
@@ -79,8 +79,8 @@ pub(super) fn check_length(declared: Option<u64>, read: u64, is_complete: bool) 
 }
 
 fn request(upload: &Upload, restore: Option<Mutation>) -> UploadRequest {
-    let Publication { mut operation, content_type, expiry, context } = upload.publication();
-    operation.mutation = restore;
+    let Publication { step, content_type, expiry, context } = upload.publication();
+    let operation = KeyOperation { mutation: restore, ..step.to_client_form().expect("the step of an upload only tests its key") };
     UploadRequest { operation, content_type, expiry, context, length: upload.length, ..UploadRequest::new(upload.key.clone()) }
 }
 

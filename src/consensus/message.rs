@@ -122,10 +122,10 @@ pub struct Proposal {
 
 impl Proposal {
     /// The message for an owner before protocol 7. `None` if that cannot run the transaction.
-    pub(crate) fn into_released(self) -> Option<ConsensusMessage> {
+    pub(crate) fn into_client_form(self) -> Option<ConsensusMessage> {
         let Proposal { id, transaction, ticket, lock } = self;
         let detail = transaction.detail;
-        let transaction = transaction.to_released()?;
+        let transaction = transaction.to_client_form()?;
         Some(match ticket {
             Some(ticket) => ConsensusMessage::Attempt { id, transaction, ticket, lock, detail },
             None => ConsensusMessage::Forward { id, transaction },
@@ -144,7 +144,7 @@ pub struct FailedProposal {
 
 impl FailedProposal {
     /// The message for a peer before protocol 7.
-    pub(crate) fn into_released(self) -> ConsensusMessage {
+    pub(crate) fn into_client_form(self) -> ConsensusMessage {
         let FailedProposal { id, error, is_declined } = self;
         if is_declined {
             ConsensusMessage::Declined { id, failure: error.into() }

@@ -5,7 +5,8 @@ use super::ticket::{Closed, Sender, Ticket};
 use crate::base::msgpack::{self, BodyWriter};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
-use crate::message::{Failure, FailureKind, Found, KeyResult, RequestError, TransactionOutcome, TransactionResult};
+use crate::message::bare_failure::BareFailure;
+use crate::message::{FailureKind, Found, KeyResult, RequestError, TransactionOutcome, TransactionResult};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -173,8 +174,7 @@ pub(crate) fn has_written(reply: &TransactionResult) -> bool {
 }
 
 fn encode_whole(reply: &TransactionResult) -> Option<Bytes> {
-    // Receipts are stored, and older peers read them.
-    let reply = reply.as_ref().map_err(|error| Failure::from(error.clone()));
+    let reply = reply.as_ref().map_err(BareFailure::from);
 
     let mut buffer = ReplyBuffer(Vec::with_capacity(TYPICAL_RECEIPT_BYTES));
     rmp_serde::encode::write(&mut buffer, &reply).ok()?;

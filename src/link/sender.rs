@@ -78,7 +78,7 @@ pub fn send(queues: &mut impl SendQueues, to: &[MemberId], message: &PeerMessage
             return send_released_forwarding(queues, to, forward, priority);
         }
         PeerMessage::Refusal(refusal) if !all_links(queues, to, |protocol| Kind::WriteRefusal.is_in(protocol)) => {
-            return send(queues, to, &PeerMessage::Data(refusal.clone().into_released()), priority);
+            return send(queues, to, &PeerMessage::Data(refusal.clone().into_client_form()), priority);
         }
 
         PeerMessage::Data(data) => {
@@ -135,7 +135,7 @@ fn send_batchable(
 
 #[cold]
 fn send_released_forwarding(queues: &mut impl SendQueues, to: &[MemberId], message: &ForwardMessage, priority: Priority) {
-    let (announcement, message) = message.clone().into_released();
+    let (announcement, message) = message.clone().into_client_form();
     if let Some(announcement) = announcement {
         send(queues, to, &PeerMessage::Lock(Box::new(announcement)), Priority::Urgent);
     }

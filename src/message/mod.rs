@@ -2,14 +2,18 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod arguments;
+pub(crate) mod bare_failure;
 pub(crate) mod browse;
 pub(crate) mod bucket_key;
 pub(crate) mod changes;
 pub(crate) mod channel;
+mod client_transaction;
 mod etag;
 mod exchange;
 pub(crate) mod expiry_limit;
 mod extent;
+pub(crate) mod failure;
 mod fence;
 pub(crate) mod folders;
 pub(crate) mod forwarding;
@@ -24,18 +28,18 @@ pub(crate) mod library_key;
 pub(crate) mod lock;
 mod manifest;
 pub(crate) mod operation;
+mod part_text;
 mod peer;
-pub(crate) mod plain;
 mod plain_read;
 pub(crate) mod plain_write;
 pub(crate) mod released;
 mod reply;
 mod request;
-pub(crate) mod request_error;
 pub(crate) mod reserved_channels;
 pub(crate) mod snapshot;
 mod transaction;
 pub(crate) mod transaction_request;
+mod ttl;
 pub(crate) mod update;
 pub(crate) mod values;
 mod why;
@@ -43,6 +47,7 @@ pub(crate) mod writes;
 
 pub(crate) use crate::ring::database::{DatabaseId, database_suffix, key_name, prefix_covers};
 pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
+pub use arguments::{Expire, Get, PatchBody, Put, Remove, Update};
 pub use etag::{ETag, ParseETagError};
 #[doc(hidden)]
 pub use exchange::{
@@ -50,6 +55,8 @@ pub use exchange::{
     dot_set_approx_bytes,
 };
 pub(crate) use extent::{Chunk, Extent, Verifier};
+pub(crate) use failure::FailureReason;
+pub use failure::{Failure, FailureKind};
 #[doc(hidden)]
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]
@@ -66,17 +73,15 @@ pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,
     OperationId, OperationOwner, PROTOCOL_PARTIAL_READS, PartialFetch, Recipients, ScanAsk, ScanItem, ScanPage, Scope,
 };
-pub(crate) use plain::{FoundMembers, PlainReply, PlainRequest};
 pub(crate) use plain_read::{Part, PlainRead};
-pub(crate) use plain_write::{Change, KeyRead, PlainWrite, WriteExpiry};
+pub(crate) use plain_write::{Change, KeyRead, PlainWrite, WriteExpiry, patch_of};
+pub(crate) use reply::FoundMembers;
 pub use reply::{
-    Ack, Acks, ComparisonStatus, Conflict, DebtStatus, Description, Failure, FailureKind, Found, GossipStatus, LinkStatus, Listed,
-    MemberStatus, MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed,
-    TypedError, Value, ViewState,
+    Ack, Acks, ComparisonStatus, Conflict, DebtStatus, Description, Found, GossipStatus, LinkStatus, Listed, MemberStatus,
+    MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed, TypedError, Value,
+    ViewState,
 };
-pub(crate) use request::TTL_INHERITED;
-pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
-pub(crate) use request_error::{FailureReason, RequestError};
+pub use request::{Attempt, Body, Form, List, Quorum, Request, Retry};
 #[doc(hidden)]
 pub use snapshot::{KeySnapshot, PROTOCOL_SNAPSHOTS, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
@@ -85,4 +90,7 @@ pub use transaction::{
     Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply, ValueType,
 };
 pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest, TransactionResult};
+pub use ttl::TTL_ABSOLUTE;
+pub(crate) use ttl::TTL_INHERITED;
 pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};
+pub use {Failure as RequestError, Reply as PlainReply, Request as PlainRequest};

@@ -205,6 +205,19 @@ pub enum OperationError {
 pub(crate) type OperationResult = Result<Outcome, OperationError>;
 
 impl Operation {
+    /// The operation as conditions and an action, if it has such a form.
+    pub(crate) fn to_conditional(&self) -> Option<Conditional> {
+        let on_existing = |action| Conditional::new([Condition::Present], action, Returns::Flag);
+        Some(match self {
+            Operation::If(conditional) => (**conditional).clone(),
+            Operation::Put(value, expiry) => Conditional::new([], Action::Put(value.clone(), *expiry), Returns::Status),
+            Operation::Delete => on_existing(Action::Delete),
+            Operation::ExpireAfter(ttl_ms) => on_existing(Action::Expire(Expiry::After(*ttl_ms))),
+            Operation::ExpireAt { at_ms, .. } => on_existing(Action::Expire(Expiry::At(*at_ms))),
+            _ => return None,
+        })
+    }
+
     /// True if a quorum write can commit it, because concurrent ones merge. All others take a consensus round.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
@@ -321,6 +334,10 @@ impl Edit {
 
     pub fn put(body: Body, expiry: Expiry) -> Edit {
         Edit { change: Change::Put(body), expiry }
+    }
+
+    pub fn expire(expiry: Expiry) -> Edit {
+        Edit { change: Change::Expire, expiry }
     }
 }
 

@@ -1,8 +1,7 @@
 //! A plain write as typed data.
 
-use super::released::patch_of;
 use super::{Body, Expiry, Quorum, Retry, TTL_INHERITED};
-use crate::vclock::{ExpiresAt, Path};
+use crate::vclock::{ExpiresAt, Path, write_string};
 use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -195,6 +194,21 @@ impl Change {
     pub(crate) fn members_bytes(members: &[(Path, Bytes)]) -> usize {
         members.iter().map(|(path, json)| path.as_bytes().len() + json.len()).sum()
     }
+}
+
+/// The merge patch with the effect of [`Change::Members`].
+pub(crate) fn patch_of(members: &[(Path, Bytes)]) -> Bytes {
+    let mut json = vec![b'{'];
+    for (index, (path, value)) in members.iter().enumerate() {
+        if index > 0 {
+            json.push(b',');
+        }
+        write_string(&path.segments().next().unwrap_or_default(), &mut json);
+        json.push(b':');
+        json.extend_from_slice(value);
+    }
+    json.push(b'}');
+    json.into()
 }
 
 fn members_of_root<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(Path, Bytes)>, D::Error> {

@@ -1,39 +1,77 @@
 //! Responses from a peer to a client.
 
-use super::RequestError;
 use super::request::Attempt;
 use super::why::Explained;
+use super::{Failure, FailureKind, KeySnapshot};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
-use crate::vclock::{Dots, ExpiresAt, Generation};
+use crate::vclock::{Dots, ExpiresAt, Generation, MemberReport};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use twox_hash::XxHash3_64;
 
-/// The response to a request.
+/// The response to a [`Request`](super::Request).
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply {
-    /// A write was acknowledged by W replicas.
+    /// W replicas have acknowledged a write.
     Written(Receipt),
-    /// A read found a value.
+    /// A read has found a value.
     Found(Found),
-    /// The key or path does not exist, according to R complete owners (owners with no unrepaired data loss).
+    /// The key or path does not exist, according to R complete owners.
     Missing(Missing),
-    /// A page of keys, in order.
+    /// R owners agree on the result of a query of members.
+    Members(Box<FoundMembers>),
+    /// The replicas differ, and the query of members has asked not to merge them.
+    Diverged {
+        /// The number of replicas that responded.
+        answered: u8,
+    },
+    /// A page of keys.
     Listed(Listed),
+    /// The diagnostics of a key.
+    Explained(Box<Explained>),
     /// The members and partition owners.
     Ring(RingTable),
     /// The peer's health and metrics.
     Status(Box<Status>),
     /// The peer's identity.
     Description(Description),
-    /// The initial membership (change 0) is durable.
+    /// The initial membership is durable.
     Formed,
-    /// The request failed, or its outcome is unknown.
+    /// The request has failed, or its outcome is unknown.
     Failed(Failure),
-    /// Diagnostics for a key, in response to `Why`.
-    Explained(Box<Explained>),
+}
+
+/// See [`Reply::Members`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct FoundMembers {
+    /// A sample that has the key's type and expiry, and the members of a page.
+    pub(crate) sample: Found,
+    pub(crate) report: MemberReport,
+}
+
+impl Reply {
+    /// Moves a reply out of a borrowed effect.
+    #[inline]
+    pub(crate) fn take(&mut self) -> Reply {
+        std::mem::replace(self, Reply::Formed)
+    }
+
+    /// Tells the reader of a snapshot whether its coordinator has other clients. A snapshot hides no siblings, so that count is
+    /// free.
+    pub(crate) fn reporting_clients(mut self, has_clients: bool) -> Reply {
+        if let Reply::Found(found) = &mut self {
+            found.hidden = has_clients.into();
+        }
+        self
+    }
+}
+
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Reply {
+        Reply::Failed(failure)
+    }
 }
 
 /// When a peer syncs its write-ahead log. Reported in every ack.
@@ -130,6 +168,17 @@ impl Found {
         ExpiresAt::from_stored(self.expiry_ms)
     }
 
+    /// True for the reply to a snapshot read, the only one without dots, if the key has attributes.
+    pub(crate) fn is_snapshot_with_attributes(&self) -> bool {
+        let Some(Value::Bytes(packed)) = self.value.as_ref().filter(|_| self.dots.is_empty()) else { return false };
+        KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes())
+    }
+
+    /// See [`Reply::reporting_clients`].
+    pub(crate) fn reports_clients(&self) -> bool {
+        self.hidden != 0
+    }
+
     /// A hash of the value, if it is bytes.
     pub(crate) fn string_digest(&self) -> Option<u64> {
         match self.value.as_ref()? {
@@ -140,17 +189,17 @@ impl Found {
     }
 
     /// Fails unless R complete owners responded, so that the value reflects every write that an overlapping quorum acknowledged.
-    pub(crate) fn require_owners(&self) -> Result<(), RequestError> {
+    pub(crate) fn require_owners(&self) -> Result<(), Failure> {
         Found::check_stood_in(self.stood_in)
     }
 
     /// Like [`Self::require_owners`], given the number of fallback nodes that a read has counted.
-    pub(crate) fn check_stood_in(stood_in: u8) -> Result<(), RequestError> {
+    pub(crate) fn check_stood_in(stood_in: u8) -> Result<(), Failure> {
         if stood_in == 0 {
             return Ok(());
         }
         let message = "too few owners of the key responded, so its value may be stale: nothing was done; try again later";
-        Err(RequestError::new(FailureKind::Unavailable, message))
+        Err(Failure::new(FailureKind::Unavailable, message))
     }
 }
 
@@ -433,61 +482,4 @@ pub struct LinkStatus {
     pub address: String,
     /// True while the link is up.
     pub up: bool,
-}
-
-/// Why a request failed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    /// The kind of failure.
-    pub kind: FailureKind,
-    /// Human-readable description of the failure and how to proceed.
-    pub message: String,
-    /// Suggested delay before a retry, in milliseconds; 0 if no retry is suggested.
-    pub retry_after_ms: u32,
-}
-
-/// The kinds of failure. The discriminants are wire values.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(try_from = "u8", into = "u8")]
-#[repr(u8)]
-pub enum FailureKind {
-    /// The request is invalid. It had no effect.
-    BadRequest = 1,
-    /// A size limit was exceeded. The request had no effect.
-    TooLarge = 2,
-    /// The context was not signed by this cluster for this key. The request had no effect; read the key again.
-    BadContext = 3,
-    /// The leaf has too many siblings. The write had no effect; read the key and write with the returned context.
-    TooManySiblings = 4,
-    /// Too few replicas are reachable. A write had no effect; a read implies nothing about the key.
-    Unavailable = 5,
-    /// The outcome of the write is unknown: it may or may not take effect.
-    Unknown = 6,
-    /// The peer is overloaded. The request had no effect; retry after `retry_after_ms`.
-    Overloaded = 7,
-    /// The peer is not in a cluster yet, or is in a different one.
-    NotFormed = 8,
-    /// The peer's disk is failing or full. The request had no effect.
-    Storage = 9,
-    /// The peer has no memory for new keys. The request had no effect. Reads, deletes and updates of existing keys still work.
-    OutOfMemory = 10,
-}
-
-impl From<FailureKind> for u8 {
-    fn from(kind: FailureKind) -> u8 {
-        kind as u8
-    }
-}
-
-impl TryFrom<u8> for FailureKind {
-    type Error = String;
-
-    fn try_from(wire: u8) -> Result<FailureKind, String> {
-        use FailureKind::*;
-        [BadRequest, TooLarge, BadContext, TooManySiblings, Unavailable, Unknown, Overloaded, NotFormed, Storage, OutOfMemory]
-            .into_iter()
-            .find(|kind| *kind as u8 == wire)
-            .ok_or_else(|| format!("unknown failure kind {wire}"))
-    }
 }

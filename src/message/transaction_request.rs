@@ -1,6 +1,4 @@
-//! A transaction as the core and its frontends exchange it. `released` translates it for native clients and older peers.
-//!
-//! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
+//! A transaction as the core and its frontends exchange it. Between peers its variants travel by name, so a later protocol can add more.
 
 #[cfg(feature = "server")]
 use super::bucket_key::{BucketKey, Role};
@@ -51,10 +49,10 @@ pub enum Detail {
 
 /// One step of a transaction. It tests a part of its key, and then writes the key.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct KeyStep {
+pub struct KeyStep {
     pub key: Bytes,
     /// The part that is tested and returned. A sample counts as the whole key, but its tag covers only its paths.
-    pub part: Part,
+    pub(crate) part: Part,
     /// All must hold.
     pub conditions: Vec<Condition>,
     pub write: Option<StepWrite>,
@@ -66,7 +64,7 @@ pub(crate) struct KeyStep {
 
 /// The write of a [`KeyStep`]. Unless it has a context, it supersedes every sibling in its way.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum StepWrite {
+pub enum StepWrite {
     /// The proposer evaluates it on the value that it finds.
     Operation(Operation),
     /// An edit that has been evaluated already, or does not depend on the value.

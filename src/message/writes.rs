@@ -74,7 +74,7 @@ impl From<Apply> for ReplicatedWrite {
 
 impl ReplicatedWrite {
     /// The messages for a link below protocol 7, on which only whole values share one.
-    pub fn into_released(writes: Vec<ReplicatedWrite>) -> Vec<Message> {
+    pub fn into_client_form(writes: Vec<ReplicatedWrite>) -> Vec<Message> {
         let mut messages = Vec::new();
         for ReplicatedWrite { apply, .. } in writes {
             match messages.last_mut().filter(|_| apply.is_batchable()) {

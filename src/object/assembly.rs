@@ -18,8 +18,9 @@ use super::writer::ChunkWriter;
 use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::limits::OBJECT_PARTS_MAX;
+use crate::message::operation::{Edit, Operation};
 use crate::message::{
-    Body, Condition, Expiry, Extent, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Transaction,
+    Body, Change, Condition, Expiry, Extent, Failure, FailureKind, KeyResult, KeyStep, Manifest, ObjectId, TransactionRequest,
     Typed, Value,
 };
 use bytes::Bytes;
@@ -58,10 +59,10 @@ impl<B: Backend> Assembly<B> {
         loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
             let assembly = Assembly { id: ObjectId::new(&key, backend.random()), backend: backend.clone(), key: key.clone() };
-            let record = Mutation::Put(Body::Bytes(assembly.record()), Expiry::After(settings.upload_lifetime_ms));
-            let transaction = Transaction::new([
-                KeyOperation::new(assembly.id.record_key()).then(record),
-                assembly.page(HEADER_PAGE).then(Mutation::Put(Body::Typed(header.clone()), Expiry::Never)),
+            let record = Edit::put(Body::Bytes(assembly.record()), Expiry::After(settings.upload_lifetime_ms));
+            let transaction = TransactionRequest::new([
+                KeyStep::new(assembly.id.record_key()).then(record),
+                assembly.page(HEADER_PAGE).then(Edit::put(Body::Typed(header.clone()), Expiry::Never)),
             ]);
             match backend.transact(transaction).await {
                 Ok(_) => return Ok(assembly),
@@ -88,7 +89,7 @@ impl<B: Backend> Assembly<B> {
         // The upload's chunk size may not be this peer's.
         let mut chunks = length.div_ceil(self.backend.settings().chunk_bytes.into());
         loop {
-            let reserve = self.page(COUNTER_PAGE).then(Mutation::Add(chunks as i64));
+            let reserve = self.page(COUNTER_PAGE).then(Operation::AddToValue(chunks as i64));
             let Some(results) = self.run([self.page(HEADER_PAGE).returning_value(), reserve]).await? else { return Ok(None) };
             let layout = self.layout(&results[0])?;
             let needed = length.div_ceil(layout.chunk_bytes.into());
@@ -111,7 +112,7 @@ impl<B: Backend> Assembly<B> {
         let entry = serde_json::to_vec(&(writer.finish().await?[0], description)).expect("a part is plain data");
         // As a string, the entry is one leaf of the document whatever its shape.
         let entry = serde_json::to_vec(&String::from_utf8_lossy(&entry)).expect("a string serializes");
-        let set = Mutation::Set(format!("part{number}"), entry.into(), Expiry::Never);
+        let set = Edit { change: Change::Set { path: format!("part{number}"), json: entry.into() }, expiry: Expiry::Never };
         let entered = self.run([self.page_of_part(number).then(set)]).await;
         // One of the attempts may have replaced the earlier part.
         entered.map(|results| results.is_some()).map_err(|failure| {
@@ -121,7 +122,7 @@ impl<B: Backend> Assembly<B> {
 
     pub async fn read<T: DeserializeOwned>(&self) -> Result<Option<Table<T>>, Failure> {
         let pages = (1..=OBJECT_PARTS_MAX).step_by(PARTS_PER_PAGE.into()).map(|number| self.page_of_part(number));
-        let reads = std::iter::once(self.page(HEADER_PAGE)).chain(pages).map(KeyOperation::returning_value);
+        let reads = std::iter::once(self.page(HEADER_PAGE)).chain(pages).map(KeyStep::returning_value);
         let Some(results) = self.run(reads).await? else { return Ok(None) };
         let mut table = Table { layout: self.layout(&results[0])?, parts: BTreeMap::new() };
         for found in results[1..].iter().filter_map(|result| result.previous.as_ref()) {
@@ -134,32 +135,32 @@ impl<B: Backend> Assembly<B> {
         Ok(Some(table))
     }
 
-    /// Ends the upload and writes `value` under its key, if the conditions of `operation` on that key hold. Returns whether they
+    /// Ends the upload and writes `value` under its key, if the conditions of `step` on that key hold. Returns whether they
     /// did. The chunks are kept only if the value is their manifest.
     ///
     /// # Errors
     /// The upload and the key are unchanged unless the kind is `Unknown`.
-    pub async fn complete(&self, operation: KeyOperation, value: Typed) -> Result<Option<bool>, Failure> {
+    pub async fn complete(&self, step: KeyStep, value: Typed) -> Result<Option<bool>, Failure> {
         let mut record = self.expect().then(match Manifest::of(&Value::Typed(value.clone())) {
             Some(_) => Record::Published(self.key.clone()).write(Expiry::Never),
-            None => Mutation::Delete(String::new()),
+            None => Edit::DELETE_KEY,
         });
         mutant!(CompletedAfterAbort, record.conditions.clear());
-        let put = operation.then(Mutation::Put(Body::Typed(value), Expiry::Never));
-        let outcome = self.backend.transact(Transaction::new([record, put])).await?;
+        let put = step.then(Edit::put(Body::Typed(value), Expiry::Never));
+        let outcome = self.backend.transact(TransactionRequest::new([record, put])).await?;
         Ok((outcome.results.len() == 2).then(|| outcome.succeeded()))
     }
 
     /// # Errors
     /// After `Unknown`, the upload may have been aborted.
     pub async fn abort(&self) -> Result<bool, Failure> {
-        let abort = Transaction::new([self.expect().then(Mutation::Delete(String::new()))]);
+        let abort = TransactionRequest::new([self.expect().then(Edit::DELETE_KEY)]);
         Ok(self.backend.transact(abort).await?.succeeded())
     }
 
-    /// Runs operations on the table, which must be safe to repeat, and returns their results.
-    async fn run(&self, operations: impl IntoIterator<Item = KeyOperation>) -> Result<Option<Vec<KeyResult>>, Failure> {
-        let transaction = Transaction::new(std::iter::once(self.expect()).chain(operations));
+    /// Runs steps on the table, which must be safe to repeat, and returns their results.
+    async fn run(&self, steps: impl IntoIterator<Item = KeyStep>) -> Result<Option<Vec<KeyResult>>, Failure> {
+        let transaction = TransactionRequest::new(std::iter::once(self.expect()).chain(steps));
         let mut retry = Retry::default();
         loop {
             match self.backend.transact(transaction.clone()).await {
@@ -173,15 +174,15 @@ impl<B: Backend> Assembly<B> {
         [&[ASSEMBLING], &self.key[..]].concat().into()
     }
 
-    fn expect(&self) -> KeyOperation {
-        KeyOperation::new(self.id.record_key()).when(Condition::Equals(self.record()))
+    fn expect(&self) -> KeyStep {
+        KeyStep::new(self.id.record_key()).when(Condition::Equals(self.record()))
     }
 
-    fn page(&self, page: u8) -> KeyOperation {
-        KeyOperation::new(self.id.table_key(page))
+    fn page(&self, page: u8) -> KeyStep {
+        KeyStep::new(self.id.table_key(page))
     }
 
-    fn page_of_part(&self, number: u16) -> KeyOperation {
+    fn page_of_part(&self, number: u16) -> KeyStep {
         self.page(FIRST_PARTS_PAGE + ((number - 1) / PARTS_PER_PAGE) as u8)
     }
 

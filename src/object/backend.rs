@@ -2,7 +2,7 @@
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Get, Manifest, ObjectId, Quorum, Reply, Request, Transaction, TransactionReply, key_name};
+use crate::message::{Manifest, ObjectId, PlainRead, Quorum, Reply, Request, TransactionReply, TransactionRequest, key_name};
 use crate::ring::{PartitionId, routing_key};
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ pub trait Backend: Clone {
     fn call(&self, request: Request) -> Self::Call;
 
     /// Starts a transaction.
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply>;
 
     /// True if the client of the running stream has given it up.
     #[doc(hidden)]
@@ -117,5 +117,5 @@ pub(super) fn get(key: Bytes, r: Quorum) -> Request {
 }
 
 pub(super) fn get_in_session(key: Bytes, r: Quorum, session: Bytes) -> Request {
-    Request::Get(Get { key, path: String::new(), r, session, last_writer_wins: false, deadline_ms: 0, wants_context: false })
+    Request::Read(PlainRead { r, session, last_writer_wins: false, ..PlainRead::of_value(key) })
 }

@@ -10,7 +10,8 @@
 //! (`assembly.rs`).
 
 use super::Backend;
-use crate::message::{Body, Condition, Expiry, Found, KeyOperation, Mutation, ObjectId, Transaction, Value};
+use crate::message::operation::Edit;
+use crate::message::{Body, Condition, Expiry, Found, KeyStep, ObjectId, TransactionRequest, Value};
 use bytes::Bytes;
 
 /// A lease is renewed this many times during its term, which leaves room for failed renewals and clock skew.
@@ -55,12 +56,12 @@ impl Record {
     }
 
     /// An operation that requires this state.
-    pub(super) fn expect(&self, id: ObjectId) -> KeyOperation {
-        KeyOperation::new(id.record_key()).when(Condition::Equals(self.encode()))
+    pub(super) fn expect(&self, id: ObjectId) -> KeyStep {
+        KeyStep::new(id.record_key()).when(Condition::Equals(self.encode()))
     }
 
-    pub(super) fn write(&self, expiry: Expiry) -> Mutation {
-        Mutation::Put(Body::Bytes(self.encode()), expiry)
+    pub(super) fn write(&self, expiry: Expiry) -> Edit {
+        Edit::put(Body::Bytes(self.encode()), expiry)
     }
 }
 
@@ -77,7 +78,7 @@ impl Lease {
     }
 
     /// The transaction that renews the lease, if that is due.
-    pub fn renewal(&mut self, backend: &impl Backend) -> Option<Transaction> {
+    pub fn renewal(&mut self, backend: &impl Backend) -> Option<TransactionRequest> {
         let lease_ms = backend.settings().lease_ms;
         (backend.now_ms() >= self.renewed_ms + lease_ms / RENEWALS_PER_LEASE).then(|| {
             self.renewed_ms = backend.now_ms();
@@ -87,9 +88,9 @@ impl Lease {
 }
 
 /// The transaction that extends an object's lease to `lease_ms` from now.
-pub(crate) fn lease_renewal(id: ObjectId, lease_ms: u64) -> Transaction {
+pub(crate) fn lease_renewal(id: ObjectId, lease_ms: u64) -> TransactionRequest {
     let end = Expiry::After(lease_ms);
-    Transaction::new([KeyOperation::new(id.record_key()).when(Condition::ExpiresBefore(end)).then(Mutation::Expire(end))])
+    TransactionRequest::new([KeyStep::new(id.record_key()).when(Condition::ExpiresBefore(end)).then(Edit::expire(end))])
 }
 
 /// The key and the manifest of an object, if one replica has them.

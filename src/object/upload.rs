@@ -7,18 +7,19 @@ use super::retry::Retry;
 use super::writer::{ChunkWriter, lease_ended};
 use crate::broken::mutant;
 use crate::limits::{KEY_BYTES_MAX, LONG_TTL_MS_MAX, OBJECT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::operation::Edit;
 use crate::message::{
-    Body, Condition, Expiry, Failure, FailureKind, KeyOperation, KeyResult, KeySnapshot, Manifest, Mutation, ObjectId, Quorum,
-    Reply, RestoreMode, Transaction, TransactionOutcome, Typed, check_unreserved,
+    Body, Condition, Expiry, Failure, FailureKind, KeyResult, KeySnapshot, KeyStep, Manifest, ObjectId, Quorum, Reply, RestoreMode,
+    StepWrite, TransactionOutcome, TransactionRequest, Typed, check_unreserved,
 };
 use bytes::Bytes;
 
 /// Where and how an object is stored.
 #[derive(Clone, Debug)]
 pub struct Publication {
-    /// The key, its conditions, and whether to return its previous value. The mutation is ignored unless it is a restore of one
+    /// The key, its conditions, and whether to return its previous value. Its write is ignored unless it is a restore of one
     /// version, whose timestamp and expiry the object then gets.
-    pub operation: KeyOperation,
+    pub step: KeyStep,
     /// The content type; empty for none.
     pub content_type: String,
     /// A TTL counts from the end of the upload.
@@ -32,7 +33,7 @@ pub struct Publication {
 pub struct Published {
     /// The object's length and checksum.
     pub manifest: Manifest,
-    /// As for a transaction of the one operation. Nothing was stored if a condition was false. If the response to a successful
+    /// As for a transaction of the one step. Nothing was stored if a condition was false. If the response to a successful
     /// publication was lost, the result is empty: it has no tags, receipt, token or previous value.
     pub outcome: TransactionOutcome,
 }
@@ -58,12 +59,12 @@ impl<B: Backend> Upload<B> {
         publication.validate(&backend).await?;
         let settings = backend.settings();
         let mut retry = Retry::default();
-        let striping = striping_for(&backend, &publication.operation.key).await;
+        let striping = striping_for(&backend, &publication.step.key).await;
         let id = loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
-            let id = ObjectId::new(&publication.operation.key, backend.random());
-            let open = KeyOperation::new(id.record_key()).then(Record::Open.write(Expiry::After(settings.lease_ms)));
-            match backend.transact(Transaction::new([publication.operation.clone(), open])).await {
+            let id = ObjectId::new(&publication.step.key, backend.random());
+            let open = KeyStep::new(id.record_key()).then(Record::Open.write(Expiry::After(settings.lease_ms)));
+            match backend.transact(TransactionRequest::new([publication.step.clone(), open])).await {
                 Ok(outcome) if outcome.succeeded() => break id,
                 Ok(outcome) => return Ok(Err(outcome)),
                 Err(failure) if failure.kind == FailureKind::Unknown => retry.after(&backend, failure).await?,
@@ -130,16 +131,16 @@ impl<B: Backend> Upload<B> {
     }
 
     async fn publish(&mut self) -> Result<TransactionOutcome, Failure> {
-        let Publication { operation, expiry, context, .. } = self.publication.clone();
-        let mut record = Record::Open.expect(self.manifest.id).then(Record::Published(operation.key.clone()).write(Expiry::Never));
+        let Publication { step, expiry, context, .. } = self.publication.clone();
+        let mut record = Record::Open.expect(self.manifest.id).then(Record::Published(step.key.clone()).write(Expiry::Never));
         mutant!(PublishedAfterLease, record.conditions.clear());
         let body = Body::Typed(self.manifest.to_typed());
         let put = match &self.restore {
-            Some((snapshot, mode)) => Mutation::Restore(snapshot.with_object(&self.manifest).encode(), *mode),
-            None if context.is_empty() => Mutation::Put(body, expiry),
-            None => Mutation::PutWithContext(body, expiry, context),
+            Some((snapshot, mode)) => StepWrite::Restore(snapshot.with_object(&self.manifest).encode(), *mode),
+            None if context.is_empty() => Edit::put(body, expiry).into(),
+            None => StepWrite::PutWithContext(body, expiry, context),
         };
-        let transaction = Transaction::new([record, operation.then(put)]);
+        let transaction = TransactionRequest::new([record, step.then(put)]);
         let mut retry = Retry::default();
         let mut unknown = None;
         let result = loop {
@@ -169,10 +170,10 @@ impl<B: Backend> Upload<B> {
         }
     }
 
-    fn abort(&self) -> Transaction {
-        let mut abort = Record::Open.expect(self.manifest.id).then(Mutation::Delete(String::new()));
+    fn abort(&self) -> TransactionRequest {
+        let mut abort = Record::Open.expect(self.manifest.id).then(Edit::DELETE_KEY);
         mutant!(AbortsPublished, abort.conditions = vec![Condition::Present]);
-        Transaction::new([abort])
+        TransactionRequest::new([abort])
     }
 }
 
@@ -216,9 +217,9 @@ impl Publication {
         Err(Failure::new(FailureKind::BadRequest, message))
     }
 
-    /// Removes the mutation, and returns it if it is a restore.
+    /// Removes the step's write, and returns it if it is a restore.
     fn take_restore(&mut self) -> Result<Option<(KeySnapshot, RestoreMode)>, Failure> {
-        let Some(Mutation::Restore(packed, mode)) = self.operation.mutation.take() else { return Ok(None) };
+        let Some(StepWrite::Restore(packed, mode)) = self.step.write.take() else { return Ok(None) };
         // The upload keeps the snapshot outside its memory budget. Only attributes and extents make it large.
         let snapshot = (packed.len() <= VALUE_BYTES_MAX / 2).then(|| KeySnapshot::decode(&packed).ok()).flatten();
         let is_bounded = |snapshot: &KeySnapshot| packed.len() <= KEY_BYTES_MAX || snapshot.has_attributes();
@@ -232,7 +233,7 @@ impl Publication {
     async fn validate(&self, backend: &impl Backend) -> Result<(), Failure> {
         let typed = (!self.content_type.is_empty()).then(|| Typed::new(&self.content_type, &[])).transpose();
         let body = typed.map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?.map(Body::Typed);
-        check_unreserved(&self.operation.key, body.as_ref())?;
+        check_unreserved(&self.step.key, body.as_ref())?;
         if matches!(self.expiry, Expiry::After(ttl_ms) if ttl_ms > LONG_TTL_MS_MAX) {
             return Err(Failure::new(
                 FailureKind::BadRequest,
@@ -242,7 +243,7 @@ impl Publication {
         if self.context.is_empty() {
             return Ok(());
         }
-        let call = backend.call(get_in_session(self.operation.key.clone(), Quorum::Exactly(1), self.context.clone()));
+        let call = backend.call(get_in_session(self.step.key.clone(), Quorum::Exactly(1), self.context.clone()));
         match call.await {
             Reply::Failed(failure) if failure.kind == FailureKind::BadContext => Err(failure),
             _ => Ok(()),

@@ -4,7 +4,7 @@ use super::Backend;
 use super::record::Lease;
 use super::retry::Retry;
 use crate::broken::mutant;
-use crate::message::{Body, Extent, Failure, FailureKind, Manifest, Put, Quorum, Reply, Request};
+use crate::message::{Body, Change, Extent, Failure, FailureKind, Manifest, PlainWrite, Reply, Request, WriteExpiry};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::hash::Hasher;
@@ -120,16 +120,9 @@ impl<B: Backend> ChunkWriter<B> {
         let key = self.layout.key_of_chunk(self.next_chunk);
         self.next_chunk += 1;
         // Strict, because chunks would fill the fallback nodes' hint storage in seconds.
-        let put = Request::Put(Put {
-            key,
-            body: Body::Bytes(chunk),
-            context: Bytes::new(),
-            w: Quorum::Default,
-            deadline_ms: 0,
-            retry: None,
+        let put = Request::Write(PlainWrite {
             strict: true,
-            ttl_ms: 0,
-            wants_context: false,
+            ..PlainWrite::new(key, Change::Put(Body::Bytes(chunk)), WriteExpiry::Unset)
         });
         self.in_flight.push_back((put.clone(), self.backend.call(put)));
         Ok(())

@@ -75,7 +75,7 @@ fn absence_is_tested_at_the_path_of_the_change_and_other_conditions_at_the_guard
         let backend = backend([], [outcome(vec![None], Some(0))]);
         let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
         run(Write { key: KEY, change: Change::Delete { path: "a.b".into() }, options }.send(&backend)).unwrap();
-        let operations = backend.transactions.take().remove(0).to_released().unwrap().operations;
+        let operations = backend.transactions.take().remove(0).to_client_form().unwrap().operations;
         let paths: Vec<_> = operations.iter().filter(|step| !step.conditions.is_empty()).map(|step| &step.path[..]).collect();
         assert_eq!(paths, [tested]);
         assert_eq!((&operations[0].path[..], &operations[operations.len() - 1].path[..]), ("", ""), "tags cover the whole key");
@@ -158,7 +158,7 @@ fn a_patch_of_an_array_element_tells_its_own_condition_from_the_clients() {
         let result =
             run(Patch { key: KEY, path: Path::parse("a.0").unwrap(), json: r#"{"y":2}"#.into(), options, key_expiry: None }
                 .send(&backend));
-        let mutation = backend.transactions.take().remove(1).to_released().unwrap().operations.remove(0).mutation;
+        let mutation = backend.transactions.take().remove(1).to_client_form().unwrap().operations.remove(0).mutation;
         assert_eq!(mutation, Some(Mutation::Set("a.0".into(), r#"{"x":1,"y":2}"#.into(), Expiry::Never)));
         result
     };

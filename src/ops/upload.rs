@@ -25,12 +25,7 @@ impl Upload {
     /// The publication of a larger value.
     pub(crate) fn publication(&self) -> Publication {
         let WriteOptions { guard, expiry, context, .. } = self.options.clone();
-        Publication {
-            operation: guard.into_step(self.key.clone()).to_guard(),
-            content_type: self.content_type.clone(),
-            expiry,
-            context,
-        }
+        Publication { step: guard.into_step(self.key.clone()), content_type: self.content_type.clone(), expiry, context }
     }
 }
 

@@ -367,10 +367,10 @@ impl TestCluster {
 fn in_released_form(effect: Effect) -> Vec<Effect> {
     let Effect::Send { to, message, after } = effect else { return vec![effect] };
     let messages = match message {
-        PeerMessage::Writes(writes) => ReplicatedWrite::into_released(writes).into_iter().map(PeerMessage::Data).collect(),
-        PeerMessage::Refusal(refusal) => vec![PeerMessage::Data(refusal.into_released())],
+        PeerMessage::Writes(writes) => ReplicatedWrite::into_client_form(writes).into_iter().map(PeerMessage::Data).collect(),
+        PeerMessage::Refusal(refusal) => vec![PeerMessage::Data(refusal.into_client_form())],
         PeerMessage::Forwarding(message) => {
-            let (announcement, message) = message.into_released();
+            let (announcement, message) = message.into_client_form();
             announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]).collect()
         }
         other => vec![other],

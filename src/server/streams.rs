@@ -115,7 +115,7 @@ async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>
 
     let is_restore = matches!(mutation, Some(Mutation::Restore(..)));
     let mut publication = upload.publication();
-    publication.operation.mutation = mutation;
+    publication.step.write = mutation.map(Into::into);
     match client.objects().upload(publication, length, source).await? {
         Stored::Small(..) if is_restore => {
             Err(Failure::new(FailureKind::BadRequest, "only a large object is restored by an upload; nothing was written"))

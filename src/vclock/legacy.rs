@@ -48,7 +48,7 @@ impl Marks {
 
 /// The earliest counter TTL that applies to an amount with this path and timestamp.
 #[inline]
-pub(crate) fn counter_ttl(versions: &[Version], path: &Path, time: Timestamp) -> ExpiresAt {
+fn counter_ttl(versions: &[Version], path: &Path, time: Timestamp) -> ExpiresAt {
     let ttls = without_markers(at_path(versions, path)).filter(|other| is_mark(other) && other.expires_amount_at(time));
     ttls.map(|ttl| ttl.expires_at).min().unwrap_or(ExpiresAt::NEVER)
 }

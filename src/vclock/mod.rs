@@ -58,7 +58,7 @@ pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, POSITION_BITS, member_position};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
-pub(crate) use legacy::{counter_ttl, tagged, without_markers};
+pub(crate) use legacy::{tagged, without_markers};
 pub(crate) use packed::{
     LiveDots, Unpacker, count_versions, has_no_versions, has_one_member, is_general_form, live_bytes, live_dots,
     needs_general_form, pack_versions, packed_bytes_min, split_context,

@@ -58,7 +58,7 @@ impl WireError {
     /// connection must be closed. A peer link is closed in either case.
     pub fn failure(&self) -> Option<Failure> {
         let usable = matches!(self, WireError::UnknownKind { .. } | WireError::Malformed { .. });
-        usable.then(|| Failure { kind: FailureKind::BadRequest, message: self.to_string(), retry_after_ms: 0 })
+        usable.then(|| Failure::new(FailureKind::BadRequest, self.to_string()))
     }
 }
 

@@ -131,7 +131,7 @@ pub(super) fn kind_and_id(message: &Message) -> (Kind, OperationId) {
 pub(super) fn payload(message: &Message) -> &[u8] {
     match message {
         Message::Apply(Apply { entry, .. }) | Message::Fetched(Fetched { entry, .. }) => entry,
-        Message::Forward(forward) => request::request_payload(&forward.request),
+        Message::Forward(forward) => &[],
         Message::Forwarded(forwarded) => reply::reply_payload(&forwarded.reply),
         _ => &[],
     }

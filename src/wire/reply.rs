@@ -8,6 +8,7 @@ use super::membership::ChangeBody;
 use super::request::{FORMAT_BYTES, FORMAT_COUNTER, FORMAT_JSON, FORMAT_SET, FORMAT_TYPED, typed};
 use super::status::StatusBody;
 use super::{Frame, Kind, WireError, positional};
+use crate::message::bare_failure::BareFailure;
 use crate::message::{Ack, Conflict, Description, Found, Members, Missing, Receipt, Reply, StoodIn, Value};
 use crate::ring::{Founder, MemberId};
 use crate::vclock::Generation;
@@ -39,6 +40,7 @@ pub fn decode_reply(frame: &Frame) -> Result<Reply, WireError> {
 }
 
 pub(super) const EXPECTED: &str = "reply";
+const ONLY_FOR_FRONTENDS: &str = "no client frame can query members";
 
 #[inline]
 pub(super) fn reply_kind(reply: &Reply) -> Kind {
@@ -53,6 +55,7 @@ pub(super) fn reply_kind(reply: &Reply) -> Kind {
         Reply::Formed => Kind::Formed,
         Reply::Failed(_) => Kind::Failed,
         Reply::Explained(_) => Kind::Explained,
+        Reply::Members(_) | Reply::Diverged { .. } => unreachable!("{ONLY_FOR_FRONTENDS}"),
     }
 }
 
@@ -92,8 +95,9 @@ pub(super) fn write_body(reply: &Reply, out: &mut BytesMut) {
         Reply::Status(status) => positional::write(out, &StatusBody::from((**status).clone())),
         Reply::Description(description) => positional::write(out, &DescriptionBody::from(description.clone())),
         Reply::Formed => BodyWriter::write(out, |out| out.array(0)),
-        Reply::Failed(failure) => positional::write(out, failure),
+        Reply::Failed(failure) => positional::write(out, &BareFailure::from(failure)),
         Reply::Explained(explained) => positional::write(out, explained),
+        Reply::Members(_) | Reply::Diverged { .. } => unreachable!("{ONLY_FOR_FRONTENDS}"),
     }
 }
 
@@ -108,7 +112,7 @@ pub(super) fn read_reply(contents: &Contents<'_>) -> Result<Reply, WireError> {
         Kind::Status => Reply::Status(Box::new(contents.read_positional::<StatusBody>()?.into())),
         Kind::Description => Reply::Description(contents.read_positional::<DescriptionBody>()?.into()),
         Kind::Formed => contents.read_without_payload(0, |_| Ok(Reply::Formed))?,
-        Kind::Failed => Reply::Failed(contents.read_positional()?),
+        Kind::Failed => Reply::Failed(contents.read_positional::<BareFailure>()?.into()),
         Kind::Explained => Reply::Explained(Box::new(contents.read_positional()?)),
         _ => return Err(contents.unexpected(EXPECTED)),
     })

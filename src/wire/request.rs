@@ -3,12 +3,17 @@
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
 use super::contents::Contents;
+use super::extension::folders::encode_reverse_list;
 use super::frame::write_frame;
 use super::membership::ChangeBody;
 use super::{Frame, Kind, WireError, positional};
-use crate::message::{Body, Expire, Form, Get, PatchBody, Put, Remove, Request, Typed, Update};
+use crate::message::folders::Direction;
+use crate::message::{
+    Body, Change, Expire, Form, Get, List, PatchBody, PlainRead, PlainWrite, Put, Remove, Request, Typed, Update, patch_of,
+};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// Space reserved for the small, bounded fields of a frequent request.
 const SMALL_FIELDS_BYTES: usize = 96;
@@ -19,7 +24,10 @@ const SMALL_FIELDS_BYTES: usize = 96;
 /// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`; the buffer's contents are unchanged.
 #[inline]
 pub fn encode_request(id: u64, request: &Request, out: &mut BytesMut) -> Result<(), WireError> {
-    write_frame(out, request_kind(request), id, body_bytes(request), |out| write_body(request, out), request_payload(request))
+    if let Request::Scan { list, direction: Direction::Reverse, .. } = request {
+        return encode_reverse_list(id, list, out);
+    }
+    write_frame(out, request_kind(request), id, body_bytes(request), |out| write_body(request, out), &request_payload(request))
 }
 
 /// Decodes a request. Keys, contexts and values are slices of the frame.
@@ -36,30 +44,35 @@ pub(super) const EXPECTED: &str = "request";
 #[inline]
 pub(super) fn request_kind(request: &Request) -> Kind {
     match request {
-        Request::Put(_) => Kind::Put,
-        Request::Remove(_) => Kind::Remove,
-        Request::Update(_) => Kind::Update,
-        Request::Get(_) => Kind::Get,
-        Request::List(_) => Kind::List,
+        Request::Write(write) => match write.change {
+            Change::Put(_) => Kind::Put,
+            Change::Delete { .. } => Kind::Remove,
+            Change::Expire => Kind::Expire,
+            Change::Set { .. } | Change::Merge(_) | Change::Members(_) | Change::Increment { .. } | Change::Elements { .. } => {
+                Kind::Update
+            }
+        },
+        Request::Read(_) => Kind::Get,
+        Request::Scan { .. } => Kind::List,
         Request::Ring => Kind::AskRing,
         Request::Status => Kind::AskStatus,
         Request::Describe => Kind::Describe,
         Request::Form(_) => Kind::Form,
         Request::Why(_) => Kind::Why,
-        Request::Expire(_) => Kind::Expire,
     }
 }
 
 /// The raw bytes that follow the body.
 #[inline]
-pub(super) fn request_payload(request: &Request) -> &[u8] {
-    match request {
-        Request::Put(Put { body: Body::Bytes(payload) | Body::Json(payload), .. })
-        | Request::Update(Update { patch: PatchBody::Set { json: payload, .. } | PatchBody::Merge { json: payload }, .. }) => {
-            payload
+pub(super) fn request_payload(request: &Request) -> Cow<'_, [u8]> {
+    let Request::Write(write) = request else { return Cow::Borrowed(&[]) };
+    match &write.change {
+        Change::Put(Body::Bytes(payload) | Body::Json(payload)) | Change::Set { json: payload, .. } | Change::Merge(payload) => {
+            Cow::Borrowed(payload)
         }
-        Request::Put(Put { body: Body::Typed(typed), .. }) => typed.as_packed(),
-        _ => &[],
+        Change::Put(Body::Typed(typed)) => Cow::Borrowed(typed.as_packed()),
+        Change::Members(members) => Cow::Owned(patch_of(members).into()),
+        Change::Delete { .. } | Change::Increment { .. } | Change::Elements { .. } | Change::Expire => Cow::Borrowed(&[]),
     }
 }
 
@@ -67,11 +80,8 @@ pub(super) fn request_payload(request: &Request) -> &[u8] {
 #[inline]
 fn body_bytes(request: &Request) -> usize {
     let variable_bytes = match request {
-        Request::Put(put) => put.key.len() + put.context.len(),
-        Request::Remove(remove) => remove.key.len() + remove.path.len() + remove.context.len(),
-        Request::Update(update) => update.key.len() + update.context.len(),
-        Request::Expire(expire) => expire.key.len() + expire.context.len(),
-        Request::Get(get) => get.key.len() + get.path.len() + get.session.len(),
+        Request::Write(write) => write.key.len() + write.context.len(),
+        Request::Read(read) => read.key.len() + read.session.len(),
         _ => 0,
     };
     SMALL_FIELDS_BYTES + variable_bytes
@@ -80,12 +90,17 @@ fn body_bytes(request: &Request) -> usize {
 #[inline]
 pub(super) fn write_body(request: &Request, out: &mut BytesMut) {
     match request {
-        Request::Put(put) => BodyWriter::write(out, |out| write_put(put, out)),
-        Request::Remove(remove) => BodyWriter::write(out, |out| write_remove(remove, out)),
-        Request::Update(update) => BodyWriter::write(out, |out| write_update(update, out)),
-        Request::Get(get) => BodyWriter::write(out, |out| write_get(get, out)),
-        Request::Expire(expire) => BodyWriter::write(out, |out| write_expire(expire, out)),
-        Request::List(list) => positional::write(out, list),
+        Request::Write(write) => BodyWriter::write(out, |out| match &write.change {
+            Change::Put(body) => write_put(write, body, out),
+            Change::Delete { path } => write_remove(write, path, out),
+            Change::Expire => write_expire(write, out),
+            Change::Set { path, .. } => write_update(write, PATCH_SET, path, out),
+            Change::Merge(_) | Change::Members(_) => write_update(write, PATCH_MERGE, "", out),
+            Change::Increment { path, .. } => write_update(write, PATCH_INCREMENT, path, out),
+            Change::Elements { path, .. } => write_update(write, PATCH_ELEMENTS, path, out),
+        }),
+        Request::Read(read) => BodyWriter::write(out, |out| write_get(read, out)),
+        Request::Scan { list, .. } => positional::write(out, list),
         Request::Ring | Request::Status | Request::Describe => BodyWriter::write(out, |out| out.array(0)),
         Request::Why(why) => positional::write(out, why),
         Request::Form(form) => positional::write(out, &FormBody { change: ChangeBody(form.change.clone()) }),
@@ -95,15 +110,15 @@ pub(super) fn write_body(request: &Request, out: &mut BytesMut) {
 #[inline]
 pub(super) fn read_request(contents: &Contents<'_>) -> Result<Request, WireError> {
     Ok(match contents.kind {
-        Kind::Put => Request::Put(contents.read(9, |body| read_put(body, contents))?),
-        Kind::Remove => Request::Remove(contents.read_without_payload(7, read_remove)?),
-        Kind::Update => Request::Update(contents.read(10, |body| read_update(body, contents))?),
-        Kind::Get => Request::Get(contents.read_without_payload(7, read_get)?),
-        Kind::List => Request::List(contents.read_positional()?),
+        Kind::Put => contents.read(9, |body| read_put(body, contents))?.into(),
+        Kind::Remove => contents.read_without_payload(7, read_remove)?.into(),
+        Kind::Update => contents.read(10, |body| read_update(body, contents))?.into(),
+        Kind::Get => contents.read_without_payload(7, read_get)?.into(),
+        Kind::List => contents.read_positional::<List>()?.into(),
         Kind::AskRing => without_fields(contents, Request::Ring)?,
         Kind::AskStatus => without_fields(contents, Request::Status)?,
         Kind::Describe => without_fields(contents, Request::Describe)?,
-        Kind::Expire => Request::Expire(contents.read_without_payload(7, read_expire)?),
+        Kind::Expire => contents.read_without_payload(7, read_expire)?.into(),
         Kind::Why => Request::Why(contents.read_positional()?),
         Kind::Form => Request::Form(Form { change: contents.read_positional::<FormBody>()?.change.0 }),
         _ => return Err(contents.unexpected(EXPECTED)),
@@ -133,10 +148,10 @@ const PATCH_INCREMENT: u8 = 2;
 const PATCH_ELEMENTS: u8 = 3;
 
 #[inline]
-fn write_put(put: &Put, out: &mut BodyWriter<'_>) {
+fn write_put(put: &PlainWrite, body: &Body, out: &mut BodyWriter<'_>) {
     out.array(9);
     out.bytes(&put.key);
-    out.number(match put.body {
+    out.number(match body {
         Body::Bytes(_) => FORMAT_BYTES,
         Body::Json(_) => FORMAT_JSON,
         Body::Typed(_) => FORMAT_TYPED,
@@ -146,7 +161,7 @@ fn write_put(put: &Put, out: &mut BodyWriter<'_>) {
     out.number(put.deadline_ms);
     out.retry(&put.retry);
     out.flag(put.strict);
-    out.number(put.ttl_ms);
+    out.number(put.expiry.encode());
     out.flag(put.wants_context);
 }
 
@@ -175,10 +190,10 @@ pub(super) fn typed(body: &BodyReader<'_>, packed: Bytes) -> Result<Typed, WireE
     Typed::from_packed(packed).map_err(|error| body.malformed("value", &error.to_string()))
 }
 
-fn write_remove(remove: &Remove, out: &mut BodyWriter<'_>) {
+fn write_remove(remove: &PlainWrite, path: &str, out: &mut BodyWriter<'_>) {
     out.array(7);
     out.bytes(&remove.key);
-    out.text(&remove.path);
+    out.text(path);
     out.bytes(&remove.context);
     out.quorum(remove.w);
     out.number(remove.deadline_ms);
@@ -198,14 +213,7 @@ fn read_remove(body: &mut BodyReader<'_>) -> Result<Remove, WireError> {
     })
 }
 
-fn write_update(update: &Update, out: &mut BodyWriter<'_>) {
-    let (patch, path) = match &update.patch {
-        PatchBody::Set { path, .. } => (PATCH_SET, path.as_str()),
-        PatchBody::Merge { .. } => (PATCH_MERGE, ""),
-        PatchBody::Increment { path, .. } => (PATCH_INCREMENT, path.as_str()),
-        PatchBody::Elements { path, .. } => (PATCH_ELEMENTS, path.as_str()),
-    };
-
+fn write_update(update: &PlainWrite, patch: u8, path: &str, out: &mut BodyWriter<'_>) {
     out.array(10);
     out.bytes(&update.key);
     out.number(patch);
@@ -215,16 +223,16 @@ fn write_update(update: &Update, out: &mut BodyWriter<'_>) {
     out.number(update.deadline_ms);
     out.retry(&update.retry);
     out.flag(update.strict);
-    out.number(update.ttl_ms);
+    out.number(update.expiry.encode());
 
-    match &update.patch {
-        PatchBody::Set { .. } | PatchBody::Merge { .. } => out.nil(),
-        PatchBody::Increment { amount, .. } => out.signed(*amount),
-        PatchBody::Elements { add, remove, .. } => {
+    match &update.change {
+        Change::Increment { amount, .. } => out.signed(*amount),
+        Change::Elements { add, remove, .. } => {
             out.array(2);
             out.list(add, |out, member| out.bytes(member));
             out.list(remove, |out, member| out.bytes(member));
         }
+        _ => out.nil(),
     }
 }
 
@@ -269,10 +277,10 @@ fn read_patch(body: &mut BodyReader<'_>, contents: &Contents<'_>, number: u8, pa
     }
 }
 
-fn write_expire(expire: &Expire, out: &mut BodyWriter<'_>) {
+fn write_expire(expire: &PlainWrite, out: &mut BodyWriter<'_>) {
     out.array(7);
     out.bytes(&expire.key);
-    out.number(expire.expiry_ms);
+    out.number(expire.expiry.time_ms());
     out.bytes(&expire.context);
     out.quorum(expire.w);
     out.number(expire.deadline_ms);
@@ -293,10 +301,10 @@ fn read_expire(body: &mut BodyReader<'_>) -> Result<Expire, WireError> {
 }
 
 #[inline]
-fn write_get(get: &Get, out: &mut BodyWriter<'_>) {
+fn write_get(get: &PlainRead, out: &mut BodyWriter<'_>) {
     out.array(7);
     out.bytes(&get.key);
-    out.text(&get.path);
+    out.text(&get.part.to_text());
     out.quorum(get.r);
     out.bytes(&get.session);
     out.flag(get.last_writer_wins);

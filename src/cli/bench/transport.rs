@@ -171,7 +171,7 @@ impl Transport {
     pub(super) fn put(&mut self, key: Bytes, value: &[u8]) -> Result<u64, String> {
         match self {
             Transport::Henge(transport) => {
-                if let Request::Put(put) = &mut transport.put {
+                if let Request::Write(put) = &mut transport.put {
                     put.key = key;
                 }
                 transport.connection.send(&transport.put).map_err(|error| error.to_string())
@@ -189,7 +189,7 @@ impl Transport {
     pub(super) fn get(&mut self, key: Bytes) -> Result<u64, String> {
         match self {
             Transport::Henge(transport) => {
-                if let Request::Get(get) = &mut transport.get {
+                if let Request::Read(get) = &mut transport.get {
                     get.key = key;
                 }
                 transport.connection.send(&transport.get).map_err(|error| error.to_string())
@@ -240,7 +240,7 @@ impl Transport {
 impl ClientTransport {
     fn put(&mut self, key: Bytes) -> u64 {
         let mut request = self.put.clone();
-        if let Request::Put(put) = &mut request {
+        if let Request::Write(put) = &mut request {
             put.key = key;
         }
         self.start(request)
@@ -248,7 +248,7 @@ impl ClientTransport {
 
     fn get(&mut self, key: Bytes) -> u64 {
         let mut request = self.get.clone();
-        if let Request::Get(get) = &mut request {
+        if let Request::Read(get) = &mut request {
             get.key = key;
         }
         self.start(request)

@@ -1,7 +1,7 @@
 //! The error type of the high-level client.
 
 use crate::client::{ClientError, TlsError, TokenError};
-use crate::message::{ETag, Failure, FailureKind, RequestError};
+use crate::message::{ETag, Failure, FailureKind};
 use crate::wire::SecretError;
 use bytes::Bytes;
 
@@ -63,12 +63,6 @@ pub enum Error {
 }
 
 #[doc(hidden)]
-impl From<RequestError> for Error {
-    fn from(failure: RequestError) -> Error {
-        Failure::from(failure).into()
-    }
-}
-
 impl Error {
     /// Whether this is [`Error::ConditionFailed`].
     pub fn is_condition_failed(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Error responses as RFC 9457 problem details, extended with a suggested next step.
 
 use super::read::json_response;
-use crate::message::{Failure, FailureKind, RequestError};
+use crate::message::{FailureKind, RequestError};
 use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -356,12 +356,6 @@ impl IntoResponse for Problem {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
-    }
-}
-
-impl From<Failure> for Problem {
-    fn from(failure: Failure) -> Problem {
-        RequestError::from(failure).into()
     }
 }
 

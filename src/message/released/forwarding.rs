@@ -16,7 +16,7 @@ pub(crate) struct Announcements(BTreeMap<(MemberId, OperationId), LockUse>);
 
 impl ForwardMessage {
     /// The messages to send instead, in order.
-    pub fn into_released(self) -> (Option<LockMessage>, Message) {
+    pub fn into_client_form(self) -> (Option<LockMessage>, Message) {
         let ForwardMessage { id: operation, clock, body } = self;
 
         let mut announcement = clock.map(|time| LockMessage { time, ..LockMessage::default() });
@@ -92,7 +92,7 @@ mod tests {
         let mut announcements = Announcements::default();
         for lock in [LockUse::Held { digest: Some((MemberId(3), 4)) }, LockUse::Acquire] {
             let message = ForwardMessage::new(OperationId(7), ForwardBody::Request(PlainRequest::Ring, Some(lock)));
-            announcements.decode(MemberId(1), &message.into_released().0.unwrap());
+            announcements.decode(MemberId(1), &message.into_client_form().0.unwrap());
 
             let taken = [2, 1, 1].map(|sender| announcements.take(MemberId(sender), OperationId(7)));
             assert_eq!(taken, [None, Some(lock), None]);

@@ -5,13 +5,7 @@
 mod apply;
 mod failure;
 mod forwarding;
-mod part;
-mod reply;
-mod request;
-mod transaction;
-mod ttl;
 
+pub(crate) use super::client_transaction::add_to_string;
 pub(crate) use failure::PROTOCOL_DISMISSAL;
 pub(crate) use forwarding::Announcements;
-pub(super) use request::patch_of;
-pub(crate) use transaction::add_to_string;

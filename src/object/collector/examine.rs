@@ -7,9 +7,10 @@ use super::ledger::{Finding, State};
 use super::{Collector, Listed, PASSES_PER_LEASE, UsedChunks};
 use crate::broken::mutant;
 use crate::message::key_group::KeyGroup;
+use crate::message::operation::Edit;
 use crate::message::{
-    Condition, Expiry, Found, InternalKey, KeyOperation, Manifest, Mutation, ObjectId, Quorum, Remove, Reply, Request, Transaction,
-    Value, is_chunk_key,
+    Change, Condition, Expiry, Found, InternalKey, KeyStep, Manifest, ObjectId, PlainWrite, Quorum, Reply, Request,
+    TransactionRequest, Value, WriteExpiry, is_chunk_key,
 };
 use crate::object::backend::get;
 use crate::object::record::{ASSEMBLING, Record};
@@ -74,11 +75,11 @@ impl<B: Backend> Collector<B> {
     /// Retires an object that no version of its key names. The transaction also makes that fact durable on a majority.
     async fn retire(&self, id: ObjectId, key: Bytes) -> bool {
         mutant!(NeverRetired, return false);
-        let mut unnamed = KeyOperation::new(key.clone()).when(Condition::LacksObject(id));
+        let mut unnamed = KeyStep::new(key.clone()).when(Condition::LacksObject(id));
         mutant!(RetiredUnconfirmed, unnamed.conditions.clear());
 
         let retire = Record::Published(key).expect(id).then(Record::Retired.write(Expiry::After(self.backend.settings().lease_ms)));
-        self.backend.transact(Transaction::new([unnamed, retire])).await.is_ok_and(|outcome| outcome.succeeded())
+        self.backend.transact(TransactionRequest::new([unnamed, retire])).await.is_ok_and(|outcome| outcome.succeeded())
     }
 
     /// Now and then, shortens a lease that a proposer granted while its clock was far ahead.
@@ -88,10 +89,10 @@ impl<B: Backend> Collector<B> {
         if self.passes.is_multiple_of(PASSES_PER_LEASE) {
             let Settings { lease_ms, upload_lifetime_ms, .. } = self.backend.settings();
             let lease_ms = if is_assembling { upload_lifetime_ms } else { lease_ms };
-            let too_long = KeyOperation::new(id.record_key())
+            let too_long = KeyStep::new(id.record_key())
                 .when(Condition::ExpiresBefore(Expiry::Never))
                 .when(Condition::ExpiresAfter(Expiry::After(2 * lease_ms)));
-            _ = self.backend.transact(Transaction::new([too_long.then(Mutation::Expire(Expiry::After(lease_ms)))])).await;
+            _ = self.backend.transact(TransactionRequest::new([too_long.then(Edit::expire(Expiry::After(lease_ms)))])).await;
         }
     }
 
@@ -115,25 +116,16 @@ impl<B: Backend> Collector<B> {
     /// proposer with a slower clock still finds at another. The write carries that replica's context to a majority.
     async fn confirm_absence(&self, id: ObjectId) -> bool {
         mutant!(AbsenceUnconfirmed, return true);
-        let record = KeyOperation::new(id.record_key());
+        let record = KeyStep::new(id.record_key());
         let overwrite = record.clone().when(Condition::Absent).then(Record::Retired.write(Expiry::At(1)));
-        let transaction = Transaction::new([overwrite, record.then(Mutation::Delete(String::new()))]);
+        let transaction = TransactionRequest::new([overwrite, record.then(Edit::DELETE_KEY)]);
         self.backend.transact(transaction).await.is_ok_and(|outcome| outcome.succeeded())
     }
 
     /// Returns true if all are gone.
     async fn delete(&self, chunks: &[Listed]) -> bool {
-        let remove = |key| {
-            Request::Remove(Remove {
-                key,
-                path: String::new(),
-                context: Bytes::new(),
-                w: Quorum::Default,
-                deadline_ms: 0,
-                retry: None,
-                strict: true,
-            })
-        };
+        let remove =
+            |key| Request::Write(PlainWrite { strict: true, ..PlainWrite::new(key, Change::DELETE_KEY, WriteExpiry::Unset) });
 
         let mut is_done = true;
         for group in chunks.chunks(DELETES_IN_FLIGHT_PER_OBJECT) {

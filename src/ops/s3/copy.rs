@@ -124,7 +124,6 @@ impl<B: S3Backend> Bucket<B> {
         // While this version exists, the collector cannot have retired its chunks.
         let unchanged = KeyStep::new(key.clone()).when(Condition::Matches(vec![object.version]));
         let transaction = TransactionRequest::new([unchanged.then(Edit::put(Body::Typed(value), expiry))]);
-        let transaction = transaction.to_released().expect("a put has a native form");
         let objects = self.backend.object_layer();
         Ok(retry_write(&self.backend, || objects.transact(transaction.clone())).await?.succeeded())
     }

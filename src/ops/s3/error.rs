@@ -1,6 +1,6 @@
 //! The errors of S3.
 
-use crate::message::{Failure, FailureKind, RequestError};
+use crate::message::{FailureKind, RequestError};
 
 /// A write that fails with any code but [`Code::InternalError`] has had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -73,13 +73,6 @@ pub enum Code {
 impl Code {
     pub fn because(self, message: impl Into<String>) -> Error {
         Error { code: self, message: message.into() }
-    }
-}
-
-/// The object layer has a released interface.
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Error {
-        RequestError::from(failure).into()
     }
 }
 

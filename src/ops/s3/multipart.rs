@@ -247,7 +247,7 @@ impl<B: S3Backend> Bucket<B> {
 
         let value = self.value_of(manifest, &attributes).await?;
         let complete = async |guard: KeyStep| {
-            retry_write(&self.backend, || assembly.complete(guard.to_guard(), value.clone())).await?.ok_or_else(no_such_upload)
+            retry_write(&self.backend, || assembly.complete(guard.clone(), value.clone())).await?.ok_or_else(no_such_upload)
         };
         self.commit(key, &completion.expected, complete).await.map(|()| attributes)
     }

@@ -141,9 +141,9 @@ impl<B: S3Backend> Bucket<B> {
         expected: &Expected,
         data: impl Payload<B>,
     ) -> Result<Attributes, Error> {
-        let operation = self.guard(key, expected).await?.to_guard();
+        let step = self.guard(key, expected).await?;
         let content_type = metadata.headers.content_type().to_string();
-        let publication = Publication { operation, content_type, expiry: Expiry::Never, context: Bytes::new() };
+        let publication = Publication { step, content_type, expiry: Expiry::Never, context: Bytes::new() };
 
         if let Ok(mut upload) =
             retry_write(&self.backend, || Upload::begin(self.backend.object_layer(), publication.clone())).await?

@@ -289,13 +289,13 @@ impl Untaken {
             Effect::Send { to, message, after } => match message {
                 PeerMessage::Data(message) => outbox.push(Output::Send { to, message, after }),
                 PeerMessage::Writes(writes) => {
-                    let messages = ReplicatedWrite::into_released(writes).into_iter();
+                    let messages = ReplicatedWrite::into_client_form(writes).into_iter();
                     outbox.extend(messages.map(|message| Output::Send { to: to.clone(), message, after }));
                 }
-                PeerMessage::Refusal(refusal) => outbox.push(Output::Send { to, message: refusal.into_released(), after }),
+                PeerMessage::Refusal(refusal) => outbox.push(Output::Send { to, message: refusal.into_client_form(), after }),
                 PeerMessage::Forwarding(message) => {
                     // No call of this interface uses a lock.
-                    let (_, message) = message.into_released();
+                    let (_, message) = message.into_client_form();
                     outbox.push(Output::Send { to, message, after });
                 }
                 PeerMessage::PartialFetch(partial) => self.partial_fetches.push((to[0], partial)),

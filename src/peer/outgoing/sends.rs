@@ -97,7 +97,7 @@ impl Outgoing {
                     outbox.push(send(to, PeerMessage::Writes(writes)));
                 }
                 Queued::Writes(writes) => {
-                    let messages = ReplicatedWrite::into_released(writes).into_iter();
+                    let messages = ReplicatedWrite::into_client_form(writes).into_iter();
                     outbox.extend(messages.map(|message| send(to.clone(), PeerMessage::Data(message))));
                 }
             }

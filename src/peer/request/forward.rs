@@ -153,7 +153,7 @@ impl Requests {
         let message = if cx.cluster.protocol_of(target) >= Some(PROTOCOL_OPERATIONS) {
             ConsensusMessage::Propose(proposal)
         } else {
-            proposal.into_released().expect("the router has checked the protocol")
+            proposal.into_client_form().expect("the router has checked the protocol")
         };
         cx.send_consensus([target], message);
     }

@@ -118,7 +118,7 @@ impl InFlight {
 
 fn send_failure(cx: &mut Cx<'_>, to: MemberId, failed: FailedProposal) {
     let is_current = cx.cluster.protocol_of(to) >= Some(PROTOCOL_ROUNDS);
-    cx.send_consensus([to], if is_current { ConsensusMessage::Failed(failed) } else { failed.into_released() });
+    cx.send_consensus([to], if is_current { ConsensusMessage::Failed(failed) } else { failed.into_client_form() });
 }
 
 pub(super) fn unknown_outcome(reason: &str) -> RequestError {

@@ -156,7 +156,7 @@ fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &TransactionR
         return Ok(());
     }
 
-    let purpose = match transaction.to_released() {
+    let purpose = match transaction.to_client_form() {
         Some(released) if protocol < Some(PROTOCOL_SNAPSHOTS) && released.uses_snapshots() => "to restore backups",
         Some(released) if protocol >= Some(PROTOCOL_COLLECTION_TRANSACTIONS) || !released.uses_collections() => return Ok(()),
         _ => "for this transaction",

@@ -128,7 +128,7 @@ impl Driver {
         match message {
             PeerMessage::Data(message) => self.trace_data(from, message),
             PeerMessage::Writes(writes) => writes.iter().for_each(|it| self.trace_data(from, &Message::Apply(it.apply.clone()))),
-            PeerMessage::Refusal(refusal) => self.trace_data(from, &refusal.clone().into_released()),
+            PeerMessage::Refusal(refusal) => self.trace_data(from, &refusal.clone().into_client_form()),
             PeerMessage::Forwarding(message) => self.trace_forwarding(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(messages) => messages.iter().for_each(|message| self.trace_consensus(from, message)),

@@ -2,7 +2,7 @@
 
 use super::Objects;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, TransactionReply, TransactionRequest};
 use crate::object::{Backend, Collector, ObjectUsage, Settings};
 use crate::peer::Call;
 use crate::ring::PartitionId;
@@ -55,18 +55,18 @@ impl Backend for PeerBackend {
     type Call = ObjectCall;
 
     fn call(&self, request: Request) -> ObjectCall {
-        let is_write = !matches!(request, Request::Get(_));
+        let is_write = !matches!(request, Request::Read(_));
         let is_chunk = |key: &[u8]| matches!(InternalKey::parse(key), Some(InternalKey::Chunk(..)));
         let lane = match &request {
-            Request::Put(put) if is_chunk(&put.key) => LaneId::CHUNK_WRITES,
-            Request::Get(get) if is_chunk(&get.key) => LaneId::CHUNK_READS,
+            Request::Write(write) if write.body().is_some() && is_chunk(&write.key) => LaneId::CHUNK_WRITES,
+            Request::Read(read) if is_chunk(&read.key) => LaneId::CHUNK_READS,
             _ => LaneId::DEFAULT,
         };
         let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request.into()))));
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
     }
 
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply> {
         let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction.into()))));
         poll_fn(move |context| ticket.poll(context).map(|completion| Ok(completion.into_transaction_reply(true)?)))
     }

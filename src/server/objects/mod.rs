@@ -75,7 +75,7 @@ impl Objects {
         declared_length: Option<u64>,
         source: impl Source,
     ) -> Result<Stored, UploadError> {
-        self.principal.authorize(Action::Write(&publication.operation.key)).map_err(Failure::from)?;
+        self.principal.authorize(Action::Write(&publication.step.key))?;
         upload::run(self, publication, declared_length, source).await
     }
 

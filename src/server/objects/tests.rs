@@ -3,7 +3,7 @@
 use super::ledger::Direction;
 use super::*;
 use crate::limits::{OBJECT_BYTES_MAX, OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
-use crate::message::{Expiry, Found, InternalKey, KeyOperation, ObjectId, PlainReply, PlainRequest, Value};
+use crate::message::{Expiry, Found, InternalKey, KeyStep, ObjectId, PlainReply, PlainRequest, Value};
 use crate::peer::{Call, Response};
 use crate::server::lifecycle::Lifecycle;
 use crate::server::port::{Admitted, Batch, Completion, Work};
@@ -16,7 +16,7 @@ fn data(length: usize) -> Bytes {
 }
 
 fn publication() -> Publication {
-    Publication { operation: KeyOperation::new("k"), content_type: String::new(), expiry: Expiry::Never, context: Bytes::new() }
+    Publication { step: KeyStep::new("k"), content_type: String::new(), expiry: Expiry::Never, context: Bytes::new() }
 }
 
 /// A service with memory for one stream. Its backend serves the chunks of `object`, and fails all other calls.

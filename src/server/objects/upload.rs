@@ -5,7 +5,7 @@ use super::budget::Reservation;
 use super::ledger::Direction;
 use super::{Objects, Source, UPKEEP_INTERVAL};
 use crate::limits::{OBJECT_CHUNK_BYTES, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Body, Failure, FailureKind, Mutation, TransactionOutcome};
+use crate::message::{Body, Failure, FailureKind, StepWrite, TransactionOutcome};
 use crate::object::writer::ChunkWriter;
 use crate::object::{Publication, Published, Upload};
 use bytes::Bytes;
@@ -66,7 +66,7 @@ pub(super) async fn run(
     declared_length.map(Publication::check_length).transpose()?;
 
     // A restored object stays one, and S3 makes the smallest.
-    let is_restore = matches!(publication.operation.mutation, Some(Mutation::Restore(..)));
+    let is_restore = matches!(publication.step.write, Some(StepWrite::Restore(..)));
     let small_bytes_max = if is_restore { S3_INLINE_BYTES_MAX } else { Body::verbatim_bytes_max(&publication.content_type) };
     let may_be_small = declared_length.is_none_or(|length| length <= small_bytes_max as u64);
     let buffer_bytes = if may_be_small { VALUE_BYTES_MAX } else { CHUNK_BYTES };

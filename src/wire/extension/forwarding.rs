@@ -30,7 +30,7 @@ const EXPECTED: &str = "forwarded request or reply";
 const BODY_BYTES: usize = 256;
 
 impl ForwardMessage {
-    /// True if a link of this protocol carries it as it is. Otherwise the link carries [`ForwardMessage::into_released`].
+    /// True if a link of this protocol carries it as it is. Otherwise the link carries [`ForwardMessage::into_client_form`].
     #[inline]
     pub fn is_in(&self, protocol: u16) -> bool {
         ExtensionKind::Forwarding.is_in(protocol) && tag_of(&self.body).is_some()

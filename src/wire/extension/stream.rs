@@ -93,7 +93,7 @@ pub enum StreamReply {
     /// The response to [`StreamRequest::Usage`].
     Usage(ObjectUsage),
     /// The stream failed. An upload changed nothing unless the kind is `Unknown`.
-    Failed(Failure),
+    Failed(#[serde(with = "crate::message::bare_failure")] Failure),
 }
 
 impl UploadRequest {

@@ -2,7 +2,8 @@
 
 use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
 use crate::consensus::ConsensusMessage;
-use crate::message::{Transaction, TransactionReply};
+use crate::message::bare_failure::BareFailure;
+use crate::message::{Failure, Transaction, TransactionOutcome, TransactionReply};
 use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
 
@@ -27,7 +28,7 @@ pub fn decode_transaction(frame: &Frame) -> Result<Transaction, ExtensionError> 
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::TransactionReply, id, reply, out)
+    encode(ExtensionKind::TransactionReply, id, &reply.as_ref().map_err(BareFailure::from), out)
 }
 
 /// Decodes the reply to a transaction.
@@ -35,7 +36,8 @@ pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut Byt
 /// # Errors
 /// If the frame has another kind or is malformed.
 pub fn decode_transaction_reply(frame: &Frame) -> Result<TransactionReply, ExtensionError> {
-    decode(ExtensionKind::TransactionReply, frame)
+    let reply: Result<TransactionOutcome, BareFailure> = decode(ExtensionKind::TransactionReply, frame)?;
+    Ok(reply.map_err(Failure::from))
 }
 
 /// Appends a consensus message to a send buffer.

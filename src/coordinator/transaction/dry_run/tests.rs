@@ -64,7 +64,7 @@ fn commit(copy: &mut DryRun, write: impl Into<StepWrite>) {
 
 /// The write as a proposer of protocol 6 gets it.
 fn through_released_form(write: impl Into<StepWrite>) -> StepWrite {
-    let released = TransactionRequest::new([KeyStep::new(KEY).then(write)]).to_released().unwrap();
+    let released = TransactionRequest::new([KeyStep::new(KEY).then(write)]).to_client_form().unwrap();
     TransactionRequest::from(released).steps.remove(0).write.unwrap()
 }
 

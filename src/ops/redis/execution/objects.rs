@@ -131,7 +131,7 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
         require_string(found.as_ref())?;
 
         let publication = Publication {
-            operation: KeyStep::new(key.clone()).when(unchanged(found.as_ref())).to_guard(),
+            step: KeyStep::new(key.clone()).when(unchanged(found.as_ref())),
             content_type: found.as_ref().and_then(content_type).unwrap_or_default(),
             expiry: Expiry::Keep,
             context: Bytes::new(),
@@ -168,9 +168,10 @@ fn unchanged(found: Option<&Found>) -> Condition {
 async fn write(db: &Database<impl RedisBackend>, step: KeyStep) -> Result<Applied, RequestError> {
     match &step.write {
         Some(StepWrite::Edit(Edit { change: Change::Put(Body::Bytes(value)), expiry })) if value.len() > VALUE_BYTES_MAX => {
-            let publication =
-                Publication { operation: step.to_guard(), content_type: String::new(), expiry: *expiry, context: Bytes::new() };
-            Box::pin(upload(db, publication, None, value.clone())).await
+            let value = value.clone();
+            let expiry = *expiry;
+            let publication = Publication { step, content_type: String::new(), expiry, context: Bytes::new() };
+            Box::pin(upload(db, publication, None, value)).await
         }
         _ => db.apply(step).await,
     }
@@ -187,15 +188,15 @@ async fn upload(
         return Err(staging.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }
 
-    let locked = db.lock_unless_held(&publication.operation.key).await;
+    let locked = db.lock_unless_held(&publication.step.key).await;
     let db = locked.as_deref().unwrap_or(db);
 
-    publication.operation.last_writer_wins = true;
-    let Publication { operation, content_type, expiry, .. } = publication.clone();
+    publication.step.last_writer_wins = true;
+    let Publication { step, content_type, expiry, .. } = publication.clone();
     match db.backend.upload(publication, prefix, data).await? {
         Uploaded::Small(bytes) => {
             let body = Body::verbatim(&content_type, bytes.clone()).unwrap_or(Body::Bytes(bytes));
-            db.apply(KeyStep::from(operation).then(Edit::put(body, expiry))).await
+            db.apply(step.then(Edit::put(body, expiry))).await
         }
         Uploaded::Object(mut outcome) => {
             Ok(Applied { is_met: outcome.succeeded(), previous: outcome.results.pop().and_then(|result| result.previous) })

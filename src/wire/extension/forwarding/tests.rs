@@ -132,7 +132,7 @@ fn forwarding_matches_the_golden_file() {
 #[test]
 fn a_message_means_the_same_on_an_older_link() {
     for sample in translatable() {
-        let (announcement, released) = sample.clone().into_released();
+        let (announcement, released) = sample.clone().into_client_form();
         assert_eq!((announcement, Received::from(released)), (None, sample.into()));
     }
 }
@@ -149,7 +149,7 @@ fn every_request_and_reply_of_a_released_client_can_be_forwarded() {
         let received: Received = if sent.is_in(7) {
             decode_forwarding(&frame(|out| encode_forwarding(&sent, out))).unwrap().into()
         } else {
-            sent.clone().into_released().1.into()
+            sent.clone().into_client_form().1.into()
         };
         assert_eq!(received, sent.into());
     }

@@ -1,9 +1,8 @@
-//! Transactions as those of native clients and of the peers of protocol 6.
+//! Converts between the transaction that a client builds and sends, and the request that all other code uses.
 
-use super::patch_of;
-use crate::message::operation::{Action, Conditional, Edit, Operation, Returns};
-use crate::message::{
-    Change, Condition, Detail, Expiry, KeyOperation, KeyStep, Mutation, Part, StepWrite, Transaction, TransactionRequest,
+use super::operation::{Edit, Operation};
+use super::{
+    Change, Condition, Detail, Expiry, KeyOperation, KeyStep, Mutation, Part, StepWrite, Transaction, TransactionRequest, patch_of,
 };
 use crate::vclock::{Path, element_text};
 use bytes::Bytes;
@@ -42,31 +41,32 @@ impl From<Mutation> for StepWrite {
 }
 
 impl TransactionRequest {
-    /// `None` if it runs a Redis command that only protocol 7 can express.
-    pub(crate) fn to_released(&self) -> Option<Transaction> {
+    /// `None` if it runs a Redis command, which no client can send.
+    pub(crate) fn to_client_form(&self) -> Option<Transaction> {
         if self.detail == Detail::Outcome {
             return None;
         }
 
-        let operations = self.steps.iter().map(|step| match &step.write {
-            Some(write) => Some(step.to_guard().then(mutation_of(write.clone())?)),
-            None => Some(step.to_guard()),
-        });
-        Some(Transaction { operations: operations.collect::<Option<_>>()?, deadline_ms: self.deadline_ms })
+        let operations = self.steps.iter().map(KeyStep::to_client_form).collect::<Option<_>>()?;
+        Some(Transaction { operations, deadline_ms: self.deadline_ms })
     }
 }
 
 impl KeyStep {
-    /// The step without its write, as the object layer takes it.
-    pub(crate) fn to_guard(&self) -> KeyOperation {
-        KeyOperation {
+    /// See [`TransactionRequest::to_client_form`].
+    pub(crate) fn to_client_form(&self) -> Option<KeyOperation> {
+        let mutation = match &self.write {
+            Some(write) => Some(mutation_of(write.clone())?),
+            None => None,
+        };
+        Some(KeyOperation {
             key: self.key.clone(),
-            path: self.part.to_text(),
+            path: self.part.to_text().into_owned(),
             conditions: self.conditions.clone(),
-            mutation: None,
+            mutation,
             wants_value: self.wants_value,
             last_writer_wins: self.last_writer_wins,
-        }
+        })
     }
 }
 
@@ -94,21 +94,6 @@ fn mutation_of(write: StepWrite) -> Option<Mutation> {
         StepWrite::Restore(packed, mode) => Mutation::Restore(packed, mode),
         StepWrite::Evict => Mutation::Evict,
     })
-}
-
-impl Operation {
-    /// The operation as conditions and an action, if it has such a form.
-    pub(crate) fn to_conditional(&self) -> Option<Conditional> {
-        let on_existing = |action| Conditional::new([Condition::Present], action, Returns::Flag);
-        Some(match self {
-            Operation::If(conditional) => (**conditional).clone(),
-            Operation::Put(value, expiry) => Conditional::new([], Action::Put(value.clone(), *expiry), Returns::Status),
-            Operation::Delete => on_existing(Action::Delete),
-            Operation::ExpireAfter(ttl_ms) => on_existing(Action::Expire(Expiry::After(*ttl_ms))),
-            Operation::ExpireAt { at_ms, .. } => on_existing(Action::Expire(Expiry::At(*at_ms))),
-            _ => return None,
-        })
-    }
 }
 
 /// INCR of a string, for a proposer of protocol 6. If the key holds something else by now, it returns that instead.
@@ -147,7 +132,7 @@ mod tests {
             let transaction = Transaction::new(mutations.clone().map(|mutation| step.clone().then(mutation)));
             let request = TransactionRequest::from(transaction.clone());
             assert!(request.bytes() <= transaction.bytes());
-            assert_eq!(request.to_released(), Some(transaction));
+            assert_eq!(request.to_client_form(), Some(transaction));
         }
     }
 }

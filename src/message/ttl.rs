@@ -1,7 +1,14 @@
-//! The expiry of a write as one number, whose top bits are flags.
+//! The expiry of a write as one number, whose top bits are flags. Client frames carry it, and the digest of a write covers it.
 
-use crate::message::{KeyRead, TTL_ABSOLUTE, TTL_INHERITED, WriteExpiry};
+use super::{KeyRead, WriteExpiry};
 use crate::vclock::ExpiresAt;
+
+/// Flag for the `ttl_ms` of a [`Put`](super::Put) or [`Update`](super::Update): the remaining bits are an absolute time in Unix milliseconds.
+///
+/// An increment with this flag fails with `BadRequest`.
+pub const TTL_ABSOLUTE: u64 = 1 << 63;
+/// With [`TTL_ABSOLUTE`]: the time is the key's expiry as a minority has it, and the values follow if that has been extended.
+pub(crate) const TTL_INHERITED: u64 = 1 << 62;
 
 const FLAGS: u64 = TTL_ABSOLUTE | TTL_INHERITED | 1 << 61;
 const MAJORITY: u64 = 1 << 49;
@@ -12,7 +19,7 @@ const TIME_MS_MAX: u64 = FOUND - 1;
 impl WriteExpiry {
     /// The top bit of a TTL marks an absolute time, the next an inherited one, and 0 stands for none.
     #[inline]
-    pub(in crate::message) fn decode(ttl_ms: u64) -> WriteExpiry {
+    pub(crate) fn decode(ttl_ms: u64) -> WriteExpiry {
         match ttl_ms {
             0 => WriteExpiry::Unset,
             1..=TTL_ABSOLUTE => WriteExpiry::After(ttl_ms),
@@ -23,7 +30,7 @@ impl WriteExpiry {
     }
 
     #[inline]
-    pub(in crate::message) fn encode(self) -> u64 {
+    pub(crate) fn encode(self) -> u64 {
         match self {
             WriteExpiry::Unset | WriteExpiry::Clear => 0,
             WriteExpiry::After(ttl_ms) => ttl_ms,
@@ -35,7 +42,7 @@ impl WriteExpiry {
 
     /// The encoding in an `Expire` request, which has no flags.
     #[inline]
-    pub(in crate::message) fn time_ms(self) -> u64 {
+    pub(crate) fn time_ms(self) -> u64 {
         if let WriteExpiry::At(time_ms) = self { time_ms } else { 0 }
     }
 }
@@ -55,5 +62,20 @@ impl KeyRead {
             is_majority: ttl_ms & MAJORITY != 0,
         };
         (read.encode() == ttl_ms).then_some(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A write must reach its coordinator as its caller has given it, also if it is invalid.
+    #[test]
+    fn every_ttl_survives_decoding_and_encoding() {
+        for flags in [0, TTL_INHERITED, TTL_ABSOLUTE, TTL_ABSOLUTE | TTL_INHERITED] {
+            for ttl_ms in [0, 1, (1 << 48) - 1, 1 << 48, 1 << 61, 1 << 61 | 3 << 48 | 9, TTL_INHERITED - 1].map(|ms| ms | flags) {
+                assert_eq!(WriteExpiry::decode(ttl_ms).encode(), ttl_ms);
+            }
+        }
     }
 }
