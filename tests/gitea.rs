@@ -1,4 +1,4 @@
-//! A whole application behind the shipped HAProxy file, as docs/use/gitea.md sets it up. The test is in `gitea/`, for pytest.
+//! A whole application behind the shipped HAProxy file, as examples/gitea.md sets it up. The test is in `gitea/`, for pytest.
 
 use crate::harness::process::{PROGRAM, command, run};
 use crate::harness::{pytest, tools};

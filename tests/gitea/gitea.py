@@ -1,4 +1,4 @@
-"""Gitea, installed by the commands of docs/use/gitea.md."""
+"""Gitea, installed by the commands of examples/gitea.md."""
 
 import os
 import re
@@ -15,7 +15,7 @@ import requests
 from peers import ROOT, Cluster, Server, wait_until
 
 TIMEOUT_SECONDS = 120
-PAGE = ROOT / "docs/use/gitea.md"
+PAGE = ROOT / "examples/gitea.md"
 PORT = 3000
 URL = f"http://127.0.0.1:{PORT}"
 USER = "ada"
