@@ -32,7 +32,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: registry.example.org/henge:0.7.0
+              image: registry.example.org/henge:0.8.0
               workingDir: /backups
               command:
                 - sh

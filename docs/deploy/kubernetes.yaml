@@ -102,7 +102,7 @@ spec:
                 matchLabels: { app: henge }
       containers:
         - name: henge
-          image: registry.example.org/henge:0.7.0
+          image: registry.example.org/henge:0.8.0
           env:
             - { name: HENGE_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
