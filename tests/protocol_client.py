@@ -101,6 +101,7 @@ def unpack(b, at=0):
     n, at = number("BHI"[mark - 0xC4])
     return b[at:at + n], at + n
 # ---- frames and the client ----
+VERSION = 9
 HELLO, PUT, REMOVE, UPDATE, GET, LIST, RING, STATUS, MISSING, FAILED = 1, 16, 17, 18, 19, 20, 21, 22, 34, 40
 def frame(kind, number, body, payload=b""):
     body = pack(body)
@@ -110,12 +111,12 @@ class Failure(Exception):
         super().__init__(f"failure {kind}: {message}")
         self.kind, self.retry_after_ms = kind, retry_after_ms
 class Client:
-    def __init__(self, address):
+    def __init__(self, address, version=VERSION):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host.strip("[]"), int(port)), timeout=20)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.stream, self.last, self.early = self.socket.makefile("rb"), 0, {}
-        self.socket.sendall(frame(HELLO, 0, ["HNGE", 1, 1, 1, False, os.urandom(16), None, None, None, None, "", "", None, []]))
+        self.socket.sendall(frame(HELLO, 0, ["HNGE", version, version, 1, False, os.urandom(16), None, None, None, None, "", "", None, []]))
         self.member = self.expect(HELLO)[7]
     def read(self):
         head = self.stream.read(17)

@@ -6,4 +6,5 @@ mod release_0_3;
 mod release_0_4;
 mod release_0_5;
 mod release_0_6;
+mod release_0_7;
 mod release_files;

@@ -84,7 +84,7 @@ pub fn large_hash(is_changed: bool) -> Expected {
     Expected::Value(json(&format!("{{{}}}", fields.join(","))))
 }
 
-fn bytes(text: &str) -> Expected {
+pub fn bytes(text: &str) -> Expected {
     Expected::Value(Value::Bytes(text.to_string().into()))
 }
 

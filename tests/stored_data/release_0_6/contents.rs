@@ -1,4 +1,4 @@
-//! The expected contents of database 0 in the fixture, as written by tests/fixtures/release-0.6.0/generate.py.
+//! The expected contents of database 0 in the fixture, as written by tests/fixtures/release_library_files.py.
 
 use super::buckets::OBJECTS;
 use crate::resp_client::Redis;

@@ -29,19 +29,25 @@ async fn each_token_file_keeps_its_grants_and_revocations() {
 
 #[tokio::test]
 async fn the_cluster_delivers_its_hints_and_serves_every_frontend() {
-    let Some(cluster) = unpack(&RELEASE, "cluster").await else { return };
+    assert_cluster(&RELEASE).await;
+}
+
+/// Starts the cluster of a release that has at least the contents of this one, and checks them.
+pub async fn assert_cluster(release: &Release) {
+    let Some(cluster) = unpack(release, "cluster").await else { return };
     let mut cluster = cluster.serving(&FRONTENDS);
     release_files::start(&mut cluster).await;
 
     let credentials = String::from_utf8(saved(&cluster.folder, "uploader.env")).unwrap();
     assert_frontends(&cluster.peers[3], &credentials).await;
-    release_files::assert_running(&RELEASE, &cluster).await;
+    release_files::assert_running(release, &cluster).await;
 }
 
-async fn assert_restores(folder: &Folder, backup: &str) {
+/// Restores a backup of such a release into a peer in `folder`, and checks its contents.
+pub async fn assert_restores(release: &Release, folder: &Folder, backup: &str) {
     let mut peer = Peer::new(folder.path(), "restored");
     peer.serve(&FRONTENDS);
-    release_files::assert_restores(&RELEASE, &mut peer, backup).await;
+    release_files::assert_restores(release, &mut peer, backup).await;
 
     let created = henge(&["--peer", &peer.address, "token", "create", "app", "--rights", "read", "--s3"]).await;
     assert_frontends(&peer, &created.stdout).await;
@@ -49,11 +55,11 @@ async fn assert_restores(folder: &Folder, backup: &str) {
 
 #[tokio::test]
 async fn the_backup_is_restored() {
-    assert_restores(&Folder::new("compat-0.6-backup"), &RELEASE.file("backup.henge")).await;
+    assert_restores(&RELEASE, &Folder::new("compat-0.6-backup"), &RELEASE.file("backup.henge")).await;
 }
 
 #[tokio::test]
 async fn the_directories_are_backed_up_offline() {
     let Some(cluster) = unpack(&RELEASE, "offline").await else { return };
-    assert_restores(&cluster.folder, &back_up_offline(&cluster).await).await;
+    assert_restores(&RELEASE, &cluster.folder, &back_up_offline(&cluster).await).await;
 }

@@ -1,6 +1,6 @@
 //! The data of release 0.6.0, at commit 42ca130c.
 
 mod buckets;
-mod contents;
-mod files;
+pub(super) mod contents;
+pub(super) mod files;
 mod serial;

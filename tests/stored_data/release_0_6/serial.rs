@@ -1,4 +1,4 @@
-//! The expected serial databases and function libraries of the fixture, as written by tests/fixtures/release-0.6.0/generate.py.
+//! The expected serial databases and function libraries of the fixture, as written by tests/fixtures/release_library_files.py.
 
 use super::contents::YEAR_3000_MS;
 use crate::harness::assert_contains;
