@@ -107,13 +107,11 @@ pub struct CommandOutput {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
-    /// `stdout` under the name that the frozen tests in `tests/stored_data` use.
-    pub said: String,
 }
 
 impl CommandOutput {
     pub fn new(code: Option<i32>, stdout: String, stderr: String) -> CommandOutput {
-        CommandOutput { code, said: stdout.clone(), stdout, stderr }
+        CommandOutput { code, stdout, stderr }
     }
 }
 

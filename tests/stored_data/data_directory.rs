@@ -1,34 +1,23 @@
 //! Opens data directories written by the release. tests/fixtures/format-1/README.md describes them.
 
-use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, Peer, bytes, conflict, connect, get, henge, put, read, tools, until, value};
+use super::release_files::{await_hint_delivery, pending_hints, settle, unpack_fixture};
+use crate::harness::{Cluster, Peer, bytes, conflict, connect, get, henge, put, read, until, value};
 use henge::client::{Connection, Options};
 use henge::message::{Found, Get, Members, Put, Quorum, Reply, Request, RingTable, Typed, Value};
 use henge::ring::partition_of;
 use serde_json::{Value as Json, json};
-use std::process::Command;
 
 const YEAR_2100_MS: u64 = 4_102_444_800_000;
 /// Index of the peer that missed the stages `hinted` and `log`.
 const HINT_TARGET: usize = 3;
 
 async fn unpack(name: &str) -> Option<Cluster> {
-    tools::available("tar", &["--version"]).then_some(())?;
-    let folder = Folder::new(name);
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1/cluster.tar.gz");
-    let unpacked = run(Command::new("tar").args(["-xzf", archive, "-C"]).arg(folder.path())).await;
-    assert_eq!(unpacked.code, Some(0), "{unpacked:?}");
-    let peers = (1..=4).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    Some(Cluster { peers, folder })
+    unpack_fixture("format-1", 4, name).await
 }
 
 /// The release's own `henge check` report on a directory.
 fn released_report(peer: &Peer) -> Json {
     serde_json::from_slice(&std::fs::read(peer.dir.with_extension("json")).unwrap()).unwrap()
-}
-
-async fn pending_hints(peer: &Peer) -> u64 {
-    peer.status().await.expect("a status").member.debts.iter().map(|debt| debt.hints).sum()
 }
 
 /// Reads one peer's own copy of the data (R = 1).
@@ -102,7 +91,7 @@ async fn each_released_directory_opens_with_all_its_data() {
         let released = released_report(peer);
         let checked = henge(&["--json", "check", &peer.dir.display().to_string()]).await;
         assert_eq!(checked.code, Some(0), "{checked:?}");
-        let report: Json = serde_json::from_str(&checked.said).unwrap();
+        let report: Json = serde_json::from_str(&checked.stdout).unwrap();
         assert_eq!(released["has_images"], true);
         for (field, expected) in released.as_object().unwrap() {
             assert_eq!(&report["holds"][field], expected, "{field} of {}", peer.name);
@@ -141,7 +130,7 @@ async fn released_hints_are_delivered_and_released_contexts_are_accepted() {
     for (index, fallback) in fallbacks.iter_mut().enumerate() {
         fallback.arguments = vec!["--seeds".into(), target.address.clone()];
         fallback.start().await;
-        until("hint delivery", async || (pending_hints(fallback).await == 0).then_some(())).await;
+        await_hint_delivery(fallback).await;
         if index == 0 {
             // No other owner of these groups is running yet, so their data came from hints and not from anti-entropy.
             let source = Replica::open(fallback).await;
@@ -157,6 +146,7 @@ async fn released_hints_are_delivered_and_released_contexts_are_accepted() {
     }
 
     cluster.linked().await;
+    settle(&cluster).await;
     let client = connect(&cluster.addresses()).await;
     let context = std::fs::read(cluster.folder.path().join("siblings.context")).unwrap().into();
     client.put(Put { context, ..put("{0}base:siblings", bytes(b"merged")) }).await.unwrap();

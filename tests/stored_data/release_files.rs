@@ -6,7 +6,7 @@ use crate::harness::process::run;
 use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools, until};
 use henge::auth::{AccessReply, AccessRequest, Grant};
 use henge::client::{Admin, Connection, Options};
-use henge::membership::{AdminReply, AdminRequest};
+use henge::membership::{AdminReply, AdminRequest, RingConfig};
 use henge::message::{FailureKind, Get, Quorum, Reply, Request};
 use henge::ring::partition_of;
 use henge::{CausalContext, Db, Error};
@@ -16,6 +16,8 @@ use tokio::io::AsyncReadExt;
 
 /// The peer that missed the stage `log`.
 pub const HINT_TARGET: &str = "peer-4";
+/// A cluster that requires an older protocol takes no writes.
+const WRITABLE_PROTOCOL: u16 = 9;
 
 /// What the files of one release hold.
 pub struct Release {
@@ -37,26 +39,56 @@ impl Release {
 
 /// The release's four peers, not yet started. `None` if the test is skipped.
 pub async fn unpack(release: &Release, name: &str) -> Option<Cluster> {
-    tools::available("tar", &["--version"]).then_some(())?;
-    let folder = Folder::new(&format!("compat-{}-{name}", release.version));
-    let unpacked = run(Command::new("tar").args(["-xzf", &release.file("cluster.tar.gz"), "-C"]).arg(folder.path())).await;
-    assert_eq!(unpacked.code, Some(0), "{unpacked:?}");
-    let peers = (1..=4).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    Some(Cluster { peers, folder })
+    unpack_fixture(&format!("release-{}", release.version), 4, &format!("compat-{}-{name}", release.version)).await
 }
 
-/// Starts all peers at their new addresses, and waits until they have delivered their hints.
+/// The peers in a fixture's `cluster.tar.gz`, not yet started. `None` if the test is skipped.
+pub async fn unpack_fixture(fixture: &str, count: usize, name: &str) -> Option<Cluster> {
+    tools::available("tar", &["--version"]).then_some(())?;
+    let cluster = Cluster::new(name, count);
+    let archive = format!("{}/tests/fixtures/{fixture}/cluster.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let unpacked = run(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(cluster.folder.path())).await;
+    assert_eq!(unpacked.code, Some(0), "{unpacked:?}");
+    Some(cluster)
+}
+
+/// Starts all members at their new addresses, and waits until they have settled.
 pub async fn start(cluster: &mut Cluster) {
+    link(cluster).await;
+    settle(cluster).await;
+}
+
+/// Starts the peers at their new addresses, and waits for their links. They need not be all members.
+pub async fn link(cluster: &mut Cluster) {
     let seeds = cluster.addresses().join(",");
     for peer in &mut cluster.peers {
-        peer.arguments.extend(["--seeds".into(), seeds.clone()]);
+        peer.add_flags(&["--seeds", &seeds]);
         peer.start().await;
     }
     cluster.linked().await;
+}
 
+/// Waits until every member takes writes, has finished any ring change, and has delivered its hints.
+pub async fn settle(cluster: &Cluster) {
     for peer in &cluster.peers {
-        until("hint delivery", async || (pending_hints(peer).await == 0).then_some(())).await;
+        let is_settled = |config: RingConfig| config.protocol >= WRITABLE_PROTOCOL && config.transition.is_none();
+        until("a stable ring that takes writes", async || is_settled(ring_config(peer).await).then_some(())).await;
     }
+    for peer in &cluster.peers {
+        await_hint_delivery(peer).await;
+    }
+}
+
+/// Waits until the peer holds no hints.
+pub async fn await_hint_delivery(peer: &Peer) {
+    until("hint delivery", async || (pending_hints(peer).await == 0).then_some(())).await;
+}
+
+/// The peer's own view of its ring.
+pub async fn ring_config(peer: &Peer) -> RingConfig {
+    let admin = Admin::connect(&peer.address, &Options::default()).await.unwrap();
+    let Ok(AdminReply::Report(report)) = admin.request(AdminRequest::Inspect).await else { panic!("expected a report") };
+    report.ring.unwrap().config
 }
 
 /// Something that the release gave to a client.
@@ -70,12 +102,13 @@ async fn succeeds(arguments: &[&str]) -> Json {
     serde_json::from_str(&output.stdout).unwrap()
 }
 
-async fn pending_hints(peer: &Peer) -> u64 {
+/// The hints that the peer holds for others.
+pub async fn pending_hints(peer: &Peer) -> u64 {
     peer.status().await.expect("a status").member.debts.iter().map(|backlog| backlog.hints).sum()
 }
 
 /// Checks the peer's own copy (R = 1) of every key that it owns.
-async fn assert_replica(release: &Release, peer: &Peer, stages: &[&str]) {
+pub async fn assert_replica(release: &Release, peer: &Peer, stages: &[&str]) {
     let mut connection = Connection::open(&peer.address, &Options::default()).await.unwrap();
     let Ok(Reply::Ring(ring)) = connection.request(&Request::Ring).await else { panic!("{} has no ring", peer.name) };
     let me = ring.members.iter().position(|member| member.name == peer.name).unwrap() as u16;
@@ -134,9 +167,7 @@ pub async fn assert_directories(release: &Release) {
         peer.start().await;
         assert_eq!(pending_hints(peer).await, released["hints"]);
         assert_replica(release, peer, if peer.name == HINT_TARGET { &["base"] } else { &STAGES }).await;
-        let admin = Admin::connect(&peer.address, &Options::default()).await.unwrap();
-        let Ok(AdminReply::Report(report)) = admin.request(AdminRequest::Inspect).await else { panic!("expected a report") };
-        let config = report.ring.unwrap().config;
+        let config = ring_config(peer).await;
         assert!(config.epoch > 0 && config.members.len() == 4 && config.transition.is_none(), "{config:?}");
         assert!(peer.stop().await.success());
     }

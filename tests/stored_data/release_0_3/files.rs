@@ -43,7 +43,8 @@ async fn hints_are_delivered_with_their_deltas_to_an_owner_under_the_changed_n()
     };
     let fallback = cluster.peers.iter().find(has_hints).unwrap().name.clone();
     cluster.peers.retain(|peer| peer.name == fallback || peer.name == HINT_TARGET);
-    release_files::start(&mut cluster).await;
+    release_files::link(&mut cluster).await;
+    release_files::await_hint_delivery(&cluster.peers[0]).await;
 
     let mut target = Connection::open(&cluster.peers[1].address, &Options::default()).await.unwrap();
     let Ok(Reply::Ring(ring)) = target.request(&message::Request::Ring).await else { panic!("expected a ring") };
