@@ -12,8 +12,6 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrade tests build the older releases.
-          fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
       # Some tests mount file systems in a user namespace, which Ubuntu restricts by default.

@@ -1,14 +1,15 @@
-"""Upgrades a cluster peer by peer from a release, rolls a peer back, and grows and shrinks the ring.
+"""Upgrades a cluster peer by peer from the last release, rolls a peer back, and grows and shrinks the ring.
 
 Native, Redis and S3 clients and two job queues write throughout, and all writes are verified. HENGE names the new binary, or it
-is target/debug/henge. The old one is built from git, unless HENGE_OLD names it.
+is target/debug/henge. The old one is built from git, unless HENGE_OLD names it. A shorter run before that upgrades a cluster which
+still requires an older protocol.
 """
 
 import argparse
-import os
 import subprocess
 from pathlib import Path
 
+import last_release
 import peers
 from native import NativeLoad
 from peers import (
@@ -20,36 +21,18 @@ from peers import (
     temporary_cluster,
     wait_until,
 )
-from protocol_client import Client
 from queues import QueueLoad
 from redis_stories import redis_loads
-from releases import LAST_VERSION, OLDER_VERSIONS, RELEASES, Release
 from s3_stories import s3_load
 from workload import Load, Workload
 
 REPLICAS = 3
 NATIVE_CLIENTS = 4
-PARTITIONS = 256
-PLACEMENT_RULE = 1
-# Two kinds of request, and one of membership change.
-DESCRIBE = 23
-FORM = 24
-FORMATION = 1
-# The last protocol that began a storage format. A release from before it cannot open the directories of an upgraded cluster.
-PROTOCOL_OF_STORAGE_FORMAT = 8
+# The data directories of a cluster that requires an older protocol than the release has.
+OLD_CLUSTER = ROOT / "tests/fixtures/release-0.5.0/cluster.tar.gz"
+OLD_CLUSTER_MEMBERS = 4
 
 peers.TIMEOUT_S = 300
-
-
-def form_at_protocol_1(cluster: Cluster, old: Path) -> None:
-    """Forms the cluster as 0.3.0 does, with an id that names no protocol."""
-    cluster.members = cluster.start_peers(REPLICAS, old)
-    clients = [Client(peer.address) for peer in cluster.members]
-    founders = [client.ask(DESCRIBE)[1][0] for client in clients]
-    change = [FORMATION, [os.urandom(16), os.urandom(16), PARTITIONS, REPLICAS, PLACEMENT_RULE, founders]]
-    for client in clients:
-        client.ask(FORM, [change])
-    wait_until("links between all members", cluster.is_healthy)
 
 
 def required_protocol(cluster: Cluster) -> int:
@@ -60,7 +43,7 @@ def create_loads(cluster: Cluster, old: Path) -> list[Load]:
     loads = [*redis_loads(cluster), s3_load(cluster, old)]
     for number in range(NATIVE_CLIENTS):
         loads.append(NativeLoad(f"native-{number}", cluster, old))
-    return loads
+    return loads + [QueueLoad(name, cluster) for name in ("mail", "reports")]
 
 
 def has_delivered_hints(cluster: Cluster) -> bool:
@@ -90,22 +73,18 @@ def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
 
 
 def upgrade_with_member_down(cluster: Cluster, workload: Workload, old: Path) -> None:
-    """Every quorum needs both releases. Below protocol 6, the new one writes deadlines while the old one writes expiry marks."""
+    """Every quorum needs both releases."""
     first, second, third = cluster.members
-    protocol = required_protocol(cluster)
     third.stop()
     for program in (cluster.program, old, cluster.program):
         with workload.without_majority(survivor=second):
             first.stop()
             first.start(program)
         workload.report(f"{'rolled back' if program == old else 'upgraded'} {first.name} while {third.name} is down")
-    require(required_protocol(cluster) == protocol, f"the protocol was raised without {third.name}")
 
     third.start(old)
     wait_until("links between all members", cluster.is_healthy)
-    protocol = max(protocol, 6)
-    wait_until(f"the peers to require protocol {protocol}", lambda: required_protocol(cluster) == protocol)
-    workload.report(f"{third.name} returned, and the cluster requires protocol {protocol}")
+    workload.report(f"{third.name} returned")
 
 
 def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer) -> None:
@@ -160,11 +139,10 @@ def accept_old_binary(cluster: Cluster, old: Path) -> None:
     print(f"an old peer can still join and leave: {joiner.name}")
 
 
-def refuse_old_binary(cluster: Cluster, release: Release, old: Path) -> None:
+def refuse_old_binary(cluster: Cluster, old: Path) -> None:
     founder = cluster.members[0]
     founder.stop()
     if founder.try_start(old):
-        require(release.protocol >= PROTOCOL_OF_STORAGE_FORMAT, "the old release opened a directory of the newest format")
         wait_until("the old peer to be refused", lambda: "but its cluster requires" in founder.log.read_text())
         require(not cluster.is_healthy(), "the old release linked with a cluster of the newest protocol")
         founder.stop()
@@ -178,15 +156,10 @@ def refuse_old_binary(cluster: Cluster, release: Release, old: Path) -> None:
     print(f"an old peer cannot join: {refused_join(cluster, joiner, joiner)}")
 
 
-def run(cluster: Cluster, release: Release, old: Path) -> None:
-    queues: list[Load] = []
-    if release.has_serial_port:
-        cluster.form(REPLICAS, old)
-        queues = [QueueLoad(name, cluster) for name in ("mail", "reports")]
-    else:
-        form_at_protocol_1(cluster, old)
+def upgrade_and_resize(cluster: Cluster, old: Path) -> None:
+    cluster.form(REPLICAS, old)
     joiners = cluster.start_peers(3)
-    workload = Workload(create_loads(cluster, old) + queues)
+    workload = Workload(create_loads(cluster, old))
 
     with workload.running():
         workload.report(f"formed {REPLICAS} peers of the old release")
@@ -197,7 +170,7 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
         restart(cluster, workload, cluster.members[0], cluster.program)
         workload.report(f"upgraded {cluster.members[0].name} again")
-        require(required_protocol(cluster) == release.protocol, "the protocol was raised before `cluster upgrade`")
+        require(required_protocol(cluster) == last_release.PROTOCOL, "the protocol was raised before `cluster upgrade`")
         with workload.without_failures("required the newest protocol"):
             require_newest_protocol(cluster)
 
@@ -205,55 +178,54 @@ def run(cluster: Cluster, release: Release, old: Path) -> None:
         with workload.without_failures(f"restarted {restarted.name}", stopping=[restarted]):
             restart(cluster, workload, restarted, cluster.program)
 
-    if required_protocol(cluster) == release.protocol:
+    if required_protocol(cluster) == last_release.PROTOCOL:
         accept_old_binary(cluster, old)
     else:
-        refuse_old_binary(cluster, release, old)
+        refuse_old_binary(cluster, old)
     workload.verify()
-    for peer in cluster.started:
-        require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")
 
 
-def run_older_releases(flags: list[str]) -> None:
-    """Each gets a process of its own, so that its clients end with it, and its failure does not hide that of the next."""
-    require(not from_environment("HENGE_OLD"), "HENGE_OLD names the binary of one release: unset it, or give --from that version")
-    failed = []
-    for version in OLDER_VERSIONS:
-        print(f"== from {version}")
-        if subprocess.run([ROOT / ".ci/upgrade", "--from", version, *flags], check=False).returncode != 0:
-            failed.append(version)
-    require(not failed, f"from {' and '.join(failed)}")
+def upgrade_from_old_protocol(cluster: Cluster, old: Path) -> None:
+    """The cluster never ran `cluster upgrade`, so the first new peer raises its protocol while old peers coordinate writes."""
+    subprocess.run(["tar", "--extract", "--gzip", "--file", OLD_CLUSTER], cwd=cluster.directory, check=True)
+    # The addresses in those directories cannot be resolved.
+    seed = cluster.start_peer(program=old)
+    others = [cluster.start_peer("--seeds", seed.address, program=old) for _ in range(OLD_CLUSTER_MEMBERS - 1)]
+    cluster.members = [seed, *others]
+    wait_until("links between all members", cluster.is_healthy)
+    wait_until("hints to be delivered", lambda: has_delivered_hints(cluster))
+
+    protocol = required_protocol(cluster)
+    require(protocol < last_release.PROTOCOL, f"the old release raised the protocol to {protocol} by itself")
+    workload = Workload([NativeLoad("native", cluster, old), QueueLoad("mail", cluster)])
+    with workload.running():
+        workload.report(f"started a cluster of the old release that requires protocol {protocol}")
+        for peer in cluster.members:
+            peer.stop()
+            peer.start(cluster.program)
+            wait_until("links between all members", cluster.is_healthy)
+            wait_until("the protocol to be raised", lambda: required_protocol(cluster) == last_release.PROTOCOL)
+            workload.report(f"upgraded {peer.name}, and the cluster requires protocol {last_release.PROTOCOL}")
+    workload.verify()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/upgrade", description=__doc__)
-    parser.add_argument(
-        "--from",
-        dest="version",
-        choices=[*RELEASES, "older"],
-        default=LAST_VERSION,
-        help="the old release (default: %(default)s); `older` takes each release before that one in turn",
-    )
     parser.add_argument("--build", action="store_true", help="only build the old binary, unless it exists or HENGE_OLD is set")
-    arguments = parser.parse_args()
-
-    if arguments.version == "older":
-        run_older_releases(["--build"] if arguments.build else [])
-        return
-
-    release = RELEASES[arguments.version]
-    if arguments.build:
+    if parser.parse_args().build:
         if not from_environment("HENGE_OLD"):
-            release.program()
+            last_release.program()
         return
 
     new = from_environment("HENGE") or ROOT / "target/debug/henge"
     require(new.exists(), f"{new} is missing: run `cargo test --workspace --no-run`, or set HENGE")
-    old = from_environment("HENGE_OLD") or release.program()
+    old = from_environment("HENGE_OLD") or last_release.program()
 
-    frontends = ["resp", "s3", "resp-serial"] if release.has_serial_port else ["resp", "s3"]
-    with temporary_cluster(new, ["--resp-allow", "scripts"], frontends=frontends) as cluster:
-        run(cluster, release, old)
+    for scenario in (upgrade_from_old_protocol, upgrade_and_resize):
+        with temporary_cluster(new, ["--resp-allow", "scripts"], frontends=["resp", "s3", "resp-serial"]) as cluster:
+            scenario(cluster, old)
+            for peer in cluster.started:
+                require("panicked" not in peer.log.read_text(), f"{peer.name} panicked; see {peer.log}")
     print("passed: no write lost or wrongly repeated, no delete undone, and every planted fault detected")
 
 

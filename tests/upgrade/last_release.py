@@ -1,56 +1,39 @@
-"""The releases that a cluster can be upgraded from, and their binaries."""
+"""The release that a rolling upgrade starts from, and its binary."""
 
 import fcntl
 import os
 import re
 import shutil
 import subprocess
-from dataclasses import dataclass
 from pathlib import Path
 
 from peers import ROOT, require
 
+# Release 0.7.0. In full, because git cannot fetch an abbreviation.
+COMMIT = "93b9aae0b7042cf9e5d58664b4c920238f88f390"
+# The newest one that it supports.
+PROTOCOL = 9
+
 TARGET = ROOT / "target"
 # A table of the dev profile in Cargo.toml, up to the next table.
 DEV_PROFILE = re.compile(r"^\[profile\.dev[.\]].*?(?=^\[|\Z)", re.MULTILINE | re.DOTALL)
-PROTOCOL_SERIAL = 7
 
 
-@dataclass(frozen=True)
-class Release:
-    # In full, because git cannot fetch an abbreviation.
-    commit: str
-    # The newest one that it supports.
-    protocol: int
+def program() -> Path:
+    """Builds the release's binary, unless an earlier run has."""
+    source = TARGET / "upgrade" / COMMIT
+    binary = source.with_name(f"henge-{COMMIT}")
+    source.parent.mkdir(parents=True, exist_ok=True)
 
-    @property
-    def has_serial_port(self) -> bool:
-        return self.protocol >= PROTOCOL_SERIAL
-
-    def program(self) -> Path:
-        """Builds the release's binary, unless an earlier run has."""
-        source = TARGET / "upgrade" / self.commit
-        program = source.with_name(f"henge-{self.commit}")
-        source.parent.mkdir(parents=True, exist_ok=True)
-
-        # A run may start while `.ci/upgrade --build` is still at work in the same directory.
-        with source.with_suffix(".lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if not program.exists():
-                fetch(self.commit)
-                extract(self.commit, source)
-                build(source).rename(program)
-                shutil.rmtree(source)
-        return program
-
-
-# Oldest first.
-RELEASES = {
-    "0.4.0": Release("04bad0d46300c59764064158cd1b9079acb5f9c6", protocol=6),
-    "0.5.0": Release("6627877ac88faea762d154f8e8835ed71f18649b", protocol=7),
-    "0.6.0": Release("42ca130c7434ab06c20c1b2377b3802c9c6252bc", protocol=8),
-}
-*OLDER_VERSIONS, LAST_VERSION = RELEASES
+    # A run may start while `.ci/upgrade --build` is still at work in the same directory.
+    with source.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not binary.exists():
+            fetch(COMMIT)
+            extract(COMMIT, source)
+            build(source).rename(binary)
+            shutil.rmtree(source)
+    return binary
 
 
 def git(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -82,10 +65,6 @@ def build(source: Path) -> Path:
     profile = DEV_PROFILE.findall((ROOT / "Cargo.toml").read_text())
     manifest.write_text("\n".join([DEV_PROFILE.sub("", manifest.read_text()), *profile]))
 
-    # Building an example enables the features that the dev-dependencies add.
-    (source / "examples").mkdir(exist_ok=True)
-    (source / "examples/empty.rs").write_text("//! Does nothing.\nfn main() {}\n")
-
     # Only intermediate files go to the shared build directory, so target/debug/henge stays as it is.
     environment = os.environ | {
         "CARGO_BUILD_BUILD_DIR": str(TARGET),
@@ -93,7 +72,7 @@ def build(source: Path) -> Path:
         "CARGO_INCREMENTAL": "0",
         "RUSTC_WORKSPACE_WRAPPER": "",
     }
-    command = ["cargo", "build", "--locked", "--workspace", "--bin", "henge", "--example", "empty"]
+    command = ["cargo", "build", "--locked", "--workspace", "--bin", "henge"]
     command += ["--config", "profile.dev.package.henge.opt-level=0"]
     subprocess.run(command, cwd=source, env=environment, check=True)
     return source / "target/debug/henge"
