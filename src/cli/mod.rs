@@ -3,6 +3,7 @@
 pub(crate) mod allocator;
 mod backup;
 mod bench;
+mod build_profile;
 mod cgroup;
 mod check;
 mod clock;
