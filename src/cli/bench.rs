@@ -8,7 +8,7 @@ mod transport;
 mod worker;
 
 use super::request_flags::parse_quorum;
-use super::{Exit, GlobalArgs, output};
+use super::{Exit, GlobalArgs, build_profile, output};
 use crate::client::{Client, Connection};
 use crate::limits::{CLIENT_IN_FLIGHT_MAX, VALUE_BYTES_MAX};
 use crate::message::Quorum;
@@ -133,6 +133,8 @@ fn number_in(text: &str, min: f64, max: f64) -> Result<f64, String> {
 
 /// Connects, populates the keys, runs the benchmark and prints the results.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
+    build_profile::warn_if_unoptimized();
+
     let keys = Keys::new(args.keys);
     let mut transports = connect(&args, global, keys).await?;
     if args.mix.put_percent < 100 && !args.no_fill {

@@ -17,7 +17,7 @@ use super::options::{
 use super::request_flags::parse_quorum;
 use super::signals::{StopSignals, ignored, on_reload_signals};
 use super::size::{format_size, parse_size};
-use super::{Exit, GlobalArgs, cgroup, cluster, output};
+use super::{Exit, GlobalArgs, build_profile, cgroup, cluster, output};
 use crate::client::{Client, ClientError, Connector};
 use crate::gateway::http::AllowedHost;
 use crate::gateway::json::quorum_text;
@@ -403,6 +403,7 @@ async fn start(args: &Args, peers: &mut [PeerProcess], connector: Connector, jso
 
     let rows = banner::rows(peers, &statuses, &connector).await;
     banner::check_delay(args, &rows);
+    build_profile::warn_if_unoptimized();
     let shown = if json { banner::show_json(&rows) } else { banner::show(args, &rows, is_new, has_s3) };
     // The cluster is useful without its banner.
     if let Err(Exit { message: Some(message), .. }) = shown {
