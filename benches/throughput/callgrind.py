@@ -15,7 +15,7 @@ from systems import Henge
 
 @dataclass(frozen=True)
 class UnderCallgrind(Henge):
-    """It cannot run scripts: their clock reads the vDSO, which valgrind unmaps, and they would exceed their time limits."""
+    """It cannot run scripts, since they would exceed their time limits."""
 
     def launcher(self, directory: Path) -> list[str]:
         require(shutil.which("valgrind"), "valgrind is not on PATH; install it")
