@@ -629,8 +629,10 @@ rules! {
     BlockTtlByLocalClock("block_ttl_by_local_clock", "ops", Gate),
     /// A script's TIME is the wall clock of its peer.
     ScriptTimeLocal("script_time_local", "ops", Gate),
-    /// A cluster with members that run 0.4.0 stays below protocol 6, so that they go on writing expiry marks.
-    LivesUnrequired("lives_unrequired", "peer", Gate),
+    /// A peer coordinates writes and proposes transactions while a member may still link with an older release.
+    WritesBeforeUpgrade("writes_before_upgrade", "peer", Gate),
+    /// A cluster that older releases have left at a low protocol stays there, and so takes no writes.
+    LivesUnrequired("lives_unrequired", "membership", Gate),
     /// A deadline also ends the value with which a stale replica has replaced the key.
     DeadlineGovernsLaterLife("deadline_governs_later_life", "vclock", Gate),
     /// A deadline extends a delayed member that expired with an earlier life of the key.

@@ -1,6 +1,7 @@
 //! Operator commands, and the configuration that each one proposes.
 
-use super::{PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES, Phase, RingConfig, Topology, Transition};
+use super::legacy::{PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES};
+use super::{Phase, RingConfig, Topology, Transition};
 use crate::broken::mutant;
 use crate::ring::{Change, Founder, MemberId, PlacementError};
 use serde::{Deserialize, Serialize};
@@ -21,9 +22,9 @@ pub enum Command {
     Cancel,
     /// Like `Remove`, but agreed by all survivors instead of a majority. Unsafe if the lost members still run.
     Recover(BTreeSet<MemberId>),
-    /// Raises [`RingConfig::protocol`].
+    /// Raises [`RingConfig::protocol`]. During a change, only if [`RingConfig::awaits_upgrade`].
     Upgrade(u16),
-    /// Like `Reshape`, and also moves to this N. Raises the protocol to 5.
+    /// Like `Reshape`, and also moves to this N.
     Replicate(Vec<Founder>, u8),
 }
 
@@ -79,16 +80,16 @@ impl RingConfig {
     pub fn after(&self, command: &Command) -> Result<RingConfig, PlanError> {
         let mut next = RingConfig { epoch: self.epoch + 1, protocol: self.protocol.max(PROTOCOL_RING_CHANGES), ..self.clone() };
         match (command, self.phase()) {
-            (Command::Reshape(_) | Command::Replicate(..) | Command::Upgrade(_), Some(phase)) => {
-                return Err(PlanError::Busy(phase));
-            }
+            (Command::Reshape(_) | Command::Replicate(..), Some(phase)) => return Err(PlanError::Busy(phase)),
+            // A phase can last hours, and a cluster that awaits its upgrade takes no writes. It repeats the phase in the new epoch.
+            (Command::Upgrade(_), Some(phase)) if !self.awaits_upgrade() => return Err(PlanError::Busy(phase)),
             (Command::Reshape(target), None) => next.begin(self.transition_to(target.clone()))?,
             (Command::Replicate(target, replicas), None) => {
                 next.protocol = next.protocol.max(PROTOCOL_REPLICAS);
                 next.begin(Transition { replicas: Some(*replicas), ..self.transition_to(target.clone()) })?;
             }
-            (Command::Upgrade(protocol), None) if *protocol <= self.protocol => return Err(PlanError::Unchanged),
-            (Command::Upgrade(protocol), None) => next.protocol = *protocol,
+            (Command::Upgrade(protocol), _) if *protocol <= self.protocol => return Err(PlanError::Unchanged),
+            (Command::Upgrade(protocol), _) => next.protocol = *protocol,
             (Command::Cancel, None) => return Err(PlanError::NothingToCancel),
             (Command::Cancel, Some(phase)) if !self.can_cancel() => return Err(PlanError::TooLateToCancel(phase)),
             (Command::Cancel, Some(_)) if self.is_removal() => return Err(PlanError::RemovalIsFinal),
@@ -180,7 +181,7 @@ impl Topology {
             return Err(PlanError::NoMemberLeft);
         }
         let next = Topology::new(formed, config, Some(self))?;
-        if *command == Command::Cancel {
+        if matches!(command, Command::Cancel | Command::Upgrade(_)) {
             return Ok(next);
         }
         if next.config().can_cancel() && next.routes().iter().any(|route| !next.has_write_quorum(route.target())) {

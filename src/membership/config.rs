@@ -20,7 +20,6 @@ pub struct RingConfig {
     /// Members that are gone for good but still appear in a layout. They count as owners that are down, so quorums do not shrink.
     pub evicted: BTreeSet<MemberId>,
     /// N, unless it is that of the formation. During a change, that of the old layout.
-    // `None` is not encoded, so that older releases can read such a configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
 }
@@ -78,21 +77,6 @@ impl Phase {
 }
 
 impl RingConfig {
-    /// True if values may have attributes, because no member can run a release without them.
-    pub(crate) fn allows_attributes(&self) -> bool {
-        self.protocol >= crate::vclock::PROTOCOL_ATTRIBUTES
-    }
-
-    /// True if members that run 0.4.0 write lives and deadlines too. Later releases always do.
-    pub(crate) fn has_lives(&self) -> bool {
-        self.protocol >= crate::vclock::PROTOCOL_LIVES
-    }
-
-    /// True if a layout has another N than the formation. Releases before protocol 5 cannot decode that.
-    pub(crate) fn overrides_replicas(&self) -> bool {
-        self.replicas.or(self.target_replicas()).is_some()
-    }
-
     /// N in the old and the target layout.
     pub(crate) fn replication_factors(&self, formed: &Change) -> [u8; 2] {
         let Change::Formed { replicas: initial, .. } = formed;

@@ -12,6 +12,7 @@ mod admin;
 mod agent;
 mod command;
 mod config;
+mod legacy;
 pub mod paxos;
 mod route;
 #[cfg(test)]
@@ -26,12 +27,14 @@ pub use agent::{Agent, Control, Progress, RingState, Status};
 pub(crate) use command::RECOVERY_EPOCHS;
 pub use command::{Command, Consent, PlanError};
 pub use config::{Phase, RingConfig, Transition};
+pub(crate) use legacy::PROTOCOL_REPLICAS;
+pub use legacy::PROTOCOL_RING_CHANGES;
 pub use route::{Route, Topology};
 
 /// The newest protocol version that this build supports.
 pub const PROTOCOL: u16 = 9;
-/// The protocol version that introduced ring changes.
-pub const PROTOCOL_RING_CHANGES: u16 = 2;
+/// The oldest protocol that this release speaks.
+pub const PROTOCOL_MIN: u16 = 9;
 /// The protocol version that introduced [`AdminRequest::RoundTrips`].
 pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
 /// The protocol version that introduced [`AdminRequest::Options`] and the three requests after it.
@@ -49,5 +52,3 @@ pub(crate) const PROTOCOL_WARNINGS: u16 = 8;
 /// The protocol version that introduced [`AdminRequest::JournalTail`].
 #[cfg(feature = "cli")]
 pub(crate) const PROTOCOL_JOURNAL_TAIL: u16 = 8;
-/// The protocol version that introduced changes of N.
-pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

@@ -1,6 +1,7 @@
 //! The replicas that reads, writes and pulls use in each phase.
 
-use super::{PROTOCOL_REPLICAS, Phase, PlanError, RingConfig};
+use super::legacy::PROTOCOL_REPLICAS;
+use super::{Phase, PlanError, RingConfig};
 use crate::broken::mutant;
 use crate::ring::{Change, Founder, MemberId, PartitionId, Placement, PlacementError};
 use smallvec::SmallVec;

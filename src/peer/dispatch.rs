@@ -33,7 +33,7 @@ impl Peer {
             self.env.outgoing.requesters.remove(from);
             return;
         }
-        if let Err(failure) = self.check_call(now, from, call) {
+        if let Err(failure) = self.check_call(from, call) {
             if call.transaction().is_some() {
                 self.transactions.count_refusal();
             }
@@ -72,14 +72,13 @@ impl Peer {
     }
 
     #[inline]
-    fn check_call(&mut self, now: Now, from: Origin, call: &Call) -> Result<(), RequestError> {
+    fn check_call(&mut self, from: Origin, call: &Call) -> Result<(), RequestError> {
         if call.is_write() && self.env.outgoing.requesters.is_abandoned(from) {
             return Err(abandoned());
         }
 
         check_access(&self.env.cluster, from, call)?;
-        check_databases(&self.env.cluster, call)?;
-        self.check_attributes(now, call)
+        check_databases(&self.env.cluster, call)
     }
 
     /// Lends the updates the components that run their steps.

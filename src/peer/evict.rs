@@ -13,10 +13,6 @@ impl Peer {
     /// Makes keys a cache. Like the next two methods, it may change in any release.
     #[doc(hidden)]
     pub fn set_eviction_policy(&mut self, policy: EvictionPolicy) {
-        if !policy.prefixes.is_empty() && self.topology().is_some() && !self.env.cluster.allows_eviction() {
-            tracing::warn!("no key is evicted until all peers run this release and `henge cluster upgrade` has ended");
-        }
-
         // Until the collectors report, any of the stored chunks may be garbage.
         if self.env.cluster.partitions().any(|partition| self.replica.store().may_have_objects(partition)) {
             self.eviction.pending_chunks.credit(u64::MAX, policy.lease_ms, self.env.now.monotonic_ms);

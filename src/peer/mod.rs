@@ -27,6 +27,7 @@ pub(crate) mod eviction;
 mod feed;
 mod forwarding;
 pub(crate) mod interface;
+mod legacy;
 mod lock;
 mod members;
 mod objects;

@@ -3,7 +3,7 @@
 
 use super::cluster::Cluster;
 use super::cluster::health::Criterion;
-use super::{Call, Effect, Now, Origin, Peer, PeerMessage};
+use super::{Call, Effect, Origin, Peer, PeerMessage};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
@@ -11,8 +11,8 @@ use crate::message::journal_key::{JournalKey, PROTOCOL_SERIAL};
 use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
 use crate::message::library_key::{self, PROTOCOL_LIBRARIES, is_library_key};
 use crate::message::{
-    Body, FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_ATTRIBUTES, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError,
-    StepWrite, Why, check_no_manifest, check_unreserved, is_reserved_name,
+    FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError, StepWrite, Why, check_no_manifest,
+    check_unreserved, is_reserved_name,
 };
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{KeyWalk, Store};
@@ -107,27 +107,6 @@ impl Peer {
     pub fn may_spread_chunks(&self) -> bool {
         mutant!(SpreadUngated, return true);
         self.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_SPREAD)
-    }
-
-    /// Refuses to write attributes while an older release may still run a member. Its collector would not recognize their
-    /// manifests, and would delete the objects. The first such write starts the upgrade that rules this out.
-    #[inline]
-    pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), RequestError> {
-        mutant!(AttributesUngated, return Ok(()));
-        let uses_attributes = || match call.transaction() {
-            Some(transaction) => transaction.steps.iter().any(KeyStep::uses_attributes),
-            None => matches!(call.request(), Some(PlainRequest::Write(write)) if write.body().is_some_and(Body::has_attributes)),
-        };
-        if self.topology().is_none_or(|topology| topology.config().allows_attributes()) || !uses_attributes() {
-            return Ok(());
-        }
-
-        let state = match self.start_upgrade(now, PROTOCOL_ATTRIBUTES) {
-            Ok(()) => "its upgrade is in progress".to_string(),
-            Err(obstacle) => obstacle.to_string(),
-        };
-        let message = format!("nothing was written: S3 objects need a cluster of protocol {PROTOCOL_ATTRIBUTES}, and {state}");
-        Err(RequestError::new(FailureKind::Unavailable, message))
     }
 }
 

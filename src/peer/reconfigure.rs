@@ -6,7 +6,6 @@ use crate::broken::mutant;
 use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId};
-use crate::vclock::PROTOCOL_LIVES;
 
 impl Peer {
     pub(super) fn on_control_message(&mut self, now: Now, from: MemberId, message: Control) {
@@ -53,13 +52,6 @@ impl Peer {
         }
     }
 
-    /// Proposes to raise the cluster's protocol, unless a proposal is in progress.
-    pub(super) fn start_upgrade(&mut self, now: Now, protocol: u16) -> Result<(), Obstacle> {
-        let formed = self.check_ring_writable().and(self.replica.store().membership().first().ok_or(Unwritable::NotFormed));
-        let formed = formed.map_err(|reason| Obstacle::Unwritable { name: self.env.cluster.config().name.clone(), reason })?;
-        self.ring.start_upgrade(now, &self.env.cluster, formed, protocol)
-    }
-
     /// The cluster's formation and its newest known configuration.
     pub fn ring_snapshot(&self) -> Option<Snapshot> {
         Some(Snapshot { formed: self.formed()?.clone(), config: self.topology()?.config().clone() })
@@ -90,7 +82,7 @@ impl Peer {
     }
 
     /// Fails if the ring state must not change now.
-    fn check_ring_writable(&self) -> Result<(), Unwritable> {
+    pub(super) fn check_ring_writable(&self) -> Result<(), Unwritable> {
         if self.state == State::Stopping {
             Err(Unwritable::Stopping)
         } else if self.state == State::DiscardingBatch {
@@ -137,11 +129,7 @@ impl Peer {
     #[cold]
     pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.follow_agent(now, outbox);
-
-        let should_require_lives = self.should_require_lives();
-        if should_require_lives && let Err(obstacle) = self.start_upgrade(now, PROTOCOL_LIVES) {
-            tracing::debug!(%obstacle, "cannot require protocol {PROTOCOL_LIVES} yet");
-        }
+        let is_upgrade_due = self.upgrade_if_due(now);
 
         let cx = &mut self.env.cx(now, outbox);
         let (done, total) = self.repair.anti_entropy.transfer_progress();
@@ -165,22 +153,9 @@ impl Peer {
         self.follow_agent(now, outbox);
         self.repair.anti_entropy.yield_to_clients(self.ring.agent().is_some_and(|agent| agent.has_clients()));
 
-        self.ring.persist(now, self.replica.store_mut(), should_require_lives || self.repair.anti_entropy.has_replicas_to_drop());
+        self.ring.persist(now, self.replica.store_mut(), is_upgrade_due || self.repair.anti_entropy.has_replicas_to_drop());
         // The drop must follow its configuration in the WAL.
         self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);
-    }
-
-    /// Until its cluster requires protocol 6, a member that runs 0.4.0 writes expiry marks, which concurrent lives do not follow,
-    /// and leaves its directory open to 0.3.0. That release supports 6, so requiring it rules out no rollback.
-    fn should_require_lives(&self) -> bool {
-        mutant!(LivesUnrequired, return false);
-        let Some(agent) = self.ring.agent() else { return false };
-        if agent.config().has_lives() || agent.config().phase().is_some() || !agent.has_quorum() {
-            return false;
-        }
-
-        // A member that has not linked yet sorts first. It may be a program that calls `Peer::step`, which 6 would shut out.
-        self.env.cluster.last_protocols().min().flatten() == Some(PROTOCOL_LIVES)
     }
 
     /// After a rollback, lets the writes in flight stop waiting for the joiners. The configuration must be durable, because a

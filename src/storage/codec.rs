@@ -11,7 +11,6 @@ use crate::storage::meta::identity::{self, Identity};
 use crate::storage::meta::members;
 use bytes::{Bytes, BytesMut};
 
-
 /// Encodes a record with its frame, checksum and padding, for the given byte offset in a segment.
 pub fn encode_record(record: &Record<'_>, segment: SegmentInfo, offset: u64, position: Lsn) -> Bytes {
     let mut out = BytesMut::new();

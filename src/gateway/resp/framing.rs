@@ -10,7 +10,6 @@ use bytes::{Buf, BytesMut};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-
 /// Size limits for one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {

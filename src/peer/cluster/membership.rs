@@ -166,11 +166,6 @@ impl Cluster {
         self.protocols.get(&member).copied()
     }
 
-    /// [`Cluster::last_protocol`] of each other member.
-    pub fn last_protocols(&self) -> impl Iterator<Item = Option<u16>> {
-        self.members.iter().filter(|known| known.member != self.me).map(|known| self.last_protocol(known.member))
-    }
-
     /// The protocol version of this peer, or of a member's link.
     pub fn protocol_of(&self, member: MemberId) -> Option<u16> {
         if member == self.me {

@@ -7,6 +7,7 @@ pub(super) mod handshake;
 pub(super) mod health;
 mod heartbeats;
 pub(super) mod latency;
+mod legacy;
 mod liveness;
 pub(super) mod membership;
 pub(super) mod ownership;
@@ -118,12 +119,6 @@ impl Cluster {
     #[inline]
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
-    }
-
-    /// Below protocol 6, a member that runs 0.4.0 does not order PERSIST with evictions, and a link may not carry them.
-    #[inline]
-    pub fn allows_eviction(&self) -> bool {
-        self.topology.as_ref().is_some_and(|topology| topology.config().has_lives())
     }
 
     #[inline]

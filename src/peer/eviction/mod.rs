@@ -153,7 +153,7 @@ impl Eviction {
         let cluster = health.cluster;
         let mut is_stopping = cluster.stages.own() >= heartbeat::Stage::Stopping;
         mutant!(SlowPeerEvictsNothing, is_stopping |= cluster.stages.own().is_slow());
-        if !cluster.allows_eviction() || is_stopping {
+        if cluster.topology().is_none() || cluster.awaits_upgrade() || is_stopping {
             self.barren_rounds = BARREN_ROUNDS_MAX;
             return EvictionStage::Idle;
         }

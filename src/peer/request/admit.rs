@@ -101,6 +101,7 @@ impl Requests {
         locked: Option<&Locked>,
     ) -> Result<(), RequestError> {
         let partition = self.admit_key(cx.cluster, replica, &write.key, lookup)?;
+        cx.cluster.check_upgraded()?;
         check_requested_expiry(cx, &write)?;
 
         // A lock may name the coordinator. Otherwise the ring and the health of the owners decide.

@@ -369,8 +369,7 @@ impl Requests {
             let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
             mutant!(ExpireRevives, has_object = false);
             // An eviction that has already read the key would delete it in spite of a plain write.
-            let mut leaves_cache =
-                pending.expires_at.is_never() && cx.cluster.allows_eviction() && self.eviction_policy.covers(key);
+            let mut leaves_cache = pending.expires_at.is_never() && self.eviction_policy.covers(key);
             mutant!(PersistRacesEviction, leaves_cache = false);
             if has_object || leaves_cache {
                 return Err(NotPrepared::NeedsTransaction);

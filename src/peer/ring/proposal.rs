@@ -77,7 +77,7 @@ impl RingControl {
         }
     }
 
-    /// See `Peer::start_upgrade`.
+    /// Proposes to raise the cluster's protocol, unless a proposal is in progress.
     pub fn start_upgrade(&mut self, now: Now, cluster: &Cluster, formed: &Change, protocol: u16) -> Result<(), Obstacle> {
         let epoch = cluster.topology().map_or(0, |topology| topology.config().epoch);
         if self.command.is_some() || self.agent.as_ref().is_none_or(|agent| agent.config().epoch != epoch) {

@@ -54,6 +54,7 @@ pub(super) fn validate(
         }
     }
 
+    cluster.check_upgraded()?;
     if in_flight.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
         return Err(RequestError::new(FailureKind::Overloaded, message));

@@ -1,8 +1,8 @@
 //! Opens the data directories, the backup and the tokens that the release wrote. See tests/fixtures/release-0.2.0/README.md.
 
 use super::contents;
-use crate::stored_data::release_files::{self, Release, assert_restores, back_up_offline, unpack};
 use crate::harness::{Folder, Peer};
+use crate::stored_data::release_files::{self, Release, assert_restores, back_up_offline, unpack};
 
 const RELEASE: Release = Release { version: "0.2.0", keys: contents::keys, grants: contents::grants, has_spread_chunks: false };
 

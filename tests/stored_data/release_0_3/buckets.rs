@@ -1,7 +1,7 @@
 //! The expected buckets of the fixture, as an S3 client sees them.
 
-use crate::stored_data::release_0_2::contents::STAGES;
 use crate::harness::s3::{Request, Response, S3, pattern, send};
+use crate::stored_data::release_0_2::contents::STAGES;
 use serde_json::Value as Json;
 
 pub const PART_BYTES: usize = 5 << 20;

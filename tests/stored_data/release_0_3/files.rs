@@ -2,10 +2,10 @@
 
 use super::buckets::{self, PART_BYTES};
 use super::contents;
-use crate::stored_data::release_0_2::contents::{GROUPS, YEAR_2100_MS, large_hash};
-use crate::stored_data::release_files::{self, HINT_TARGET, Release, back_up_offline, saved, unpack};
 use crate::harness::s3::{Credentials, Request, S3, completion, pattern};
 use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools};
+use crate::stored_data::release_0_2::contents::{GROUPS, YEAR_2100_MS, large_hash};
+use crate::stored_data::release_files::{self, HINT_TARGET, Release, back_up_offline, saved, unpack};
 use henge::client::{Connection, Options};
 use henge::message::{self, Get, KeyOperation, Quorum, Reply, Value};
 use henge::ring::partition_of;

@@ -1,8 +1,8 @@
 //! The expected buckets of the fixture, as an S3 client sees them.
 
+use crate::harness::s3::{Request, S3, pattern, send};
 use crate::stored_data::release_0_2::contents::STAGES;
 use crate::stored_data::release_0_3::buckets as earlier;
-use crate::harness::s3::{Request, S3, pattern, send};
 
 /// The objects in the tagged bucket of each stage, by name.
 pub const OBJECTS: [&str; 2] = ["small", "{large}"];

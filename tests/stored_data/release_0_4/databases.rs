@@ -1,7 +1,7 @@
 //! The expected databases and sorted sets of the fixture, as a Redis client sees them.
 
-use crate::stored_data::release_0_2::contents::{GROUPS, STAGES, YEAR_2100_MS};
 use crate::resp_client::Redis;
+use crate::stored_data::release_0_2::contents::{GROUPS, STAGES, YEAR_2100_MS};
 
 /// Checks every database through the Redis listener at this address.
 pub async fn assert_all(address: &str) {

@@ -1,10 +1,10 @@
 //! Opens the data directories, the backup and the tokens that the release wrote. See tests/fixtures/release-0.4.0/README.md.
 
 use super::{buckets, contents, databases};
-use crate::stored_data::release_files::{self, Release, back_up_offline, saved, unpack};
 use crate::harness::s3::{Credentials, S3};
 use crate::harness::{Folder, Frontend, Peer, henge};
 use crate::resp_client::Redis;
+use crate::stored_data::release_files::{self, Release, back_up_offline, saved, unpack};
 
 const RELEASE: Release = Release { version: "0.4.0", keys: contents::keys, grants: contents::grants, has_spread_chunks: true };
 const FRONTENDS: [Frontend; 2] = [Frontend::Resp, Frontend::S3];

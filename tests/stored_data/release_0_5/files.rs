@@ -1,10 +1,10 @@
 //! Opens the data directories, the backup and the tokens that the release wrote. See tests/fixtures/release-0.5.0/README.md.
 
 use super::serial;
-use crate::stored_data::release_0_4::{buckets, contents, databases};
-use crate::stored_data::release_files::{self, Release, back_up_offline, saved, unpack};
 use crate::harness::s3::{Credentials, S3};
 use crate::harness::{Folder, Frontend, Peer, assert_contains, henge};
+use crate::stored_data::release_0_4::{buckets, contents, databases};
+use crate::stored_data::release_files::{self, Release, back_up_offline, saved, unpack};
 use henge::auth::{Grant, Rights};
 
 const RELEASE: Release = Release { version: "0.5.0", keys: contents::keys, grants, has_spread_chunks: true };

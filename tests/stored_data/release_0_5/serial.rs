@@ -1,7 +1,7 @@
 //! The expected serial databases of the fixture, as written by tests/fixtures/release_serial_files.py.
 
-use crate::stored_data::release_0_2::contents::{STAGES, YEAR_2100_MS};
 use crate::resp_client::Redis;
+use crate::stored_data::release_0_2::contents::{STAGES, YEAR_2100_MS};
 
 /// Commands and their replies, in which `@` stands for the stage.
 const COLLECTIONS: [(&str, &str); 6] = [

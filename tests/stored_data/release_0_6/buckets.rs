@@ -1,8 +1,8 @@
 //! The expected buckets of the fixture, as an S3 client sees them.
 
+use crate::harness::s3::{Request, S3, send};
 use crate::stored_data::release_0_2::contents::STAGES;
 use crate::stored_data::release_0_4::buckets as earlier;
-use crate::harness::s3::{Request, S3, send};
 
 /// The objects in the named bucket of each stage. Each contains its own name.
 pub const OBJECTS: [&str; 2] = ["logo", "logo-draft"];

@@ -1,9 +1,9 @@
 //! The expected contents of database 0 in the fixture, as written by tests/fixtures/release-0.6.0/generate.py.
 
 use super::buckets::OBJECTS;
+use crate::resp_client::Redis;
 use crate::stored_data::release_0_2::contents::{Expected, GROUPS, STAGES};
 use crate::stored_data::release_0_4::contents as earlier;
-use crate::resp_client::Redis;
 use henge::message::Value;
 
 pub const YEAR_3000_MS: u64 = 32_503_680_000_000;

@@ -1,11 +1,11 @@
 //! Opens the data directories, the backup and the tokens that the release wrote. See tests/fixtures/release-0.6.0/README.md.
 
 use super::{buckets, contents, serial};
+use crate::harness::s3::{Credentials, S3};
+use crate::harness::{Folder, Frontend, Peer, henge};
 use crate::stored_data::release_0_4::databases;
 use crate::stored_data::release_0_5::files::grants;
 use crate::stored_data::release_files::{self, Release, back_up_offline, saved, unpack};
-use crate::harness::s3::{Credentials, S3};
-use crate::harness::{Folder, Frontend, Peer, henge};
 
 const RELEASE: Release = Release { version: "0.6.0", keys: contents::keys, grants, has_spread_chunks: true };
 const FRONTENDS: [Frontend; 3] = [Frontend::Resp, Frontend::Serial, Frontend::S3];

@@ -1,10 +1,10 @@
 //! The expected serial databases and function libraries of the fixture, as written by tests/fixtures/release-0.6.0/generate.py.
 
 use super::contents::YEAR_3000_MS;
-use crate::stored_data::release_0_2::contents::{STAGES, YEAR_2100_MS};
-use crate::stored_data::release_0_5::serial as earlier;
 use crate::harness::assert_contains;
 use crate::resp_client::Redis;
+use crate::stored_data::release_0_2::contents::{STAGES, YEAR_2100_MS};
+use crate::stored_data::release_0_5::serial as earlier;
 
 const LIVE_FIELDS: &str = "expiring extended persisted replaced";
 
