@@ -18,7 +18,6 @@ mod admin;
 mod bulk;
 mod channels;
 mod cluster;
-mod compat;
 mod databases;
 mod dispatch;
 mod env;
@@ -51,7 +50,6 @@ mod update;
 
 pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
-pub use compat::*;
 pub(crate) use eviction::EvictionPolicy;
 pub(crate) use interface::{Call, Effect, Event, PeerMessage, Response};
 pub use interface::{Now, Origin};
@@ -116,7 +114,6 @@ pub struct Peer {
     /// The retired objects that have yet to be announced.
     retired_objects: Vec<ObjectId>,
     state: State,
-    untaken: compat::Untaken,
 }
 
 /// Determines which events a peer handles.
@@ -153,7 +150,6 @@ impl Peer {
             chunk_reads: ChunkReads::default(),
             retired_objects: Vec::new(),
             state: State::Running,
-            untaken: compat::Untaken::default(),
         };
 
         // Without links and requests, this has no effects.

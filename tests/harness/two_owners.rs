@@ -1,11 +1,13 @@
 //! Two owners of one partition on one thread. Every message passes through the codec, to measure anti-entropy traffic.
 
 use bytes::{Bytes, BytesMut};
+use henge::membership::PROTOCOL;
 use henge::message::{Apply, DotReport, ExchangeMessage, Form, Message, OperationId, Request, SyncMode};
-use henge::peer::{Input, Now, Origin, Output, Peer, PeerConfig};
+use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
+use henge::unstable::{Call, Effect, Event, PeerMessage};
 use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
 use henge::wire;
 use std::collections::VecDeque;
@@ -72,7 +74,7 @@ impl TwoOwners {
             weight: 1,
         };
         let change = Change::Formed {
-            cluster: ClusterId(1),
+            cluster: ClusterId::with_protocol(1, PROTOCOL),
             secret: *b"sixteen byte key",
             partitions: 1,
             replicas: 2,
@@ -81,7 +83,7 @@ impl TwoOwners {
         };
         for index in 0..2 {
             let request = Request::Form(Form { change: change.clone() });
-            owners.step(index, Input::Request { from: Origin { client: 0, request: 0 }, request });
+            owners.step(index, Event::Call { from: Origin { client: 0, request: 0 }, call: Call::Request(request.into()) });
         }
         owners
     }
@@ -90,22 +92,24 @@ impl TwoOwners {
         self.nodes[index].peer.identity().member
     }
 
-    fn step(&mut self, index: usize, input: Input) {
-        let mut inputs = VecDeque::from([input]);
-        while let Some(input) = inputs.pop_front() {
+    fn step(&mut self, index: usize, event: Event) {
+        let mut events = VecDeque::from([event]);
+        while let Some(mut event) = events.pop_front() {
             let node = &mut self.nodes[index];
             let mut outbox = Vec::new();
-            node.peer.step(self.now, input, &mut outbox);
-            let write = node.peer.take_log_write(self.now).map(Output::Disk);
-            for output in outbox.into_iter().chain(write) {
-                match output {
-                    Output::Send { message, .. } => self.send(1 - index, &message),
-                    Output::Disk(job) => {
+            node.peer.handle_event(self.now, &mut event, &mut LookupHints::default(), &mut outbox);
+            node.peer.finish_batch(self.now, &mut outbox);
+
+            let write = node.peer.take_log_write(self.now).map(Effect::Disk);
+            for effect in outbox.into_iter().chain(write) {
+                match effect {
+                    Effect::Send { message: PeerMessage::Data(message), .. } => self.send(1 - index, &message),
+                    Effect::Disk(job) => {
                         let node = &mut self.nodes[index];
-                        inputs.push_back(Input::Disk(execute(&node.disk, &mut node.files, job)));
+                        events.push_back(Event::Disk(execute(&node.disk, &mut node.files, job)));
                     }
-                    Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
-                    Output::Reply { .. } | Output::Members | Output::HangUp => {}
+                    Effect::Restart { reason } | Effect::Halt { reason } | Effect::StaleCopy { reason } => panic!("{reason}"),
+                    _ => {}
                 }
             }
         }
@@ -124,7 +128,7 @@ impl TwoOwners {
 
     fn message(&mut self, to: usize, message: Message) {
         let from = &self.nodes[1 - to].peer.identity();
-        self.step(to, Input::Message { from: from.member, start: from.start, message });
+        self.step(to, Event::Message { from: from.member, generation: from.start, message: PeerMessage::Data(message) });
     }
 
     /// Overwrites a key on the given owners.
@@ -156,11 +160,11 @@ impl TwoOwners {
     pub fn pull(&mut self, index: usize) -> Cost {
         self.cost = Cost { bytes: 0, frames: 0 };
         let other = self.nodes[1 - index].peer.identity();
-        self.step(index, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
+        self.step(index, Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL });
         while let Some((to, message)) = self.in_flight.pop_front() {
             self.message(to, message);
         }
-        self.step(index, Input::LinkDown { member: other.member });
+        self.step(index, Event::LinkDown { member: other.member });
         self.cost
     }
 

@@ -1,8 +1,0 @@
-//! Released names and entry points, kept for source compatibility.
-
-mod step;
-#[cfg(test)]
-mod tests;
-
-pub(super) use step::Untaken;
-pub use step::{Input, Output, RingOutput, TransactionOutput};
