@@ -130,12 +130,27 @@ fn bad_commands_are_refused() {
         (stable("ABC"), remove("ABC"), PlanError::NoMemberLeft),
         (stable("ABC"), remove("C"), PlanError::FewerReplicas { members: 2, replicas: 3 }),
         (stable("ABC").after(&remove("C")).unwrap(), Command::Cancel, PlanError::RemovalIsFinal),
-        (changing("A", "AB", Phase::Copy), Command::Upgrade(3), PlanError::Busy(Phase::Copy)),
+        (
+            RingConfig { protocol: PROTOCOL, ..changing("A", "AB", Phase::Copy) },
+            Command::Upgrade(PROTOCOL + 1),
+            PlanError::Busy(Phase::Copy),
+        ),
         (changing("A", "AB", Phase::Prepare), remove("B"), PlanError::CancelFirst),
         (changing("ABC", "CDE", Phase::Copy), remove("AB"), PlanError::DataLoss(4)),
     ] {
         let topology = Topology::new(&formed("A"), config, None).unwrap();
         assert_eq!(topology.plan(&formed("A"), &command, Consent::default()).err(), Some(error), "{command:?}");
+    }
+}
+
+#[test]
+fn an_awaited_upgrade_changes_only_the_protocol_in_every_phase() {
+    for phase in Phase::ALL {
+        let config = changing("ABC", "ABD", phase);
+        let expected = RingConfig { epoch: config.epoch + 1, protocol: PROTOCOL_MIN, ..config.clone() };
+        let topology = Topology::new(&formed("ABC"), config, None).unwrap();
+        let next = topology.plan(&formed("ABC"), &Command::Upgrade(PROTOCOL_MIN), Consent::default()).unwrap();
+        assert_eq!(*next.config(), expected);
     }
 }
 

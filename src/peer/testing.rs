@@ -1,6 +1,8 @@
 //! Peers wired together in one process: messages arrive at once and in order, unless a test holds them back.
 
+use super::NodeIdentity;
 pub(super) use super::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig, PeerMessage, Response};
+use crate::membership::PROTOCOL;
 use crate::message::writes::ReplicatedWrite;
 pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
@@ -48,8 +50,6 @@ pub(super) struct TestCluster {
     /// Peers that have asked for a restart. `None` makes such a request fail the test.
     pub restarts: Option<Vec<usize>>,
     pub options: StoreOptions,
-    /// The protocol version of new links.
-    pub protocol: u16,
     pub transaction_reply: Option<TransactionResult>,
 }
 
@@ -59,15 +59,6 @@ impl TestCluster {
     }
 
     pub fn with_sync(peers: usize, sync: SyncMode) -> TestCluster {
-        TestCluster::formed(peers, sync, ClusterId(7))
-    }
-
-    /// A cluster that requires the current protocol.
-    pub fn upgraded(peers: usize) -> TestCluster {
-        TestCluster::formed(peers, SyncMode::Always, ClusterId::with_protocol(7, crate::membership::PROTOCOL))
-    }
-
-    fn formed(peers: usize, sync: SyncMode, id: ClusterId) -> TestCluster {
         let log = OpenOptions { segment_bytes_min: 1 << 16, segment_bytes_max: 1 << 20, ..OpenOptions::new(1_700_000_000_000, 0) };
         let options = StoreOptions { sync, cache_bytes: 1 << 20, log };
         let mut cluster = TestCluster {
@@ -83,12 +74,12 @@ impl TestCluster {
             sent_bytes: None,
             requests: 0,
             restarts: None,
-            protocol: id.initial_protocol(),
             transaction_reply: None,
             options,
         };
         (0..peers).for_each(|node| cluster.start(node));
         let founders = (0..peers).map(|node| cluster.founder(node)).collect();
+        let id = ClusterId::with_protocol(7, PROTOCOL);
         let change = Change::Formed { cluster: id, secret: [9; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
         for node in 0..peers {
             assert_eq!(cluster.request(node, Request::Form(Form { change: change.clone() })), Reply::Formed);
@@ -150,9 +141,8 @@ impl TestCluster {
             if self.machines[other].peer.is_some() {
                 let (a, b) = (self.peer(node).identity(), self.peer(other).identity());
                 assert_eq!(self.peer(node).check_identity(&b), Ok(()));
-                let protocol = self.protocol;
-                self.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol });
-                self.step(other, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol });
+                self.step(node, linked(&b));
+                self.step(other, linked(&a));
             }
         }
         self.run();
@@ -388,6 +378,10 @@ fn as_decoded(message: PeerMessage) -> PeerMessage {
 pub(super) fn step(peer: &mut Peer, now: Now, mut event: Event, outbox: &mut Vec<Effect>) {
     peer.handle_event(now, &mut event, &mut LookupHints::default(), outbox);
     peer.finish_batch(now, outbox);
+}
+
+pub(super) fn linked(other: &NodeIdentity) -> Event {
+    Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL }
 }
 
 pub(super) fn received(from: MemberId, generation: Generation, message: Message) -> Event {

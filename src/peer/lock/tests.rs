@@ -1,9 +1,8 @@
 //! Locks between the peers of a test cluster.
 
 use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS, STALE_MS};
-use crate::membership::PROTOCOL;
 use crate::message::heartbeat::Stage;
-use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
+use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall};
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::update::{KeyUpdate, UpdateCall};
 use crate::peer::LookupHints;
@@ -14,10 +13,8 @@ const KEY: &str = "k";
 const NOTICE_MS: u64 = 2 * LOCK_TICK_MS;
 
 /// Four peers: the key's owners in order, and then one that is none.
-fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
+fn cluster() -> (TestCluster, [usize; 4]) {
     let mut cluster = TestCluster::new(4);
-    cluster.protocol = protocol;
-    (0..4).for_each(|node| cluster.connect(node));
     while (0..4).any(|node| (0..4).any(|other| cluster.peer(node).env.cluster.stages.of(cluster.id(other)) != Stage::Serving)) {
         cluster.wait(1);
         assert!(cluster.peer(0).env.stats.uptime_ms(cluster.now) < 1_000, "the peers are still starting");
@@ -88,7 +85,7 @@ fn is_written(cluster: &TestCluster, id: u64) -> bool {
 
 #[test]
 fn holders_take_steps_for_as_long_as_they_answer() {
-    let (mut cluster, nodes @ [a, b, c, x]) = cluster(PROTOCOL);
+    let (mut cluster, nodes @ [a, b, c, x]) = cluster();
     let turns = [(b, "1"), (x, "2"), (a, "3"), (c, "4")].map(|(node, json)| (node, begin_put(&mut cluster, node, json)));
     for (index, (node, id)) in turns.iter().enumerate() {
         cluster.wait(2 * SILENCE_MS);
@@ -101,7 +98,7 @@ fn holders_take_steps_for_as_long_as_they_answer() {
 
 #[test]
 fn long_queue_keeps_its_order_while_it_moves() {
-    let (mut cluster, nodes @ [a, b, c, x]) = cluster(PROTOCOL);
+    let (mut cluster, nodes @ [a, b, c, x]) = cluster();
     let turns = [b, c, x, b, a, c].map(|node| (node, begin_put(&mut cluster, node, "1")));
     for (index, (node, id)) in turns.iter().enumerate() {
         cluster.wait(LOCK_WAIT_MS_MAX / 2);
@@ -113,7 +110,7 @@ fn long_queue_keeps_its_order_while_it_moves() {
 
 #[test]
 fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
-    let (mut cluster, [a, b, ..]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, ..]) = cluster();
     for (is_stale, count) in [(false, 1), (true, 3)] {
         cluster.filter = Box::new(move |to, message| !is_stale || to != b || message.applies().is_empty());
         increment_to(&mut cluster, a, count);
@@ -124,7 +121,7 @@ fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
 
 #[test]
 fn holder_without_a_replica_delegates_to_a_nearer_owner() {
-    let (mut cluster, [a, b, c, x]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, c, x]) = cluster();
     let move_away = |cluster: &mut TestCluster| [a, b].map(|far| cluster.set_round_trip(x, far, 60));
     move_away(&mut cluster);
     assert!(!increment_to(&mut cluster, x, 1), "the grant is the second response");
@@ -137,7 +134,7 @@ fn holder_without_a_replica_delegates_to_a_nearer_owner() {
 
 #[test]
 fn silent_server_delays_only_the_first_commands_until_it_answers() {
-    let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, _, x]) = cluster();
     let frozen = cluster.machines[a].peer.take();
     let first = begin_put(&mut cluster, x, "1");
     cluster.wait(SILENCE_MS - LOCK_TICK_MS);
@@ -161,7 +158,7 @@ fn silent_server_delays_only_the_first_commands_until_it_answers() {
 #[test]
 fn failed_holder_loses_its_lock() {
     for is_killed in [false, true] {
-        let (mut cluster, [_, b, c, _]) = cluster(PROTOCOL);
+        let (mut cluster, [_, b, c, _]) = cluster();
         begin_put(&mut cluster, b, "1");
         let next = begin_put(&mut cluster, c, "2");
         if is_killed {
@@ -178,7 +175,7 @@ fn failed_holder_loses_its_lock() {
 
 #[test]
 fn cancelled_call_leaves_the_queue() {
-    let (mut cluster, [a, b, c, _]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, c, _]) = cluster();
     let [first, second] = [(b, "1"), (c, "2")].map(|(node, json)| begin_put(&mut cluster, node, json));
     cluster.after_lock.remove(&second).unwrap();
     unlock(&mut cluster, c, second);
@@ -188,7 +185,7 @@ fn cancelled_call_leaves_the_queue() {
 
 #[test]
 fn calls_of_one_batch_continue_together() {
-    let (mut cluster, [_, b, ..]) = cluster(PROTOCOL);
+    let (mut cluster, [_, b, ..]) = cluster();
     let ids = begin_cohort(&mut cluster, b);
     assert_eq!(cluster.peer(b).store().keys(), 0);
     cluster.run();
@@ -197,7 +194,7 @@ fn calls_of_one_batch_continue_together() {
 
 #[test]
 fn cohort_does_not_wait_for_a_held_lock() {
-    let (mut cluster, [_, b, c, _]) = cluster(PROTOCOL);
+    let (mut cluster, [_, b, c, _]) = cluster();
     let holder = begin_put(&mut cluster, c, "0");
     let ids = begin_cohort(&mut cluster, b);
     cluster.run();
@@ -208,7 +205,7 @@ fn cohort_does_not_wait_for_a_held_lock() {
 
 #[test]
 fn cohort_waits_briefly_for_a_silent_server() {
-    let (mut cluster, [a, b, ..]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, ..]) = cluster();
     cluster.machines[a].peer = None;
     let ids = begin_cohort(&mut cluster, b);
     cluster.run();
@@ -222,7 +219,7 @@ fn cohort_waits_briefly_for_a_silent_server() {
 
 #[test]
 fn call_that_waited_through_a_very_long_pause_writes_nothing() {
-    let (mut cluster, [a, b, c, _]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, c, _]) = cluster();
     begin_put(&mut cluster, c, "1");
     let late = begin_increment(&mut cluster, b);
     cluster.now.monotonic_ms += 2 * STALE_MS;
@@ -234,19 +231,8 @@ fn call_that_waited_through_a_very_long_pause_writes_nothing() {
 }
 
 #[test]
-fn older_owners_are_not_asked() {
-    let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL_LOCKS - 1);
-    for node in [b, x] {
-        let id = begin_put(&mut cluster, node, "1");
-        assert!(is_written(&cluster, id) && cluster.peer(a).locks_in_use() == 0);
-        unlock(&mut cluster, node, id);
-        assert_eq!(cluster.peer(node).unordered_commands(), 1);
-    }
-}
-
-#[test]
 fn holder_is_overtaken_while_an_owner_has_a_stalled_disk() {
-    let (mut cluster, [a, b, c, x]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, c, x]) = cluster();
     begin_put(&mut cluster, x, "1");
     let next = begin_put(&mut cluster, b, "2");
     cluster.wait(2 * SILENCE_MS);

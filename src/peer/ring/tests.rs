@@ -1,5 +1,7 @@
 //! Ring changes between whole peers. The simulator adds faults, and `sim/src/model` explores the interleavings.
 
+mod legacy;
+
 use crate::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, Phase, Proposal, RingConfig};
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall};
 use crate::message::{FailureKind, PlainReply};
@@ -46,22 +48,14 @@ impl Ring {
 
     fn dial(&mut self, from: usize, to: usize) {
         let (view, member) = (&self.cluster.peer(from).env.cluster, self.cluster.id(to));
-        if !view.is_member(member) || view.protocol_of(member) == Some(PROTOCOL) {
+        if !view.is_member(member) || view.protocol_of(member).is_some() {
             return;
         }
         let is_accepted = self.cluster.peer(to).check_identity(&self.cluster.peer(from).identity()).is_ok();
         for (node, other) in [(to, from), (from, to)] {
             let identity = self.cluster.peer(other).identity();
             if is_accepted {
-                self.cluster.step(
-                    node,
-                    Event::LinkUp {
-                        member: identity.member,
-                        actor: identity.actor,
-                        generation: identity.start,
-                        protocol: PROTOCOL,
-                    },
-                );
+                self.cluster.step(node, linked(&identity));
             } else {
                 self.admin(node, AdminRequest::Exchange(self.cluster.peer(other).ring_snapshot()));
             }
@@ -328,24 +322,10 @@ fn a_minority_continues_only_by_force() {
 }
 
 #[test]
-fn nothing_is_proposed_while_a_member_runs_protocol_1() {
-    let mut ring = Ring::new(3, 1);
-    let old = ring.cluster.id(2);
-    ring.cluster.peer_mut(0).env.cluster.set_protocol(old, 1);
-    ring.propose(0, ring.reshape(&[0, 1, 2, 3]));
-    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("upgrade every peer")));
-    assert!((0..3).all(|node| {
-        ring.cluster.peer(node).ring.agent().is_some_and(|agent| agent.config().epoch == 0 && agent.rounds_seen() == 0)
-    }));
-}
-
-#[test]
-fn n_does_not_change_while_a_member_runs_protocol_4() {
+fn no_protocol_is_required_that_a_member_lacks() {
     let mut ring = Ring::new(3, 0);
-    let old = ring.cluster.id(2);
-    ring.cluster.peer_mut(0).env.cluster.set_protocol(old, 4);
-    ring.propose(0, Command::Replicate(ring.config(0).members.clone(), 2));
-    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("without protocol 5")));
+    ring.propose(0, Command::Upgrade(PROTOCOL + 1));
+    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("upgrade every peer")));
     assert!((0..3).all(|node| {
         ring.cluster.peer(node).ring.agent().is_some_and(|agent| agent.config().epoch == 0 && agent.rounds_seen() == 0)
     }));

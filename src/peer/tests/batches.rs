@@ -152,7 +152,7 @@ fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
 
 #[test]
 fn patch_that_names_many_paths_has_a_message_of_its_own() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     let removal = |paths: usize| {
         let members = Vec::from_iter((0..paths).map(|number| format!(r#""absent {number}":null"#)));
         let Request::Update(base) = set("k", "a", "1", &NONE) else { unreachable!() };

@@ -49,8 +49,6 @@ fn a_request_moves_on_from_an_owner_that_has_no_quorum_yet() {
 #[test]
 fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch() {
     let mut cluster = TestCluster::new(4);
-    cluster.protocol = crate::membership::PROTOCOL;
-    (0..4).for_each(|node| cluster.connect(node));
     let owners = cluster.owners("k");
     let (owner, now) = (cluster.peer(owners[0]).identity(), cluster.now);
     let call = Call::Transaction(Transaction::new([KeyOperation::new("k")]).into());

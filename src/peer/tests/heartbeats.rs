@@ -2,14 +2,11 @@
 
 use super::*;
 use crate::limits::{HEARTBEAT_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS};
-use crate::membership::PROTOCOL;
 use crate::message::{FailureKind, KeyOperation, Transaction};
 
 /// Four peers: the owners of `k` in order, and then one that is none.
-fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
+fn cluster() -> (TestCluster, [usize; 4]) {
     let mut cluster = TestCluster::new(4);
-    cluster.protocol = protocol;
-    (0..4).for_each(|node| cluster.connect(node));
     let nodes: [usize; 4] = cluster.owners("k").try_into().unwrap();
     cluster.put(nodes[0], "k", "1", &NONE);
     cluster.wait(2_000);
@@ -18,7 +15,7 @@ fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
 
 #[test]
 fn scans_and_linearizable_reads_in_flight_leave_a_silent_member() {
-    let (mut cluster, [a, _, _, x]) = cluster(PROTOCOL);
+    let (mut cluster, [a, _, _, x]) = cluster();
     cluster.machines[a].peer = None;
     let list = List { prefix: bytes("{k}"), after: Bytes::new(), limit: 1, r: Quorum::Default, deadline_ms: 0 };
     let scan = cluster.begin(x, Request::List(list));
@@ -33,7 +30,7 @@ fn scans_and_linearizable_reads_in_flight_leave_a_silent_member() {
 
 #[test]
 fn paused_peer_blames_no_other_and_is_trusted_again_at_once() {
-    let (mut cluster, nodes @ [a, b, ..]) = cluster(PROTOCOL);
+    let (mut cluster, nodes @ [a, b, ..]) = cluster();
     let paused = cluster.machines[a].peer.take();
     cluster.wait(2 * SILENCE_MS);
     assert_eq!(cluster.peer(b).stuck_members(), 1);
@@ -50,14 +47,8 @@ fn paused_peer_blames_no_other_and_is_trusted_again_at_once() {
 }
 
 #[test]
-fn older_members_send_no_heartbeats_and_are_not_judged() {
-    let (cluster, nodes) = cluster(4);
-    assert_eq!(nodes.map(|node| cluster.peer(node).stuck_members()), [0; 4]);
-}
-
-#[test]
 fn status_says_while_streams_are_refused() {
-    let (mut cluster, [a, ..]) = cluster(PROTOCOL);
+    let (mut cluster, [a, ..]) = cluster();
     for is_refusing in [true, false] {
         cluster.peer_mut(a).set_refusing_streams(is_refusing);
         assert_eq!(format!("{:?}", cluster.request(a, Request::Status)).contains("refuses some uploads"), is_refusing);
@@ -66,7 +57,7 @@ fn status_says_while_streams_are_refused() {
 
 #[test]
 fn a_restarted_proposer_compares_clocks_at_once() {
-    let (mut cluster, [proposer, ..]) = cluster(PROTOCOL);
+    let (mut cluster, [proposer, ..]) = cluster();
     for _ in 0..3 {
         cluster.wait(2_000);
         cluster.kill(proposer);
@@ -81,7 +72,7 @@ fn a_restarted_proposer_compares_clocks_at_once() {
 
 #[test]
 fn a_forwarded_write_does_not_run_after_its_sender_has_given_up() {
-    let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL);
+    let (mut cluster, [a, b, _, x]) = cluster();
     cluster.step(x, requested(Origin { client: 1, request: 0 }, put("k", "2", &NONE)));
     let (backlog, paused) = (std::mem::take(&mut cluster.network), cluster.machines[a].peer.take());
     assert!(backlog.iter().any(|(to, _, message)| *to == a && matches!(message, Message::Forward(_))));
@@ -99,7 +90,7 @@ fn a_forwarded_write_does_not_run_after_its_sender_has_given_up() {
 
 #[test]
 fn a_write_that_is_forwarded_after_a_pause_is_not_late() {
-    let (mut cluster, [.., x]) = cluster(PROTOCOL);
+    let (mut cluster, [.., x]) = cluster();
     let paused = cluster.machines[x].peer.take();
     cluster.wait(2 * REQUEST_DEADLINE_MS);
     cluster.machines[x].peer = paused;

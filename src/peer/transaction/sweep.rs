@@ -72,7 +72,7 @@ mod tests {
         let mut settled = Register::BLANK;
         settled.accept(ballot, Batch::default()).unwrap();
 
-        let mut cluster = TestCluster::upgraded(4);
+        let mut cluster = TestCluster::new(4);
         let partition = cluster.peer(0).env.cluster.partition_of(&JournalKey::Head.of(DatabaseId::default()));
         for node in 0..4 {
             let peer = cluster.peer_mut(node);

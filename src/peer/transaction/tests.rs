@@ -10,8 +10,6 @@ use crate::peer::testing::*;
 
 fn cluster(peers: usize) -> TestCluster {
     let mut cluster = TestCluster::new(peers);
-    cluster.protocol = crate::membership::PROTOCOL;
-    (0..peers).for_each(|node| cluster.connect(node));
     cluster.wait(2_000);
     cluster
 }
@@ -171,26 +169,6 @@ fn a_replica_that_lost_its_data_votes_only_after_recovery() {
 }
 
 #[test]
-fn older_peers_count_as_down() {
-    let failure = TestCluster::new(3).transact(0, Transaction::new([on("k")])).unwrap_err();
-    assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("needs an upgrade"), "{failure}");
-}
-
-#[test]
-fn owners_of_protocol_3_vote_on_collections_but_do_not_propose() {
-    let cluster = &mut TestCluster::new(4);
-    cluster.protocol = 3;
-    (0..4).for_each(|node| cluster.connect(node));
-    cluster.wait(2_000);
-    let owners = cluster.owners("k");
-    let other = owners[3];
-    let add = on("k").then(Mutation::AddToField("n".into(), 2));
-    let failure = cluster.transact(other, Transaction::new([add.clone()])).unwrap_err();
-    assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("needs an upgrade"), "{failure}");
-    assert_eq!(run(cluster, owners[2], add).results[0].number, Some(2));
-}
-
-#[test]
 fn keeping_the_expiry_of_a_document_does_not_shorten_its_life() {
     let cluster = &mut cluster(3);
     cluster.put(0, "k", r#"{"name":"a"}"#, &NONE);
@@ -262,21 +240,6 @@ fn a_restore_whose_outcome_is_unknown_can_be_repeated() {
     cluster.filter = Box::new(|_, _| true);
     assert_eq!(run(cluster, owners[1], restore("k", &packed)).results[0].number, Some(Restored::Unchanged as i64));
     assert_eq!(read(cluster, owners[2], "k"), Some(Value::Counter(bytes("7"))));
-}
-
-#[test]
-fn a_restore_is_not_forwarded_to_older_peers() {
-    let cluster = &mut TestCluster::new(5);
-    cluster.protocol = crate::consensus::PROTOCOL_TRANSACTIONS;
-    (0..5).for_each(|node| cluster.connect(node));
-    cluster.wait(2_000);
-    run(cluster, 0, on("old").then(write("v")));
-    let (packed, owners) = (read_snapshot(cluster, 0, "old", u32::MAX).unwrap(), cluster.owners("k"));
-    let stranger = (0..5).find(|node| !owners[..3].contains(node)).unwrap();
-    let failure = cluster.transact(stranger, Transaction::new([restore("k", &packed)])).unwrap_err();
-    assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("needs an upgrade"), "{failure}");
-    // Older owners can still vote for it.
-    assert_eq!(run(cluster, owners[2], restore("k", &packed)).results[0].number, Some(Restored::Created as i64));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::vclock::{Actor, Generation};
 fn link(cluster: &mut TestCluster, a: usize, b: usize) {
     for (node, other) in [(a, b), (b, a)] {
         let NodeIdentity { member, actor, start, .. } = cluster.peer(other).identity();
-        cluster.step(node, Event::LinkUp { member, actor, generation: start, protocol: 1 });
+        cluster.step(node, Event::LinkUp { member, actor, generation: start, protocol: crate::membership::PROTOCOL });
     }
     cluster.run();
 }

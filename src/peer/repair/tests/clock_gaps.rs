@@ -151,7 +151,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
     let restarted = Generation(start.0 + 5);
     cluster.step(0, Event::LinkDown { member: third });
-    cluster.step(0, Event::LinkUp { member: third, actor: ORPHAN, generation: restarted, protocol: 1 });
+    cluster.step(0, Event::LinkUp { member: third, actor: ORPHAN, generation: restarted, protocol: crate::membership::PROTOCOL });
     assert_eq!(denial_from(&mut cluster, 0), None);
     // The link closes, and then the actor's gossip record arrives.
     cluster.step(0, Event::LinkDown { member: third });

@@ -318,8 +318,8 @@ fn nemesis_run(seed: u64) {
                 let (other, other_node) = (cluster.id(other), other);
                 cluster.step(node, Event::LinkDown { member: other });
                 let (a, b) = (cluster.peer(node).identity(), cluster.peer(other_node).identity());
-                cluster.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol: 1 });
-                cluster.step(other_node, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol: 1 });
+                cluster.step(node, linked(&b));
+                cluster.step(other_node, linked(&a));
             }
             82..84 => {
                 // Crash and restart. Messages from the old generation may still be in flight, and may or may not be rejected.
@@ -332,8 +332,8 @@ fn nemesis_run(seed: u64) {
                 for other in (0..3).filter(|other| *other != node) {
                     let b = cluster.peer(other).identity();
                     cluster.step(other, Event::LinkDown { member: a.member });
-                    cluster.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol: 1 });
-                    cluster.step(other, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol: 1 });
+                    cluster.step(node, linked(&b));
+                    cluster.step(other, linked(&a));
                 }
                 cluster.network.extend(kept);
             }

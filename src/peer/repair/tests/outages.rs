@@ -3,13 +3,10 @@
 use super::*;
 use crate::limits::COLLECTION_BYTES_MIN;
 use crate::long::sized;
-use crate::membership::PROTOCOL;
 use crate::storage::StoreBounds;
 
 fn cluster(peers: usize) -> TestCluster {
     let mut cluster = TestCluster::new(peers);
-    cluster.protocol = PROTOCOL;
-    (0..peers).for_each(|node| cluster.connect(node));
     cluster.wait(2_000);
     cluster
 }

@@ -222,7 +222,7 @@ fn reclaiming_advances_with_requests_when_no_timer_fires() {
 #[test]
 fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
     for (content_type, versions_left) in [("", 2), ("text/plain", 1)] {
-        let mut cluster = TestCluster::upgraded(1);
+        let mut cluster = TestCluster::new(1);
         let stale = cluster.put(0, "k", "1", &NONE).context;
         cluster.put(0, "k", "2", &stale);
         let Request::Put(sibling) = put("k", "3", &stale) else { unreachable!() };
@@ -241,7 +241,7 @@ fn a_ttl_of_centuries_waits_for_the_upgrade_of_the_cluster() {
     let ttl_ms = 9_999_999_999_000;
     assert_eq!(failed(TestCluster::new(3).request(0, put_with_ttl("k", "1", ttl_ms))).kind, FailureKind::BadRequest);
 
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     let expiry_ms = cluster.now.wall_ms + ttl_ms;
     written(cluster.request(0, put_with_ttl("k", "1", ttl_ms)));
     assert_eq!(cluster.found(1, "k").expiry_ms, expiry_ms);

@@ -114,7 +114,7 @@ fn reads_at_a_replica_without_memory_add_no_keys_to_it() {
 
 #[test]
 fn a_peer_that_is_full_of_a_cache_that_it_cannot_evict_forwards_new_keys() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     (0..3).for_each(|node| cluster.make_cache(node));
     cluster.set_budget(2, SMALL_BYTES, SMALL_BYTES / 32 * 27);
 
@@ -125,7 +125,7 @@ fn a_peer_that_is_full_of_a_cache_that_it_cannot_evict_forwards_new_keys() {
 
 #[test]
 fn keys_that_are_read_at_one_peer_of_five_outlast_idle_ones_that_expire_later() {
-    let mut cluster = TestCluster::upgraded(5);
+    let mut cluster = TestCluster::new(5);
     (0..5).for_each(|node| cluster.make_cache(node));
     let keys = Vec::from_iter((0..20).map(|number| format!("cache:hot:{number}")));
     for key in keys.iter().map(String::as_str).chain(["cache:idle"]) {
@@ -139,7 +139,7 @@ fn keys_that_are_read_at_one_peer_of_five_outlast_idle_ones_that_expire_later() 
 
 #[test]
 fn a_cache_that_other_keys_have_crowded_out_raises_an_alarm_until_it_has_room() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     let is_crowded_out = |cluster: &mut TestCluster| {
         cluster.wait(3_000);
         cluster.peer(0).status(cluster.now).member.alarms.iter().any(|alarm| alarm.contains("crowded out"))
@@ -161,7 +161,7 @@ fn a_cache_that_other_keys_have_crowded_out_raises_an_alarm_until_it_has_room() 
 
 #[test]
 fn a_full_replica_keeps_few_contexts_however_many_keys_come_and_go_elsewhere() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     cluster.set_budget(2, SMALL_BYTES, SMALL_BYTES / 32 * 29);
     // No pull can finish without these.
     (0..100).for_each(|number| _ = cluster.put(0, &long_key("kept", number), "1", &NONE));
@@ -192,7 +192,7 @@ fn a_full_replica_keeps_few_contexts_however_many_keys_come_and_go_elsewhere() {
 
 #[test]
 fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_in_its_budget_and_fails_no_write() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     (0..3).for_each(|node| cluster.make_cache(node));
     cluster.fill_cache(0..300, &[0, 1, 2], |_| ());
     cluster.kill(2);
@@ -284,7 +284,7 @@ fn cache_shrinks_under_memory_pressure() {
 #[test]
 fn eviction_frees_the_excess_with_the_keys_that_expire_soonest() {
     const KEYS: u64 = 4_000;
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     let key = |rank: u64| format!("cache:{}", rank.wrapping_mul(2_654_435_761) % 1_000_003);
     for rank in (0..KEYS).map(|number| number * 7 % KEYS) {
         written(cluster.request(0, put_with_ttl(&key(rank), "1", (rank + 1) * 1_000_000)));

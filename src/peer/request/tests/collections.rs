@@ -8,10 +8,10 @@ use crate::vclock::{Path, Selection};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-/// Three peers of this protocol, for which every entry of several versions is a collection from `bytes_min`.
-fn cluster(protocol: u16, bytes_min: usize) -> TestCluster {
+/// Three peers for which every entry of several versions is a collection from `bytes_min`.
+fn cluster(bytes_min: usize) -> TestCluster {
     let mut cluster = TestCluster::new(3);
-    (cluster.protocol, cluster.options.cache_bytes) = (protocol, 64 << 20);
+    cluster.options.cache_bytes = 64 << 20;
     for node in 0..3 {
         cluster.kill(node);
         cluster.start(node);
@@ -40,7 +40,7 @@ fn swap(path: &str, mutation: Mutation) -> Transaction {
 
 /// A set and a document of this many members.
 pub(super) fn filled(members: u64) -> TestCluster {
-    let mut cluster = cluster(crate::membership::PROTOCOL, 0);
+    let mut cluster = cluster(0);
     written(cluster.request(0, add(0..members)));
     written(cluster.request(0, merge(format!("{{{}}}", Vec::from_iter((0..members).map(|n| format!("\"{n}\":{n}"))).join(",")))));
     cluster.sent_bytes = Some(0);
@@ -132,9 +132,8 @@ fn meaning(reply: Reply) -> String {
 }
 
 #[test]
-fn requests_on_a_collection_mean_what_they_mean_on_a_small_value_also_among_older_peers() {
-    let protocol = crate::membership::PROTOCOL;
-    let mut clusters = [cluster(protocol, usize::MAX), cluster(protocol, 0), cluster(3, 0)];
+fn requests_on_a_collection_mean_what_they_mean_on_a_small_value() {
+    let mut clusters = [cluster(usize::MAX), cluster(0)];
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     for step in 0..700 {
         let mut pick = |options: &[&'static str]| options[rng.random_range(0..options.len())];

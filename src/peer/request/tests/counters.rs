@@ -184,7 +184,7 @@ fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
 
 #[test]
 fn amounts_of_earlier_generations_are_compacted_once_their_gaps_are_sealed() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     for round in 0..9 {
         (0..3).for_each(|node| _ = written(cluster.request(node, increment("k", "", 1))));
         restart(&mut cluster, round % 3);
@@ -308,7 +308,7 @@ fn delete_resets_a_counter_and_is_refused_if_its_context_has_missed_a_compaction
 
 #[test]
 fn delete_with_a_context_leaves_exactly_the_later_increments() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     for (key, path, deleted_path) in [("root", "", ""), ("field", "n", "n"), ("document", "n", "")] {
         written(cluster.request(0, increment(key, path, 100)));
         let seen = cluster.found(0, key).context;
@@ -324,7 +324,7 @@ fn delete_with_a_context_leaves_exactly_the_later_increments() {
 
 #[test]
 fn an_owner_that_has_missed_a_counter_also_refuses_a_context_from_before_its_compaction() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
     let seen = written(cluster.request(0, increment("k", "", 100))).context;
     for _ in 0..AMOUNTS_KEPT {
@@ -337,7 +337,7 @@ fn an_owner_that_has_missed_a_counter_also_refuses_a_context_from_before_its_com
 
 #[test]
 fn only_the_delete_of_a_counter_waits_for_every_owner() {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "value", "1", &NONE);
     written(cluster.request(0, increment("on disk", "", 1)));
     let members = Vec::from_iter((0..1_000).map(|number| format!(r#""member {number}":1"#)));

@@ -1,13 +1,10 @@
 //! The choice among owners at different distances.
 
 use super::*;
-use crate::membership::PROTOCOL;
 
 /// Four peers: the owners of `k` in order, and one that is none. From there, only the last owner is near.
 fn cluster() -> (TestCluster, [usize; 4]) {
     let mut cluster = TestCluster::new(4);
-    cluster.protocol = PROTOCOL;
-    (0..4).for_each(|node| cluster.connect(node));
     let nodes @ [a, b, _, x] = cluster.owners("k").try_into().unwrap();
     cluster.put(a, "k", "1", &NONE);
     cluster.set_round_trip(x, a, 160);

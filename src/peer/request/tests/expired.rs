@@ -32,7 +32,7 @@ pub(super) fn change_members(add: Range<usize>, remove: Range<usize>, ttl_ms: u6
 
 /// A cluster whose peers have compared their clocks.
 pub(super) fn settled_cluster() -> TestCluster {
-    let mut cluster = TestCluster::upgraded(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
     cluster
 }

@@ -2,19 +2,11 @@
 
 use super::*;
 use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_ANSWER_BYTES_MAX};
-use crate::membership::PROTOCOL;
 use crate::message::operation::{Operation, Outcome};
 use crate::message::update::{KeyUpdate, UpdateCall, UpdateReply};
-use crate::message::values::{BriefReply, PROTOCOL_LATER_ANSWERS, PROTOCOL_VALUES, QueryResult, ValueMessage, ValueQuery};
+use crate::message::values::{BriefReply, QueryResult, ValueMessage, ValueQuery};
 use crate::message::{Expiry, OperationId, PlainReply};
 use bytes::Bytes;
-
-fn cluster(peers: usize, protocol: u16) -> TestCluster {
-    let mut cluster = TestCluster::new(peers);
-    cluster.protocol = protocol;
-    (0..peers).for_each(|node| cluster.connect(node));
-    cluster
-}
 
 fn keys(count: usize) -> Vec<Bytes> {
     Vec::from_iter((0..count).map(|number| Bytes::from(format!("key {number}"))))
@@ -70,7 +62,7 @@ fn queries(cluster: &TestCluster, node: usize) -> Vec<Vec<ValueQuery>> {
 
 #[test]
 fn reads_at_any_peer_take_one_message_for_each_owner_and_none_between_owners() {
-    let (mut cluster, keys) = (cluster(9, PROTOCOL), keys(64));
+    let (mut cluster, keys) = (TestCluster::new(9), keys(64));
     write(&mut cluster, 3, &keys[..60]);
     cluster.sent_log = Some(Vec::new());
     let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
@@ -81,7 +73,7 @@ fn reads_at_any_peer_take_one_message_for_each_owner_and_none_between_owners() {
 
 #[test]
 fn owner_compares_keys_until_their_partition_is_idle() {
-    let (mut cluster, keys) = (cluster(3, PROTOCOL), keys(1));
+    let (mut cluster, keys) = (TestCluster::new(3), keys(1));
     write(&mut cluster, 0, &keys);
     for is_idle in [false, true] {
         let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
@@ -94,7 +86,7 @@ fn owner_compares_keys_until_their_partition_is_idle() {
 
 #[test]
 fn read_is_not_failed_by_a_write_that_follows_its_query() {
-    let (mut cluster, keys) = (cluster(3, PROTOCOL), keys(1));
+    let (mut cluster, keys) = (TestCluster::new(3), keys(1));
     write(&mut cluster, 0, &keys);
     let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
     cluster.step(0, requested(Origin { client: 1, request: 99 }, put("key 0", "0", &NONE)));
@@ -106,38 +98,35 @@ fn read_is_not_failed_by_a_write_that_follows_its_query() {
 
 #[test]
 fn answers_that_wait_for_the_disk_hold_up_no_others() {
-    for (protocol, first) in [(PROTOCOL, QueryResult::Omitted), (PROTOCOL_LATER_ANSWERS - 1, QueryResult::Declined)] {
-        let (mut cluster, keys) = (cluster(3, protocol), keys(2));
-        write(&mut cluster, 0, &keys);
-        let (now, asker) = (cluster.now, cluster.peer(0).identity());
-        let queries = ValueMessage::Queries(OperationId(1), keys.iter().cloned().map(ValueQuery::Digest).collect());
+    let (mut cluster, keys) = (TestCluster::new(3), keys(2));
+    write(&mut cluster, 0, &keys);
+    let (now, asker) = (cluster.now, cluster.peer(0).identity());
+    let queries = ValueMessage::Queries(OperationId(1), keys.iter().cloned().map(ValueQuery::Digest).collect());
 
-        let mut outbox = Vec::new();
-        let owner = cluster.peer_mut(1);
-        step(owner, now, requested(Origin { client: 1, request: 99 }, put("key 0", "0", &NONE)), &mut outbox);
-        step(
-            owner,
-            now,
-            Event::Message { from: asker.member, generation: asker.start, message: PeerMessage::Values(queries) },
-            &mut outbox,
-        );
+    let mut outbox = Vec::new();
+    let owner = cluster.peer_mut(1);
+    step(owner, now, requested(Origin { client: 1, request: 99 }, put("key 0", "0", &NONE)), &mut outbox);
+    step(
+        owner,
+        now,
+        Event::Message { from: asker.member, generation: asker.start, message: PeerMessage::Values(queries) },
+        &mut outbox,
+    );
 
-        let answers = Vec::from_iter(outbox.iter().filter_map(|effect| match effect {
-            Effect::Send { message: PeerMessage::Values(ValueMessage::Answers(_, results)), after, .. } => {
-                Some((&results[..], *after > owner.durable_lsn()))
-            }
-            _ => None,
-        }));
-        assert!(matches!(answers[0], ([result, QueryResult::Answered(_)], false) if *result == first), "{answers:?}");
-        let waits = matches!(answers[1..], [([QueryResult::Answered(_), QueryResult::Omitted], true)]);
-        assert_eq!(waits, protocol == PROTOCOL, "{answers:?}");
-    }
+    let answers = Vec::from_iter(outbox.iter().filter_map(|effect| match effect {
+        Effect::Send { message: PeerMessage::Values(ValueMessage::Answers(_, results)), after, .. } => {
+            Some((&results[..], *after > owner.durable_lsn()))
+        }
+        _ => None,
+    }));
+    use QueryResult::{Answered, Omitted};
+    assert!(matches!(answers[..], [([Omitted, Answered(_)], false), ([Answered(_), Omitted], true)]), "{answers:?}");
 }
 
 #[test]
 fn stale_owner_is_outvoted_at_every_peer() {
     for (stale, reader) in (0..3).flat_map(|stale| (0..4).map(move |reader| (stale, reader))) {
-        let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(1));
+        let (mut cluster, keys) = (TestCluster::new(4), keys(1));
         let nodes = cluster.owners("key 0");
         let (stale, writer) = (nodes[stale], nodes[(stale + 1) % 3]);
         let old = begin_writes(&mut cluster, writer, &keys, |_| "old".into(), 0);
@@ -153,7 +142,7 @@ fn stale_owner_is_outvoted_at_every_peer() {
 
 #[test]
 fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
-    let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(1));
+    let (mut cluster, keys) = (TestCluster::new(4), keys(1));
     let other = cluster.owners("key 0")[3];
     let id = begin_writes(&mut cluster, other, &keys, Bytes::clone, 5);
     finish_writes(&mut cluster, id);
@@ -171,7 +160,7 @@ fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
 
 #[test]
 fn other_peer_gets_a_changed_collection_without_forwarding() {
-    let mut cluster = cluster(4, PROTOCOL);
+    let mut cluster = TestCluster::new(4);
     let other = cluster.owners("key 0")[3];
     for members in [0..2_000, 2_000..2_001] {
         let operation = Operation::AddMembers(members.map(|number| Bytes::from(number.to_string())).collect());
@@ -188,18 +177,9 @@ fn other_peer_gets_a_changed_collection_without_forwarding() {
 }
 
 #[test]
-fn older_peers_get_ordinary_requests() {
-    let (mut cluster, keys) = (cluster(5, PROTOCOL_VALUES - 1), keys(20));
-    write(&mut cluster, 0, &keys);
-    let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
-    assert!(queries(&cluster, 0).is_empty());
-    assert_eq!(finish(&mut cluster, id), values(&keys));
-}
-
-#[test]
 fn reads_outlive_lost_queries_and_a_lost_owner() {
     for loses_link in [false, true] {
-        let (mut cluster, keys) = (cluster(5, PROTOCOL), keys(20));
+        let (mut cluster, keys) = (TestCluster::new(5), keys(20));
         write(&mut cluster, 0, &keys);
         let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
         let (to, _) = cluster.machines[0].extensions.remove(0);
@@ -216,7 +196,7 @@ fn reads_outlive_lost_queries_and_a_lost_owner() {
 
 #[test]
 fn batches_that_want_each_others_locks_end_and_release_them() {
-    let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(20));
+    let (mut cluster, keys) = (TestCluster::new(4), keys(20));
     let ids = [0, 1, 2, 3].map(|node| begin_writes(&mut cluster, node, &keys, Bytes::clone, 0));
     ids.into_iter().for_each(|id| assert_eq!(finish_writes(&mut cluster, id), vec![true; 20]));
     (0..4).for_each(|node| assert_eq!((cluster.peer(node).locks_in_use(), cluster.peer(node).unordered_commands()), (0, 0)));
@@ -224,7 +204,7 @@ fn batches_that_want_each_others_locks_end_and_release_them() {
 
 #[test]
 fn invalid_key_fails_only_its_own_request() {
-    let mut cluster = cluster(3, PROTOCOL);
+    let mut cluster = TestCluster::new(3);
     let keys = [Bytes::new(), "k".into()];
     let id = begin_writes(&mut cluster, 0, &keys, Bytes::clone, 0);
     assert_eq!(finish_writes(&mut cluster, id), [false, true]);
