@@ -46,6 +46,10 @@ pub(super) struct TestCluster {
     pub sent_log: Option<Vec<(usize, Message)>>,
     /// If `Some`, the size of all messages sent, as debug text: more than their encoded size, and proportional to it.
     pub sent_bytes: Option<u64>,
+    /// A peer that gets no heartbeats.
+    pub without_heartbeats: Option<usize>,
+    /// If true, control messages wait in [`Machine::ring_effects`].
+    pub holds_control: bool,
     pub requests: u64,
     /// Peers that have asked for a restart. `None` makes such a request fail the test.
     pub restarts: Option<Vec<usize>>,
@@ -72,6 +76,8 @@ impl TestCluster {
             filter: Box::new(|_, _| true),
             sent_log: None,
             sent_bytes: None,
+            without_heartbeats: None,
+            holds_control: false,
             requests: 0,
             restarts: None,
             transaction_reply: None,
@@ -221,9 +227,15 @@ impl TestCluster {
                             | PeerMessage::Heartbeat(_)),
                         ..
                     } => self.machines[node].extensions.push((to, message)),
-                    Effect::Send { message: PeerMessage::Control(_), .. }
-                    | Effect::Respond { response: Response::Admin(_), .. }
-                    | Effect::Removed => self.machines[node].ring_effects.push(effect),
+                    Effect::Send { message: PeerMessage::Control(_), .. } if self.holds_control => {
+                        self.machines[node].ring_effects.push(effect)
+                    }
+                    Effect::Send { to, message: message @ PeerMessage::Control(_), .. } => {
+                        self.machines[node].extensions.push((to, message))
+                    }
+                    Effect::Respond { response: Response::Admin(_), .. } | Effect::Removed => {
+                        self.machines[node].ring_effects.push(effect)
+                    }
                     Effect::Disk(job) => jobs.push(job),
                     Effect::MembersChanged | Effect::DisconnectAll => {}
                     Effect::Restart { reason } => self.restarts.as_mut().expect(&reason).push(node),
@@ -276,7 +288,8 @@ impl TestCluster {
         let extensions = std::mem::take(&mut self.machines[node].extensions);
         for (to, message) in &extensions {
             for other in 0..self.machines.len() {
-                if self.machines[other].peer.is_some() && to.contains(&self.id(other)) {
+                let is_lost = self.without_heartbeats == Some(other) && matches!(message, PeerMessage::Heartbeat(_));
+                if self.machines[other].peer.is_some() && to.contains(&self.id(other)) && !is_lost {
                     self.count(message);
                     self.step(other, Event::Message { from, generation, message: as_decoded(message.clone()) });
                 }

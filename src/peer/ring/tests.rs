@@ -13,7 +13,7 @@ fn admin_call(request: AdminRequest) -> Event {
     Event::Call { from: Origin { client: 9, request: 0 }, call: Call::Admin(Box::new(request)) }
 }
 
-/// A test cluster whose links also carry control messages.
+/// A test cluster that delivers control messages one tick at a time.
 struct Ring {
     cluster: TestCluster,
     replies: BTreeMap<usize, AdminReply>,
@@ -24,6 +24,7 @@ impl Ring {
     /// Forms a cluster with some data, and starts further peers that belong to none.
     fn new(members: usize, spare: usize) -> Ring {
         let mut cluster = TestCluster::new(members);
+        cluster.holds_control = true;
         for node in members..members + spare {
             cluster.machines.push(Machine::default());
             cluster.start(node);

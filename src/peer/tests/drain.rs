@@ -30,7 +30,7 @@ fn peers_that_drain_together_all_finish() {
     let mut cluster = TestCluster::new(3);
     (0..3).for_each(|node| cluster.peer_mut(node).begin_drain());
     assert!(!cluster.peer(0).is_ready_to_stop());
-    cluster.wait(50);
+    advance(&mut cluster, 50, &[]);
     assert!((0..3).all(|node| cluster.peer(node).is_ready_to_stop()));
 }
 

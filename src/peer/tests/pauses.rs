@@ -252,15 +252,14 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Effect>) {
 
 #[test]
 fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
-    let replicates = |outbox: &[Effect]| {
-        let is_write = |message: &PeerMessage| matches!(message, PeerMessage::Data(Message::Apply(_)) | PeerMessage::Writes(_));
-        outbox.iter().any(|effect| matches!(effect, Effect::Send { message, .. } if is_write(message)))
-    };
+    let answers =
+        |outbox: &[Effect]| outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::Forwarding(_), .. }));
     let hangs_up = |outbox: &[Effect]| outbox.iter().any(|effect| matches!(effect, Effect::DisconnectAll));
     let (_, outbox) = forward_to_paused_peer(STALE_MS - 10_000);
-    assert!(replicates(&outbox) && !hangs_up(&outbox), "{outbox:?}");
+    assert!(answers(&outbox) && !hangs_up(&outbox), "{outbox:?}");
     let (mut cluster, outbox) = forward_to_paused_peer(STALE_MS + 10_000);
-    assert!(!replicates(&outbox) && hangs_up(&outbox), "{outbox:?}");
+    assert!(!outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::Writes(_), .. })));
+    assert!(!answers(&outbox) && hangs_up(&outbox), "{outbox:?}");
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "2", &NONE);
     assert_eq!(cluster.found(owners[0], "k").value, json("2"), "the peer keeps running");

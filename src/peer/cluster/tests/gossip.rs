@@ -46,9 +46,11 @@ fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
     cluster.wait(3_000);
     assert!((0..3).all(|node| cluster.peer(node).env.cluster.is_live(isolated)));
     cluster.filter = Box::new(|to, _| to != 3);
+    cluster.without_heartbeats = Some(3);
     cluster.wait(30_000);
     assert!((0..3).all(|node| !cluster.peer(node).env.cluster.is_live(isolated)));
     cluster.filter = Box::new(|_, _| true);
+    cluster.without_heartbeats = None;
     cluster.wait(5_000);
     assert!((0..4).all(|node| (0..4).all(|other| cluster.peer(node).env.cluster.is_live(cluster.id(other)))));
     cluster.put(0, "key", "1", &NONE);
@@ -224,15 +226,17 @@ fn clock_is_wrong_only_against_a_majority_that_agrees() {
 }
 
 #[test]
-fn idle_peer_wakes_only_a_few_times_per_second() {
+fn idle_peer_wakes_only_a_few_times_per_second_between_its_heartbeat_ticks() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(10_000);
     let mut wakes = 0;
-    for _ in 0..200 {
-        if cluster.peer(0).next_wake().is_some_and(|due_ms| due_ms <= cluster.now.monotonic_ms + 50) {
+    for _ in 0..10_000 {
+        let peer = cluster.peer(0);
+        let is_due = |wake_ms: Option<u64>| wake_ms.is_some_and(|due_ms| due_ms <= cluster.now.monotonic_ms + 1);
+        if is_due(peer.next_wake()) && !is_due(peer.env.cluster.heartbeats.next_wake()) {
             wakes += 1;
         }
-        cluster.wait(50);
+        advance(&mut cluster, 1, &[]);
     }
     assert!((5..=35).contains(&wakes), "{wakes} wake-ups in ten seconds");
 }

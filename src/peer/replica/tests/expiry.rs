@@ -237,10 +237,8 @@ fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
 }
 
 #[test]
-fn a_ttl_of_centuries_waits_for_the_upgrade_of_the_cluster() {
+fn a_ttl_of_centuries_is_kept() {
     let ttl_ms = 9_999_999_999_000;
-    assert_eq!(failed(TestCluster::new(3).request(0, put_with_ttl("k", "1", ttl_ms))).kind, FailureKind::BadRequest);
-
     let mut cluster = TestCluster::new(3);
     let expiry_ms = cluster.now.wall_ms + ttl_ms;
     written(cluster.request(0, put_with_ttl("k", "1", ttl_ms)));

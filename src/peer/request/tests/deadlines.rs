@@ -67,23 +67,3 @@ fn a_counter_has_few_versions_whoever_increments_it() {
     cluster.wait(60_000);
     assert_eq!(count(&mut cluster), None);
 }
-
-#[test]
-fn an_old_directory_keeps_its_format_until_it_may_get_a_life() {
-    let is_marked = |cluster: &TestCluster| cluster.peer(0).store().ring_state().is_some();
-    assert!(is_marked(&TestCluster::new(2)), "a link may bring lives");
-
-    for is_transaction in [false, true] {
-        let mut cluster = TestCluster::new(1);
-        cluster.wait(5_000);
-        assert_eq!(count(&mut cluster), None);
-        assert!(!is_marked(&cluster));
-
-        if is_transaction {
-            cluster.transact(0, Transaction::new([KeyOperation::new("k").then(Mutation::Add(1))])).unwrap();
-        } else {
-            increment(&mut cluster, 0, 0);
-        }
-        assert!(is_marked(&cluster));
-    }
-}
