@@ -8,8 +8,8 @@ use henge::client::{Client, ClientError, Connection, Options};
 use henge::message::{Reply, Request, Status};
 use henge::vclock::Generation;
 use henge::wire::{
-    Hello, Identity, RefusalCode, Refused, Role, Secret, Versions, WireError, decode_hello, encode_hello, encode_proof,
-    encode_refused, encode_request,
+    Authenticate, Hello, Identity, RefusalCode, Refused, Role, Secret, Versions, WireError, decode_hello, encode_authenticate,
+    encode_hello, encode_refused, encode_request,
 };
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ fn options() -> Options {
     Options { secret: Some(Secret::new(SECRET).unwrap()), ..Options::default() }
 }
 
-fn peer_with_secret(folder: &Folder, name: &str) -> Peer {
+pub fn peer_with_secret(folder: &Folder, name: &str) -> Peer {
     let file = folder.path().join("secret");
     std::fs::write(&file, SECRET).unwrap();
     let mut peer = Peer::new(folder.path(), name);
@@ -39,7 +39,7 @@ async fn status(peer: &mut Peer) -> Status {
     .await
 }
 
-async fn start(peer: &mut Peer) -> Status {
+pub async fn start(peer: &mut Peer) -> Status {
     peer.launch();
     status(peer).await
 }
@@ -77,7 +77,7 @@ async fn unproven_handshakes(peer: &Peer) -> Vec<Vec<u8>> {
     let later = Role::Peer(Identity { start: Generation(real.start.0 + 100_000), previous: real.start, ..real });
     let message = format!("stop\nFORGED LINE \x1b[2J{}", "x".repeat(30_000));
     let refusal = frame(|out| encode_refused(&Refused { code: RefusalCode::OldStart, message }, out));
-    let wrong_proof = frame(|out| encode_proof(&[0; 16], out));
+    let wrong_proof = frame(|out| encode_authenticate(&Authenticate { proofs: vec![vec![0; 32].into()], token: None }, out));
     let prefixes =
         [Vec::new(), hello(later.clone(), true), [hello(later.clone(), true), wrong_proof].concat(), hello(later, false)];
     prefixes.into_iter().map(|prefix| [prefix, refusal.clone()].concat()).collect()

@@ -4,7 +4,6 @@ use crate::harness::budget::Budget;
 use crate::harness::http::{JSON, Request, Response, begin};
 use crate::harness::{Frontend, get};
 use crate::negotiation::{call, client, frame};
-use henge::membership::PROTOCOL;
 use henge::message::{self, Reply};
 use henge::wire;
 
@@ -25,10 +24,10 @@ async fn a_native_client_that_is_late_to_read_holds_few_replies() {
     let read = |id| frame(|out| wire::encode_request(id, &message::Request::Get(get("k")), out));
 
     let load = async {
-        let (mut late, _) = client(peer, PROTOCOL).await;
+        let (mut late, _) = client(peer).await;
         late.send(&Vec::from_iter((1..=READS).flat_map(read))).await;
 
-        let (mut other, _) = client(peer, PROTOCOL).await;
+        let (mut other, _) = client(peer).await;
         assert!(matches!(call(&mut other, &read(1)).await, Reply::Found(_)));
 
         for _ in 0..READS {

@@ -11,9 +11,6 @@ use crate::ring::{Change, ClusterId, Founder};
 use crate::server::names::DisplayNames;
 use std::collections::BTreeMap;
 
-/// Older founders cannot read a protocol from the cluster's id, and start at 1.
-const PROTOCOL_IN_CLUSTER_ID: u16 = 6;
-
 /// The flags of `henge form`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -181,20 +178,16 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
 async fn initial_protocol(addresses: &[String], connector: &Connector) -> Result<u16, Exit> {
     let mut common = PROTOCOL;
     for address in addresses {
-        let protocol = Admin::connect_with(address, connector)
-            .await?
-            .member_protocol()
-            .map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
+        let protocol = Admin::connect_with(address, connector).await?.protocol();
         if protocol < PROTOCOL {
             output::eprint_line(format!("warning: {address} runs an older release; upgrade it, and run `henge cluster upgrade`"));
         }
         common = common.min(protocol);
     }
-
-    Ok(if common < PROTOCOL_IN_CLUSTER_ID { 1 } else { common })
+    Ok(common)
 }
 
-/// The newest configuration among these peers. Peers that predate ring changes have the initial one.
+/// The newest configuration among these peers.
 async fn newest_config(descriptions: &[(String, Description)], change: &Change, connector: &Connector) -> RingConfig {
     let mut newest = RingConfig::initial(change);
     for (address, _) in descriptions.iter().filter(|(_, description)| !description.changes.is_empty()) {

@@ -10,8 +10,8 @@ use crate::message::{Failure, Reply};
 use crate::ring::MemberId;
 use crate::wire::extension::browse::{decode_browse_reply, encode_browse_request};
 use crate::wire::{
-    ExtensionError, ExtensionKind, Frame, OutdatedPeer, decode_access_reply, decode_admin_reply, decode_reply,
-    encode_access_request, encode_admin_request, take_frame,
+    ExtensionError, ExtensionKind, Frame, decode_access_reply, decode_admin_reply, decode_reply, encode_access_request,
+    encode_admin_request, take_frame,
 };
 use bytes::BytesMut;
 use std::time::Duration;
@@ -27,7 +27,6 @@ pub struct Admin {
     connector: Connector,
     member: MemberId,
     protocol: u16,
-    is_outdated: bool,
     /// The peers that get a request if this one has stopped.
     fallbacks: Vec<String>,
     /// `None` after a failed or cancelled request, whose reply could otherwise be taken for the next one's.
@@ -63,7 +62,6 @@ impl Admin {
             connector: connector.clone(),
             member,
             protocol,
-            is_outdated: dialed.is_outdated,
             fallbacks: Vec::new(),
             connection: Mutex::new(Some(dialed)),
         })
@@ -86,11 +84,6 @@ impl Admin {
     /// The protocol version negotiated by [`Admin::connect`].
     pub fn protocol(&self) -> u16 {
         self.protocol
-    }
-
-    /// The newest protocol that the peer would have as a member.
-    pub(crate) fn member_protocol(&self) -> Result<u16, OutdatedPeer<'_>> {
-        if self.is_outdated { Err(OutdatedPeer(&self.address)) } else { Ok(self.protocol) }
     }
 
     /// Sends a request once and waits for its reply: for `Options::deadline`, but at least 15 s unless it only inspects. Requests

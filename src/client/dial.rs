@@ -1,13 +1,12 @@
 //! The client's handshake: TLS, hellos, then any credentials.
 
 use super::{ClientError, Connector};
-use crate::auth::PROTOCOL_ACCESS;
 use crate::limits;
 use crate::message::Attempt;
 use crate::transport::{self, Socket, TlsError, host_of};
 use crate::wire::{
-    Authentication, Frame, Hello, Hellos, Kind, RefusalCode, Role, Secret, Versions, decode_hello, decode_refused, encode_hello,
-    is_from_outdated_peer, printable, take_frame,
+    Authentication, Frame, Hello, Hellos, Kind, PeerTooOld, RefusalCode, Role, Secret, Versions, decode_hello, decode_refused,
+    encode_hello, printable, take_frame,
 };
 use bytes::BytesMut;
 use std::io;
@@ -22,8 +21,6 @@ pub(super) struct Dialed {
     pub(super) attempt: Attempt,
     /// The negotiated protocol version.
     pub(super) protocol: u16,
-    /// The peer runs 0.3.0 or older.
-    pub(super) is_outdated: bool,
 }
 
 /// Connects and performs the handshake within the connect timeout.
@@ -74,15 +71,12 @@ impl Handshake<'_> {
         if !theirs.has_secret && !secrets.is_empty() {
             return Err(self.refused("the peer has no secret; omit --secret-file, or check the address"));
         }
-        if token.is_some() && theirs.protocol() < PROTOCOL_ACCESS {
-            return Err(self.refused("the peer predates tokens; upgrade it, or use --secret-file instead"));
-        }
 
         if has_credentials {
             let body = ours.body();
             let channel = self.socket.channel_binding();
             let hellos = Hellos { dialer: &body, acceptor: response.body() };
-            let authentication = Authentication { secrets: &secrets, protocol: theirs.protocol(), hellos, channel: &channel };
+            let authentication = Authentication { secrets: &secrets, hellos, channel: &channel };
             authentication.offer(token, &mut out).map_err(|error| self.protocol(error))?;
             self.write(&out).await;
 
@@ -96,7 +90,6 @@ impl Handshake<'_> {
             read_buffer: self.read_buffer,
             attempt: Attempt { member: identity.member, start: identity.start },
             protocol: theirs.protocol(),
-            is_outdated: is_from_outdated_peer(&response),
         })
     }
 
@@ -137,7 +130,11 @@ pub(super) fn refusal(frame: &Frame) -> Option<String> {
     if frame.kind() != Kind::Refused as u8 {
         return None;
     }
-    Some(decode_refused(frame).map_or_else(|error| error.to_string(), |refused| refused.message))
+    Some(match decode_refused(frame) {
+        Ok(refused) if refused.is_from_too_old_peer() => PeerTooOld("it").to_string(),
+        Ok(refused) => refused.message,
+        Err(error) => error.to_string(),
+    })
 }
 
 /// True for the last frame of a stopping peer. The requests that it has not answered by then had no effect.

@@ -87,14 +87,14 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::testing::{MockPeer, three_peers_of};
+    use crate::client::testing::{MockPeer, three_peers};
     use crate::client::tests::{get, key};
     use crate::client::{Connector, Options};
     use crate::message::{KeyOperation, Transaction};
 
     /// Three peers in the zones `a`, `b` and `c`, and a client with these round trips to the two owners of [`key`] (milliseconds).
     async fn connect(zone: Option<&str>, round_trips: [u64; 2]) -> (Vec<MockPeer>, Client) {
-        let peers = three_peers_of([3; 3]).await;
+        let peers = three_peers().await;
         let mut table = peers[0].table.lock().unwrap().clone().unwrap();
         table.members.iter_mut().zip(["a", "b", "c"]).for_each(|(member, zone)| member.zone = zone.into());
         let options = Options { hedges: false, ..Options::default() };

@@ -32,7 +32,6 @@ pub(super) enum Action {
 pub(super) struct MockPeer {
     pub(super) founder: Founder,
     start: Generation,
-    protocol: u16,
     transactions: Arc<Mutex<usize>>,
     actions: Arc<Mutex<VecDeque<Action>>>,
     received: Arc<Mutex<Vec<Request>>>,
@@ -118,12 +117,7 @@ impl MockPeer {
             address,
             name,
         };
-        let hello = Hello {
-            versions: Versions { min: 1, max: self.protocol },
-            has_secret: false,
-            nonce: [0; 16],
-            role: Role::Peer(identity),
-        };
+        let hello = Hello { versions: Versions::OURS, has_secret: false, nonce: [0; 16], role: Role::Peer(identity) };
         encode_hello(&hello, out).unwrap();
     }
 
@@ -169,20 +163,14 @@ pub(super) fn failed(kind: FailureKind, retry_after_ms: u32) -> Reply {
 
 /// Three mock peers with N = 2 and four partitions. Peers p and p + 1 (modulo 3) own partition p.
 pub(super) async fn three_peers() -> Vec<MockPeer> {
-    three_peers_of([1; 3]).await
-}
-
-/// Like `three_peers`, with these protocol versions.
-pub(super) async fn three_peers_of(protocols: [u16; 3]) -> Vec<MockPeer> {
     let mut peers = Vec::new();
-    for (number, protocol) in (1_u64..).zip(protocols) {
+    for number in 1..=3_u64 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let founder = Founder { member: MemberId(number.into()), name: format!("p{number}"), address, zone: "z".into(), weight: 1 };
         let peer = MockPeer {
             founder,
             start: Generation(9),
-            protocol,
             transactions: Arc::default(),
             actions: Arc::default(),
             received: Arc::default(),

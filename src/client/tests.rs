@@ -438,11 +438,3 @@ async fn a_client_that_only_reads_follows_the_ring() {
     };
     tokio::time::timeout(LONG, followed).await.expect("reads reach the new owner");
 }
-
-#[tokio::test]
-async fn an_admin_request_to_a_protocol_1_peer_asks_for_an_upgrade() {
-    let admin = Admin::connect(&three_peers().await[0].founder.address, &Options::default()).await.unwrap();
-    assert_eq!(admin.protocol(), 1);
-    let error = admin.request(crate::membership::AdminRequest::Inspect).await.unwrap_err();
-    assert!(matches!(&error, ClientError::Protocol { reason, .. } if reason.contains("upgrade")), "{error}");
-}

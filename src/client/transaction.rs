@@ -96,7 +96,7 @@ impl Routed for Transaction {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::testing::{Action, MockPeer, failed, three_peers_of};
+    use crate::client::testing::{Action, MockPeer, failed, three_peers};
     use crate::client::tests::{connect, key};
     use crate::message::{KeyOperation, Mutation};
 
@@ -119,22 +119,10 @@ mod tests {
             (Transaction::new([KeyOperation::new(key())]), Action::Disconnect, None, [1, 1, 0]),
             (append(TRANSACTION_BYTES_MAX), Action::Disconnect, Some(FailureKind::TooLarge), [0, 0, 0]),
         ] {
-            let peers = three_peers_of([3; 3]).await;
+            let peers = three_peers().await;
             peers[0].script([action]);
             assert_eq!(connect(&peers).await.transact(transaction).await.err().map(|failure| failure.kind), error);
             assert_eq!(received(&peers), attempts);
         }
-    }
-
-    #[tokio::test]
-    async fn older_peers_are_skipped_and_named() {
-        let peers = three_peers_of([2, 3, 3]).await;
-        connect(&peers).await.transact(append(1)).await.unwrap();
-        assert_eq!(received(&peers), [0, 1, 0]);
-
-        let peers = three_peers_of([1, 2, 2]).await;
-        let failure = connect(&peers).await.transact(append(1)).await.unwrap_err();
-        assert_eq!(failure.kind, FailureKind::Unavailable);
-        assert!(failure.message.contains(&format!("{} needs an upgrade", peers[0].founder.address)), "{failure}");
     }
 }

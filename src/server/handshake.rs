@@ -6,13 +6,13 @@ use super::access::{Access, Evidence, Principal};
 use super::connection::{BufferBudget, Connection};
 use super::driver::SharedDriver;
 use super::reader::FrameReader;
-use crate::auth::{Action, PROTOCOL_ACCESS};
+use crate::auth::Action;
 use crate::limits;
 use crate::peer::{HandshakeVerdict, NodeIdentity};
 use crate::transport::{self, ServerTls, Socket, TlsError, host_of, linger, tcp};
 use crate::wire::{
-    Authentication, Frame, Hello, Hellos, Identity, Kind, OutdatedPeer, RefusalCode, Refused, Role, Versions, WireError,
-    decode_hello, decode_refused, encode_hello, encode_refused, is_from_outdated_peer, printable, take_frame,
+    Authentication, Frame, Hello, Hellos, Identity, Kind, PeerTooOld, RefusalCode, Refused, Role, Versions, WireError,
+    decode_hello, decode_refused, encode_hello, encode_refused, printable, take_frame,
 };
 use bytes::BytesMut;
 use std::io;
@@ -43,6 +43,10 @@ impl Credentials {
     fn has_secret(&self) -> bool {
         !self.access.secrets.is_empty()
     }
+
+    fn authentication<'a>(&'a self, hellos: Hellos<'a>, channel: &'a [u8]) -> Authentication<'a> {
+        Authentication { secrets: &self.access.secrets, hellos, channel }
+    }
 }
 
 /// The sender of a hello.
@@ -65,6 +69,8 @@ pub(super) enum DialError {
     Failed(ConnectError),
     /// Like `Failed`, but one side refused the other. They may disagree about the membership.
     Refused(ConnectError),
+    /// The remote peer has only versions that this release no longer supports.
+    TooOld,
     /// The remote peer has seen a newer generation of this member, or another process with the same one. This process must stop.
     StaleDataDir(String),
 }
@@ -92,6 +98,9 @@ pub(super) enum HandshakeError {
     /// The remote side sent a refusal without proving the secret. Only the message is kept, for the log.
     #[error("refused before authentication: {0}")]
     UnprovenRefusal(String),
+    /// The remote side refused us, because it has only versions that this release no longer supports.
+    #[error("{}", PeerTooOld("it"))]
+    TooOld,
     /// The connection closed or the input was malformed.
     #[error("{0}")]
     Broken(String),
@@ -133,6 +142,7 @@ pub(super) async fn accept(
         Ok(Err(HandshakeError::Broken(reason) | HandshakeError::UnprovenRefusal(reason))) => {
             tracing::debug!(%address, reason = %printable(&reason), "a connection closed before the handshake")
         }
+        Ok(Err(HandshakeError::TooOld)) => tracing::debug!(%address, "a connection closed before the handshake"),
         Err(_) => tracing::debug!(%address, "closed a connection: handshake timed out"),
     }
     None
@@ -147,10 +157,12 @@ fn log_refusal(driver: &SharedDriver, address: &str, refused: &Refused) {
 
     let is_new = match refused.code {
         RefusalCode::NoHello => false,
-        // The message quotes numbers that an unauthenticated caller can vary at will.
+        // The message quotes a name or numbers that an unauthenticated caller can vary at will.
         RefusalCode::Version => driver.borrow_mut().should_log("protocol version"),
         // So may that of a failed TLS handshake.
-        RefusalCode::Other(_) => driver.borrow_mut().should_log(reason.split([':', '(']).take(2).collect::<String>().as_str()),
+        RefusalCode::Tls | RefusalCode::Credentials => {
+            driver.borrow_mut().should_log(reason.split([':', '(']).take(2).collect::<String>().as_str())
+        }
         _ => driver.borrow_mut().should_log(&reason),
     };
     match is_new {
@@ -166,11 +178,14 @@ pub(super) async fn dial(
     credentials: &Credentials,
 ) -> Result<(NodeIdentity, Established), DialError> {
     let (handshake, remote) = connect(address, &hello(driver, credentials), credentials).await.map_err(DialError::Failed)?;
-    match remote.and_then(|remote| validate_peer(driver, &remote, &handshake).map(|()| remote).map_err(HandshakeError::Refuse)) {
+    match remote
+        .and_then(|remote| validate_peer(driver, &remote, handshake.protocol).map(|()| remote).map_err(HandshakeError::Refuse))
+    {
         Ok(remote) => Ok((remote, handshake.into_link(address.to_string()))),
         Err(HandshakeError::Refused(refused)) if refused.code == RefusalCode::OldStart => {
             Err(DialError::StaleDataDir(describe_refusal(address, &refused)))
         }
+        Err(HandshakeError::TooOld) => Err(DialError::TooOld),
         Err(error @ HandshakeError::Broken(_)) => Err(DialError::Failed(handshake.fail(error).await)),
         Err(error) => Err(DialError::Refused(handshake.fail(error).await)),
     }
@@ -223,38 +238,28 @@ struct Handshake {
     is_trusted: bool,
     /// The negotiated version, once the other side's hello has arrived.
     protocol: u16,
-    /// True if the other side's hello came from an [`OutdatedPeer`].
-    is_outdated: bool,
 }
 
 impl Handshake {
     fn new(socket: Socket, is_trusted: bool) -> Handshake {
-        Handshake {
-            socket,
-            inbox: BytesMut::new(),
-            before_refusal: BytesMut::new(),
-            is_trusted,
-            protocol: Versions::OURS.min,
-            is_outdated: false,
-        }
+        Handshake { socket, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted, protocol: Versions::OURS.min }
     }
 
     /// The acceptor's side. A caller that announces credentials gets our identity, but must present them before it learns whether it
     /// is admitted.
     async fn accept(&mut self, driver: &SharedDriver, credentials: &Credentials) -> Result<Caller, HandshakeError> {
         let first = self.frame().await?;
-        let theirs = decode_hello(&first).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
+        let theirs = decode_hello(&first).map_err(|error| HandshakeError::Refuse(Refused::hello_in(&first, &error)))?;
         self.protocol = theirs.protocol();
-        self.is_outdated = is_from_outdated_peer(&first);
         self.check_transport(&credentials.access, &theirs).map_err(HandshakeError::Refuse)?;
-        if theirs.role != Role::Client || self.protocol < PROTOCOL_ACCESS {
+        if theirs.role != Role::Client {
             check_secrets(credentials, &theirs)?;
         }
 
         let ours = hello(driver, credentials);
         let evidence = Evidence { has_certificate: self.socket.is_certified(), ..Evidence::default() };
         if !theirs.has_secret {
-            let caller = admit(driver, self, &theirs, evidence).map_err(HandshakeError::Refuse)?;
+            let caller = admit(driver, &theirs, evidence).map_err(HandshakeError::Refuse)?;
             self.send(|out| encode_hello(&ours, out)).await?;
             return Ok(caller);
         }
@@ -263,15 +268,11 @@ impl Handshake {
         let offer = self.frame().await?;
         let body = ours.body();
         let channel = self.socket.channel_binding();
-        let authentication = self.authentication(credentials, Hellos { dialer: first.body(), acceptor: &body }, &channel);
+        let authentication = credentials.authentication(Hellos { dialer: first.body(), acceptor: &body }, &channel);
         let presented = authentication.verify_offer(&offer).map_err(HandshakeError::Refuse)?;
 
-        match admit(
-            driver,
-            self,
-            &theirs,
-            Evidence { has_secret: presented.has_secret, token: presented.token.as_ref(), ..evidence },
-        ) {
+        let evidence = Evidence { has_secret: presented.has_secret, token: presented.token.as_ref(), ..evidence };
+        match admit(driver, &theirs, evidence) {
             Ok(caller) => self.write(&presented.response).await.map(|()| caller),
             Err(refused) => {
                 if refused.code == RefusalCode::OldStart {
@@ -307,12 +308,11 @@ impl Handshake {
         let theirs = decode_hello(&response).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
         check_secrets(credentials, &theirs)?;
         self.protocol = theirs.protocol();
-        self.is_outdated = is_from_outdated_peer(&response);
 
         if credentials.has_secret() {
             let body = ours.body();
             let channel = self.socket.channel_binding();
-            let authentication = self.authentication(credentials, Hellos { dialer: &body, acceptor: response.body() }, &channel);
+            let authentication = credentials.authentication(Hellos { dialer: &body, acceptor: response.body() }, &channel);
             self.send(|out| authentication.offer(None, out)).await?;
             self.is_trusted = authentication.verify_response(&self.frame().await?);
             if !self.is_trusted {
@@ -329,16 +329,13 @@ impl Handshake {
         identity(&theirs).ok_or_else(|| HandshakeError::Broken("it identifies itself as a client".to_string()))
     }
 
-    fn authentication<'a>(&self, credentials: &'a Credentials, hellos: Hellos<'a>, channel: &'a [u8]) -> Authentication<'a> {
-        Authentication { secrets: &credentials.access.secrets, protocol: self.protocol, hellos, channel }
-    }
-
     /// Reads the next frame, turning a refusal into an error.
     async fn frame(&mut self) -> Result<Frame, HandshakeError> {
         loop {
             let parsed = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX);
             if let Some(frame) = parsed.map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))? {
                 return match refusal(&frame) {
+                    Some(refused) if refused.is_from_too_old_peer() => Err(HandshakeError::TooOld),
                     Some(refused) if self.is_trusted => Err(HandshakeError::Refused(refused)),
                     Some(refused) => Err(HandshakeError::UnprovenRefusal(refused.message)),
                     None => Ok(frame),
@@ -432,12 +429,12 @@ fn identity(hello: &Hello) -> Option<NodeIdentity> {
 }
 
 /// Authenticates a caller, and only then validates the identity that a peer claims.
-fn admit(driver: &SharedDriver, handshake: &Handshake, theirs: &Hello, evidence: Evidence<'_>) -> Result<Caller, Refused> {
+fn admit(driver: &SharedDriver, theirs: &Hello, evidence: Evidence<'_>) -> Result<Caller, Refused> {
     let principal = driver.borrow().access.admit(evidence)?;
     let Some(remote) = identity(theirs) else { return Ok(Caller::Client(principal)) };
     principal.authorize(Action::Peer).map_err(|failure| Refused::credentials(failure.message))?;
 
-    if let Err(refused) = validate_peer(driver, &remote, handshake) {
+    if let Err(refused) = validate_peer(driver, &remote, theirs.protocol()) {
         let now = driver.borrow().clock.now();
         driver.borrow_mut().peer.on_refused_link(&remote, now);
         return Err(refused);
@@ -451,8 +448,7 @@ fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), Handsh
 }
 
 /// Validates a remote peer's identity and the negotiated version.
-fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, handshake: &Handshake) -> Result<(), Refused> {
-    let protocol = handshake.protocol;
+fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, protocol: u16) -> Result<(), Refused> {
     let driver = driver.borrow();
     let (code, message) = match driver.peer.validate_handshake(remote) {
         HandshakeVerdict::Welcome if protocol < driver.cluster_protocol() => {
@@ -460,7 +456,6 @@ fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, handshake: &Hands
             let needed = driver.cluster_protocol();
             (RefusalCode::Version, format!("{name} supports protocol {protocol}, but its cluster requires {needed}; upgrade it"))
         }
-        HandshakeVerdict::Welcome if handshake.is_outdated => (RefusalCode::Version, OutdatedPeer(&remote.name).to_string()),
         HandshakeVerdict::Welcome => return Ok(()),
         HandshakeVerdict::Copy(message) => (RefusalCode::OldStart, message),
         HandshakeVerdict::Refused(message) if driver.peer.identity().cluster != remote.cluster => {

@@ -5,13 +5,16 @@ use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::link_input::LinkInput;
+use super::names::DisplayNames;
 use super::snapshots;
 use crate::limits;
 use crate::link::{DecodeError, Decoded, Decoder};
 use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{ExtensionError, ExtensionKind, RefusalCode, WireError, decode_frontend_addresses, decode_token_sync};
+use crate::wire::{
+    ExtensionError, ExtensionKind, PeerTooOld, RefusalCode, WireError, decode_frontend_addresses, decode_token_sync,
+};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -289,6 +292,10 @@ impl Dialer {
                     if driver.borrow().wants_link(self.member) {
                         self.log_failure(index, &candidate, reason.to_string());
                     }
+                }
+                Err(DialError::TooOld) => {
+                    let name = DisplayNames::new(driver.borrow().peer.members()).name_of(self.member);
+                    self.log_failure(index, &candidate, PeerTooOld(&name).to_string());
                 }
                 Err(DialError::Failed(reason)) => self.log_failure(index, &candidate, reason.to_string()),
             }

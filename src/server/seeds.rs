@@ -8,6 +8,7 @@ use super::snapshots;
 use super::task::spawn_boxed;
 use crate::limits::REDIAL_MS_MAX;
 use crate::ring::MemberId;
+use crate::wire::PeerTooOld;
 use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::task::{JoinSet, spawn_local};
@@ -57,6 +58,7 @@ async fn dial_seed(driver: &SharedDriver, credentials: &Credentials, seed: &str)
         match result {
             Ok(()) => {}
             Err(DialError::StaleDataDir(reason)) => driver.borrow().signals.halt_stale(reason),
+            Err(DialError::TooOld) => errors.push(PeerTooOld(&address.to_string()).to_string()),
             Err(DialError::Failed(reason) | DialError::Refused(reason)) => errors.push(format!("{address}: {reason}")),
         }
     }

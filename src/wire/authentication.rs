@@ -1,12 +1,11 @@
 //! The step after the hellos, in which the dialler presents its credentials and the acceptor proves the secret in turn.
 //!
 //! A proof is an HMAC-SHA-256 over a direction label, both hellos and the TLS session, so it cannot be replayed, reflected or relayed
-//! into another session. Versions before 4 have only the proof of `proof.rs`.
+//! into another session.
 
 use super::extension::{decode, encode};
-use super::{ExtensionError, ExtensionKind, Frame, Hellos, Kind, Refused, Secret, Side, WireError};
-use super::{check, decode_proof, encode_proof, prove};
-use crate::auth::{PROTOCOL_ACCESS, Token};
+use super::{ExtensionError, ExtensionKind, Frame, Refused, Secret, WireError};
+use crate::auth::Token;
 use aws_lc_rs::hmac;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -23,13 +22,39 @@ pub struct Authenticate {
     pub token: Option<Token>,
 }
 
+/// The end of the connection that sends a proof.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Side {
+    /// Opened the connection. Sends its proof first.
+    Dialer,
+    /// Accepted the connection. Sends its proof only after verifying the dialler's.
+    Acceptor,
+}
+
+impl Side {
+    /// Keeps a proof from being reflected to its sender.
+    fn label(self) -> &'static [u8] {
+        match self {
+            Side::Dialer => b"henge dialer\0",
+            Side::Acceptor => b"henge acceptor\0",
+        }
+    }
+}
+
+/// The bodies of both hello frames, exactly as sent (`Hello::body`, `Frame::body`).
+#[derive(Clone, Copy, Debug)]
+pub struct Hellos<'a> {
+    /// The dialler's hello.
+    pub dialer: &'a [u8],
+    /// The acceptor's hello.
+    pub acceptor: &'a [u8],
+}
+
 /// One side's state for the step.
 #[derive(Clone, Copy, Debug)]
 pub struct Authentication<'a> {
     /// This side's secrets, newest first.
     pub secrets: &'a [Secret],
-    /// The negotiated version.
-    pub protocol: u16,
     /// The hellos.
     pub hellos: Hellos<'a>,
     /// The channel binding of the TLS session; empty without TLS.
@@ -48,15 +73,11 @@ pub struct Presented {
 }
 
 impl Authentication<'_> {
-    /// Appends the dialler's frame. A token needs version 4.
+    /// Appends the dialler's frame.
     ///
     /// # Errors
     /// Never fails in practice: the credentials always fit a frame.
     pub fn offer(&self, token: Option<&Token>, out: &mut BytesMut) -> Result<(), WireError> {
-        if let Some(secret) = self.legacy_secret() {
-            return encode_proof(&prove(secret, Side::Dialer, self.hellos), out);
-        }
-
         let proofs = self.secrets.iter().map(|secret| self.prove(secret, Side::Dialer)).collect();
         encode_authenticate(&Authenticate { proofs, token: token.cloned() }, out)
     }
@@ -66,49 +87,27 @@ impl Authentication<'_> {
     /// # Errors
     /// If it is malformed, or has proofs of which none is valid.
     pub fn verify_offer(&self, frame: &Frame) -> Result<Presented, Refused> {
-        let mut response = BytesMut::new();
-        let malformed = |error: WireError| Refused::hello(&error);
-        let wrong = || if self.secrets.is_empty() { Refused::secret_missing(false) } else { Refused::secret_wrong() };
-
-        // A program that offers the newest version may still send the older proof. Over TLS that would lack the channel binding.
-        if self.channel.is_empty() && (frame.kind() == Kind::Proof as u8 || self.protocol < PROTOCOL_ACCESS) {
-            let proof = decode_proof(frame).map_err(malformed)?;
-            let secret = self.secrets.iter().find(|secret| check(secret, Side::Dialer, self.hellos, &proof)).ok_or_else(wrong)?;
-            encode_proof(&prove(secret, Side::Acceptor, self.hellos), &mut response).map_err(malformed)?;
-            return Ok(Presented { has_secret: true, token: None, response });
-        }
-
         let offer = decode_authenticate(frame).ok().filter(|offer| offer.proofs.len() <= PROOFS_MAX);
         let Authenticate { proofs, token } = offer.ok_or_else(|| Refused::credentials("expected an Authenticate frame"))?;
 
         let secret = self.secrets.iter().find(|secret| proofs.iter().any(|proof| self.check(secret, Side::Dialer, proof)));
         if secret.is_none() && !proofs.is_empty() {
-            return Err(wrong());
+            return Err(if self.secrets.is_empty() { Refused::secret_missing(false) } else { Refused::secret_wrong() });
         }
 
-        encode_authenticated(&secret.map(|secret| self.prove(secret, Side::Acceptor)), &mut response).map_err(malformed)?;
+        let proof = secret.map(|secret| self.prove(secret, Side::Acceptor));
+        let mut response = BytesMut::new();
+        encode_authenticated(&proof, &mut response).map_err(|error| Refused::hello(&error))?;
         Ok(Presented { has_secret: secret.is_some(), token, response })
     }
 
     /// The dialler's check of the acceptor's frame: true if it proves one of the secrets, or the dialler has none.
     pub fn verify_response(&self, frame: &Frame) -> bool {
-        if let Some(secret) = self.legacy_secret() {
-            return decode_proof(frame).is_ok_and(|proof| check(secret, Side::Acceptor, self.hellos, &proof));
-        }
-
         match decode_authenticated(frame) {
             Ok(Some(proof)) => self.secrets.iter().any(|secret| self.check(secret, Side::Acceptor, &proof)),
             Ok(None) => self.secrets.is_empty(),
             Err(_) => false,
         }
-    }
-
-    /// The secret to prove to an older acceptor. That cannot hold two, so during a rotation it has the old one.
-    fn legacy_secret(&self) -> Option<&Secret> {
-        if self.protocol >= PROTOCOL_ACCESS || !self.channel.is_empty() {
-            return None;
-        }
-        self.secrets.last()
     }
 
     fn prove(&self, secret: &Secret, side: Side) -> Bytes {
@@ -171,8 +170,8 @@ mod tests {
         names.bytes().map(|name| Secret::new(&[name; 16]).unwrap()).collect()
     }
 
-    fn side<'a>(secrets: &'a [Secret], protocol: u16, channel: &'a [u8]) -> Authentication<'a> {
-        Authentication { secrets, protocol, hellos: Hellos { dialer: b"one", acceptor: b"two" }, channel }
+    fn side<'a>(secrets: &'a [Secret], channel: &'a [u8]) -> Authentication<'a> {
+        Authentication { secrets, hellos: Hellos { dialer: b"one", acceptor: b"two" }, channel }
     }
 
     fn frame(mut bytes: BytesMut) -> Frame {
@@ -193,22 +192,19 @@ mod tests {
 
     #[test]
     fn every_step_of_a_rotation_links_with_the_next() {
-        for (protocol, dialer, acceptor) in
-            [(4, "o", "no"), (4, "no", "o"), (4, "no", "no"), (4, "n", "no"), (4, "no", "n"), (3, "o", "no"), (3, "no", "o")]
-        {
-            assert_eq!(run(side(&secrets(dialer), protocol, b""), side(&secrets(acceptor), protocol, b"")), Ok(true));
+        for (dialer, acceptor) in [("o", "no"), ("no", "o"), ("no", "no"), ("n", "no"), ("no", "n")] {
+            assert_eq!(run(side(&secrets(dialer), b""), side(&secrets(acceptor), b"")), Ok(true));
         }
-        assert_eq!(run(side(&secrets("o"), 4, b""), side(&secrets("n"), 4, b"")), Err(RefusalCode::SecretWrong));
-        assert_eq!(run(side(&secrets("o"), 4, b""), side(&[], 4, b"")), Err(RefusalCode::SecretMissing));
+        assert_eq!(run(side(&secrets("o"), b""), side(&secrets("n"), b"")), Err(RefusalCode::SecretWrong));
+        assert_eq!(run(side(&secrets("o"), b""), side(&[], b"")), Err(RefusalCode::SecretMissing));
     }
 
     #[test]
-    fn a_proof_cannot_be_relayed_reflected_omitted_or_downgraded() {
+    fn a_proof_cannot_be_relayed_reflected_or_omitted() {
         let secrets = secrets("s");
-        let (dialer, acceptor) = (side(&secrets, 4, b"session 1"), side(&secrets, 4, b"session 2"));
+        let (dialer, acceptor) = (side(&secrets, b"session 1"), side(&secrets, b"session 2"));
         assert_eq!(run(dialer, dialer), Ok(true));
         assert_eq!(run(dialer, acceptor), Err(RefusalCode::SecretWrong));
-        assert!(run(side(&secrets, 3, b""), side(&secrets, 3, b"session 2")).is_err());
         for proof in [decode_authenticate(&offer(dialer)).unwrap().proofs.pop(), None] {
             let mut response = BytesMut::new();
             encode_authenticated(&proof, &mut response).unwrap();
@@ -217,10 +213,19 @@ mod tests {
     }
 
     #[test]
+    fn a_proof_is_bound_to_both_hellos() {
+        let secrets = secrets("s");
+        let dialer = side(&secrets, b"");
+        for hellos in [Hellos { dialer: b"onet", acceptor: b"wo" }, Hellos { dialer: b"one", acceptor: b"twO" }] {
+            assert_eq!(run(dialer, Authentication { hellos, ..dialer }), Err(RefusalCode::SecretWrong));
+        }
+    }
+
+    #[test]
     fn the_proofs_in_the_protocol_page_are_right() {
         let secrets = [Secret::new(b"sixteen bytes or more").unwrap()];
         for end in [Side::Dialer, Side::Acceptor] {
-            let hex = format!("{:x}", side(&secrets, 4, b"").prove(&secrets[0], end));
+            let hex = format!("{:x}", side(&secrets, b"").prove(&secrets[0], end));
             assert!(crate::manual::page("protocol").contains(&hex), "the proof of the {end:?} is {hex}");
         }
     }

@@ -5,14 +5,14 @@ use super::frame::write_frame;
 use super::positional::{self, Bytes16};
 use super::{Frame, Kind, WireError};
 use crate::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
-use crate::membership::PROTOCOL;
+use crate::membership::{PROTOCOL, PROTOCOL_MIN};
 use crate::ring::{ClusterId, MemberId};
-use crate::vclock::{Actor, Generation, PROTOCOL_LIVES};
+use crate::vclock::{Actor, Generation};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Distinguishes an old peer from a stray HTTP request or TLS handshake.
+/// Distinguishes a peer of another version from a stray HTTP request or TLS handshake.
 const MAGIC: &str = "HNGE";
 
 /// An inclusive range of supported protocol versions.
@@ -26,7 +26,7 @@ pub struct Versions {
 
 impl Versions {
     /// The versions this build supports.
-    pub const OURS: Versions = Versions { min: 1, max: PROTOCOL };
+    pub const OURS: Versions = Versions { min: PROTOCOL_MIN, max: PROTOCOL };
 
     /// Negotiates the newest common version, if there is one.
     pub fn negotiate(self, theirs: Versions) -> Option<u16> {
@@ -47,8 +47,7 @@ impl fmt::Display for Versions {
 pub struct Hello {
     /// The sender's supported protocol versions.
     pub versions: Versions,
-    /// Whether the sender has a shared secret or, from version 4, is a client with a token. If the dialler sets it, its credentials come
-    /// next.
+    /// Whether the sender has a shared secret or is a client with a token. If the dialler sets it, its credentials come next.
     pub has_secret: bool,
     /// Random bytes that bind the proofs to this connection. A client draws all 16 per connection. A peer draws the last 8 per
     /// connection and the first 8 at startup, to distinguish processes running on copies of one data directory.
@@ -107,19 +106,7 @@ struct HelloBody {
     name: String,
     previous: Option<Generation>,
     earlier: Vec<Generation>,
-    /// Set by a peer that offers only versions before 6, as a program that calls `Peer::step` does. Nothing else tells it from a
-    /// release that cannot decode lives and deadlines.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    reads_lives: Option<bool>,
 }
-
-/// A peer that cannot decode the entries that this release writes.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "{0} runs henge 0.3.0 or older, which cannot share a cluster with 0.5.0 or later; upgrade every peer to 0.4.0 first. If it is \
-     your own program, rebuild it with 0.5.0"
-)]
-pub(crate) struct OutdatedPeer<'a>(pub &'a str);
 
 impl Hello {
     /// The version negotiated with this hello's sender. [`decode_hello`] has checked that both sides support it.
@@ -168,10 +155,10 @@ pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
     positional::read::<HelloBody>(Kind::Hello, frame.body())?.try_into()
 }
 
-/// True for the hello of an [`OutdatedPeer`].
-pub(crate) fn is_from_outdated_peer(hello: &Frame) -> bool {
-    positional::parse::<HelloBody>(hello.body())
-        .is_ok_and(|body| body.role == PEER && body.version_max < PROTOCOL_LIVES && body.reads_lives != Some(true))
+/// The role of a hello's sender, even if it has no version in common with this side.
+pub(super) fn sender_role(hello: &Frame) -> Option<Role> {
+    let body = positional::parse::<HelloBody>(hello.body()).ok()?;
+    Some(Hello::try_from(body).ok()?.role)
 }
 
 /// The first three fields, which no version of the protocol changes.
@@ -198,7 +185,6 @@ impl From<Hello> for HelloBody {
         };
         HelloBody {
             magic: MAGIC.into(),
-            reads_lives: (role == PEER && hello.versions.max < PROTOCOL_LIVES).then_some(true),
             version_min: hello.versions.min,
             version_max: hello.versions.max,
             role,

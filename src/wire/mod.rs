@@ -27,14 +27,15 @@ mod membership;
 mod peer;
 mod positional;
 mod printable;
-mod proof;
 mod refused;
 mod reply;
 mod request;
+mod secret;
 mod status;
 
 pub use authentication::{
-    Authenticate, Authentication, Presented, decode_authenticate, decode_authenticated, encode_authenticate, encode_authenticated,
+    Authenticate, Authentication, Hellos, Presented, decode_authenticate, decode_authenticated, encode_authenticate,
+    encode_authenticated,
 };
 pub use codec::FrameCodec;
 pub use error::WireError;
@@ -82,16 +83,14 @@ pub(crate) use extension::{decode_slow, encode_slow};
 pub use frame::{Frame, take_frame};
 pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
-pub(crate) use hello::{OutdatedPeer, is_from_outdated_peer};
 pub use kind::Kind;
 pub use peer::{decode_message, encode_message};
 pub(crate) use printable::{escaped, escaped_except, needs_escape, printable};
-pub use proof::{
-    Hellos, PROOF_BYTES, SECRET_BYTES_MAX, SECRET_BYTES_MIN, Secret, SecretError, Side, check, decode_proof, encode_proof, prove,
-};
+pub(crate) use refused::PeerTooOld;
 pub use refused::{RefusalCode, Refused, decode_refused, encode_refused};
 pub use reply::{decode_reply, encode_reply};
 pub use request::{decode_request, encode_request};
+pub use secret::{SECRET_BYTES_MAX, SECRET_BYTES_MIN, Secret, SecretError};
 
 #[cfg(test)]
 mod testing;

@@ -1,11 +1,17 @@
 //! Refusal frames, which give the reason for closing a connection.
 
 use super::frame::write_frame;
-use super::{Frame, Kind, WireError, positional};
+use super::hello::sender_role;
+use super::{Frame, Kind, Role, WireError, positional};
+use crate::membership::PROTOCOL_MIN;
 use crate::ring::{ClusterId, MemberId};
 use crate::vclock::Generation;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
+
+/// The first release that has [`PROTOCOL_MIN`].
+const OLDEST_RELEASE: &str = "0.7.0";
+const THIS_RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// The last frame on a rejected connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -40,11 +46,15 @@ pub enum RefusalCode {
     WrongMember,
     /// The peer is stopping; try another one.
     Stopping,
+    /// TLS is required, or a peer has no suitable certificate.
+    Tls,
+    /// The credentials are missing or malformed, or the token is unknown.
+    Credentials,
     /// A code from a newer version.
     Other(u8),
 }
 
-const CODES: [RefusalCode; 10] = [
+const CODES: [RefusalCode; 12] = [
     RefusalCode::NoHello,
     RefusalCode::Version,
     RefusalCode::WrongCluster,
@@ -55,11 +65,9 @@ const CODES: [RefusalCode; 10] = [
     RefusalCode::WrongAddress,
     RefusalCode::WrongMember,
     RefusalCode::Stopping,
+    RefusalCode::Tls,
+    RefusalCode::Credentials,
 ];
-
-// `RefusalCode` is released and exhaustive, so later codes have no variant.
-const TLS_CODE: u8 = 11;
-const CREDENTIALS_CODE: u8 = 12;
 
 impl From<u8> for RefusalCode {
     fn from(wire: u8) -> RefusalCode {
@@ -80,16 +88,50 @@ impl From<RefusalCode> for u8 {
             RefusalCode::WrongAddress => 8,
             RefusalCode::WrongMember => 9,
             RefusalCode::Stopping => 10,
+            RefusalCode::Tls => 11,
+            RefusalCode::Credentials => 12,
             RefusalCode::Other(wire) => wire,
         }
     }
 }
+
+/// Says that a peer is too old to share a cluster with this release, and what to do. The field names the peer.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} runs a release before {OLDEST_RELEASE}. Upgrade every peer to {OLDEST_RELEASE} first, or stop all peers and start them with \
+     this release ({THIS_RELEASE})"
+)]
+pub(crate) struct PeerTooOld<'a>(pub &'a str);
 
 impl Refused {
     /// Refuses a missing, malformed or version-incompatible hello.
     pub fn hello(error: &WireError) -> Refused {
         let code = if matches!(error, WireError::Version { .. }) { RefusalCode::Version } else { RefusalCode::NoHello };
         Refused { code, message: error.to_string() }
+    }
+
+    /// Like [`Refused::hello`] for a frame that failed to decode, but tells a sender that is too old which step to take.
+    pub fn hello_in(frame: &Frame, error: &WireError) -> Refused {
+        if !matches!(error, WireError::Version { theirs, .. } if theirs.max < PROTOCOL_MIN) {
+            return Refused::hello(error);
+        }
+
+        let message = match sender_role(frame) {
+            Some(Role::Peer(peer)) => PeerTooOld(&peer.name).to_string(),
+            Some(Role::Client) | None => format!(
+                "the client is from a release before {OLDEST_RELEASE}, and the peer runs {THIS_RELEASE}; upgrade the client"
+            ),
+        };
+        Refused { code: RefusalCode::Version, message }
+    }
+
+    /// True if the sender of this refusal has only versions below [`PROTOCOL_MIN`].
+    ///
+    /// Such a peer refuses before it sends a hello, so its versions are known only from the text of [`WireError::Version`], which
+    /// ends in the same way in every release.
+    pub(crate) fn is_from_too_old_peer(&self) -> bool {
+        let newest = || self.message.strip_suffix("; update the older one")?.rsplit(' ').next()?.parse::<u16>().ok();
+        self.code == RefusalCode::Version && newest().is_some_and(|newest| newest < PROTOCOL_MIN)
     }
 
     /// Refuses a peer from another cluster.
@@ -130,17 +172,17 @@ impl Refused {
 
     /// Refuses a plaintext connection where TLS is required, or a peer without a suitable certificate.
     pub fn tls(message: impl Into<String>) -> Refused {
-        Refused { code: RefusalCode::Other(TLS_CODE), message: message.into() }
+        Refused { code: RefusalCode::Tls, message: message.into() }
     }
 
     /// Refuses missing or malformed credentials, or an unknown token.
     pub fn credentials(message: impl Into<String>) -> Refused {
-        Refused { code: RefusalCode::Other(CREDENTIALS_CODE), message: message.into() }
+        Refused { code: RefusalCode::Credentials, message: message.into() }
     }
 
     /// True if the cause is a missing or wrong secret, certificate or token.
     pub fn is_for_credentials(&self) -> bool {
-        matches!(self.code, RefusalCode::SecretMissing | RefusalCode::SecretWrong | RefusalCode::Other(TLS_CODE | CREDENTIALS_CODE))
+        matches!(self.code, RefusalCode::SecretMissing | RefusalCode::SecretWrong | RefusalCode::Tls | RefusalCode::Credentials)
     }
 
     /// Refuses a connection beyond the limit of `max`.

@@ -30,7 +30,7 @@ impl Intent {
             check_dial_address(address)
                 .map_err(|reason| Exit::new(Exit::USAGE, format!("invalid address {address:?}: {reason}; use HOST:PORT")))?;
             let report = inspect(address, connector).await?;
-            if Admin::connect_with(address, connector).await?.member_protocol().map_err(refused)? < protocol {
+            if Admin::connect_with(address, connector).await?.protocol() < protocol {
                 return Err(refused(format!("the cluster requires protocol {protocol}; upgrade henge on {address} first")));
             }
 
