@@ -13,7 +13,7 @@ use super::output_file::STDOUT;
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Admin;
-use crate::membership::{AdminRequest, PROTOCOL_OPERATOR_REQUESTS};
+use crate::membership::AdminRequest;
 use crate::message::Quorum;
 use crate::ring::Founder;
 use futures_util::future::join_all;
@@ -106,8 +106,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 async fn announce(global: &GlobalArgs) -> Result<(), Exit> {
     let client = global.connect().await?;
     let tell = async |member: &Founder| {
-        let admin = Admin::connect_with(&member.address, client.connector()).await.ok();
-        admin.filter(|admin| admin.protocol() >= PROTOCOL_OPERATOR_REQUESTS)?.request(AdminRequest::BackupCompleted).await.ok()
+        let admin = Admin::connect_with(&member.address, client.connector()).await.ok()?;
+        admin.request(AdminRequest::BackupCompleted).await.ok()
     };
     join_all(client.ring_table().await?.members.iter().map(tell)).await;
     Ok(())

@@ -3,11 +3,10 @@
 //! Peers check each other's clocks, but nothing checks that of an operator's machine. So a command asks the cluster or Redis for
 //! the time, and advances it by the monotonic clock. `tests/layers.rs` keeps the local wall clock out of the commands.
 
-use super::{Exit, output};
+use super::Exit;
 use crate::client::{Admin, Client, Connector};
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_TIME};
+use crate::membership::{AdminReply, AdminRequest};
 use futures_util::stream::{self, StreamExt};
-use std::sync::Once;
 use std::time::Instant;
 
 /// Several peers are asked at once, so that a frozen one delays nothing.
@@ -19,20 +18,17 @@ pub(super) struct RemoteClock {
     reading_ms: u64,
     asked: Instant,
     answered: Instant,
-    /// True if the peers are too old to tell their time, so that the reading is this machine's own.
-    pub is_local: bool,
 }
 
 enum Answer {
     Confirmed(RemoteClock),
     Unconfirmed(RemoteClock),
-    OlderRelease,
 }
 
 impl RemoteClock {
     /// A clock whose reading, in Unix milliseconds, has just arrived.
     pub fn new(reading_ms: u64, asked: Instant) -> RemoteClock {
-        RemoteClock { reading_ms, asked, answered: Instant::now(), is_local: false }
+        RemoteClock { reading_ms, asked, answered: Instant::now() }
     }
 
     /// The first clock that other members confirm. If there is none, it takes the earliest, by which the fewest keys have expired.
@@ -42,24 +38,16 @@ impl RemoteClock {
         let mut answers = stream::iter(requests).buffer_unordered(REQUESTS_IN_FLIGHT);
 
         let mut unconfirmed = Vec::new();
-        let mut has_older_release = false;
         let mut last_failure = Exit::new(Exit::USAGE, "no peer was named; give --peer");
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(Answer::Confirmed(clock)) => return Ok(clock),
                 Ok(Answer::Unconfirmed(clock)) => unconfirmed.push(clock),
-                Ok(Answer::OlderRelease) => has_older_release = true,
                 Err(failure) => last_failure = failure,
             }
         }
 
-        match unconfirmed.into_iter().min_by_key(RemoteClock::earliest_ms) {
-            Some(clock) => Ok(clock),
-            None if has_older_release => {
-                Ok(RemoteClock { is_local: true, ..RemoteClock::new(crate::system::wall_ms(), Instant::now()) })
-            }
-            None => Err(last_failure),
-        }
+        unconfirmed.into_iter().min_by_key(RemoteClock::earliest_ms).ok_or(last_failure)
     }
 
     /// The earliest time that the clock may show now, in Unix milliseconds. Only an expiry before this has surely passed.
@@ -81,23 +69,12 @@ impl RemoteClock {
     }
 
     fn advanced_since(&self, instant: Instant) -> u64 {
-        static WARNING: Once = Once::new();
-        if self.is_local {
-            WARNING.call_once(|| {
-                output::eprint_line(
-                    "henge: warning: the peers are too old to tell their time, so this machine's clock judges expiries",
-                );
-            });
-        }
         self.reading_ms.saturating_add(instant.elapsed().as_millis() as u64)
     }
 }
 
 async fn ask(address: &str, connector: &Connector) -> Result<Answer, Exit> {
     let admin = Admin::connect_with(address, connector).await?;
-    if admin.protocol() < PROTOCOL_TIME {
-        return Ok(Answer::OlderRelease);
-    }
 
     let asked = Instant::now();
     match admin.request(AdminRequest::Time).await? {

@@ -3,7 +3,7 @@
 use super::Exit;
 use super::cluster::survey::{Survey, resolve, unexpected_reply};
 use crate::client::{Admin, Client, ClientError, Connector};
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_RING_CHANGES, Snapshot};
+use crate::membership::{AdminReply, AdminRequest, Snapshot};
 use crate::message::Description;
 use crate::ring::Change;
 use crate::server::file_disk::FileDisk;
@@ -38,9 +38,7 @@ pub(super) async fn prepare(
     };
 
     config.replace = Some(replacement);
-    if let Some(snapshot) = snapshot {
-        options.replace_in(snapshot);
-    }
+    options.replace_in(snapshot);
     Ok(())
 }
 
@@ -76,36 +74,29 @@ fn not_in_cluster(address: &str) -> Exit {
     Exit::new(Exit::REFUSED, format!("{address} is not in a cluster; set --from to a peer in the member's cluster"))
 }
 
-/// Looks up the member to replace. There is no snapshot if `from` predates ring changes.
+/// Looks up the member to replace.
 async fn fetch(
     member: &str,
     from: &str,
     description: &Description,
     connector: &Connector,
-) -> Result<(Replacement, Option<Snapshot>), Exit> {
-    let Some(Change::Formed { secret, founders, .. }) = description.changes.first() else { return Err(not_in_cluster(from)) };
+) -> Result<(Replacement, Snapshot), Exit> {
+    let Some(Change::Formed { secret, .. }) = description.changes.first() else { return Err(not_in_cluster(from)) };
     if *secret == [0; 16] {
         let message = format!("{from} requires authentication to share the cluster's secret; use --secret-file");
         return Err(Exit::new(Exit::REFUSED, message));
     }
 
-    let snapshot = fetch_snapshot(from, connector).await?;
-    let (id, is_running) = match &snapshot {
-        None => {
-            let id = resolve(founders, member)?;
-            (id, id == description.founder.member)
-        }
-        Some(Snapshot { config, .. }) => {
-            // A member that has moved may be named by its current or its recorded address.
-            let survey = Survey::take(&[from.to_string()], connector).await?;
-            let recorded: Vec<_> = config.all_members().filter(|known| config.is_participant(known.member)).cloned().collect();
-            let id = resolve(&recorded, member).or_else(|_| resolve(&survey.members(), member))?;
-            (id, survey.has_responded(id))
-        }
-    };
+    let snapshot = fetch_snapshot(from, connector).await?.ok_or_else(|| not_in_cluster(from))?;
+    let survey = Survey::take(&[from.to_string()], connector).await?;
+
+    // A member that has moved may be named by its current or its recorded address.
+    let config = &snapshot.config;
+    let recorded: Vec<_> = config.all_members().filter(|known| config.is_participant(known.member)).cloned().collect();
+    let id = resolve(&recorded, member).or_else(|_| resolve(&survey.members(), member))?;
 
     // A new peer may have been given a copy of the replacement's settings.
-    if is_running {
+    if survey.has_responded(id) {
         return Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running; stop it first, or omit --replace")));
     }
 
@@ -113,12 +104,9 @@ async fn fetch(
     Ok((Replacement { member: id, last, changes: description.changes.clone() }, snapshot))
 }
 
-/// A peer's snapshot; `None` if it is in no cluster or predates ring changes.
+/// A peer's snapshot; `None` if it is in no cluster.
 async fn fetch_snapshot(address: &str, connector: &Connector) -> Result<Option<Snapshot>, Exit> {
     let admin = Admin::connect_with(address, connector).await?;
-    if admin.protocol() < PROTOCOL_RING_CHANGES {
-        return Ok(None);
-    }
     match admin.request(AdminRequest::Exchange(None)).await? {
         AdminReply::Snapshot(snapshot) => Ok(snapshot),
         other => Err(unexpected_reply(address, other)),

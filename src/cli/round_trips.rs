@@ -1,17 +1,16 @@
 //! The round trips that peers have measured to each other.
 
 use crate::client::{Admin, Client};
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RoundTrips};
+use crate::membership::{AdminReply, AdminRequest, RoundTrips};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// A bulk command starts without the round trip after this long.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// One peer's round trips. Empty if it is down or predates heartbeats.
+/// One peer's round trips. Empty if it is down.
 pub(super) async fn fetch(client: &Client, address: &str) -> RoundTrips {
-    let admin = Admin::connect_with(address, client.connector()).await.ok();
-    let Some(admin) = admin.filter(|admin| admin.protocol() >= PROTOCOL_ROUND_TRIPS) else { return RoundTrips::new() };
+    let Ok(admin) = Admin::connect_with(address, client.connector()).await else { return RoundTrips::new() };
     match admin.request(AdminRequest::RoundTrips).await {
         Ok(AdminReply::RoundTrips(round_trips)) => round_trips,
         _ => RoundTrips::new(),

@@ -6,7 +6,7 @@ use super::key_filter::KeyFilter;
 use super::patience::Patience;
 use crate::client::{Admin, Client};
 use crate::membership::paxos::Ballot;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_JOURNAL_TAIL};
+use crate::membership::{AdminReply, AdminRequest};
 use crate::message::{DatabaseId, Failure, Quorum, RequestError, RestoreMode, Restored};
 use crate::ops::journal::{CatchUpError, Journal};
 use crate::serial::{Dataset, FormatError, Replay};
@@ -96,9 +96,6 @@ impl SerialSource<'_> {
     async fn request_tails(&self, database: DatabaseId) -> Vec<TailReport> {
         let requests = self.client.known_addresses().into_iter().map(|address| async move {
             let admin = Admin::connect_with(&address, self.client.connector()).await.ok()?;
-            if admin.protocol() < PROTOCOL_JOURNAL_TAIL {
-                return None;
-            }
             match admin.request(AdminRequest::JournalTail(database.index() as u8)).await {
                 Ok(AdminReply::JournalTail(ballot, entries)) => Some((ballot, entries)),
                 _ => None,

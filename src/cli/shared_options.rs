@@ -5,7 +5,7 @@ use super::eviction::serial_eviction;
 use super::options::{PeerOptions, format_lease};
 use super::size::format_size;
 use crate::client::{Admin, Client};
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, SharedOptions};
+use crate::membership::{AdminReply, AdminRequest, SharedOptions};
 use crate::server::SERIAL_MEMORY_OPTION;
 use std::collections::BTreeSet;
 
@@ -55,10 +55,9 @@ fn sorted(items: impl Iterator<Item = String>) -> String {
     if items.is_empty() { "unset".into() } else { items.join(",") }
 }
 
-/// Empty if the peer is down, or too old to report them.
+/// Empty if the peer is down.
 pub(super) async fn fetch(client: &Client, address: &str) -> SharedOptions {
-    let admin = Admin::connect_with(address, client.connector()).await.ok();
-    let Some(admin) = admin.filter(|admin| admin.protocol() >= PROTOCOL_OPERATOR_REQUESTS) else { return SharedOptions::new() };
+    let Ok(admin) = Admin::connect_with(address, client.connector()).await else { return SharedOptions::new() };
     match admin.request(AdminRequest::Options).await {
         Ok(AdminReply::Options(options)) => options,
         _ => SharedOptions::new(),

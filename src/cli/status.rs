@@ -43,9 +43,9 @@ struct Report {
     name: String,
     address: String,
     response: Result<Status, Failure>,
-    /// `None` if it is down or predates large objects.
+    /// `None` if it is down.
     objects: Option<ObjectUsage>,
-    /// `None` if it is down or predates TLS.
+    /// `None` if it is down.
     security: Option<SecurityReport>,
     round_trips: RoundTrips,
     warnings: Vec<String>,
@@ -199,7 +199,7 @@ fn health_of(reports: &[Report], ring: &Ring) -> Health {
     health
 }
 
-/// The membership according to the first member that responds. `None` if all predate ring changes.
+/// The membership according to the first member that responds.
 async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> {
     let mut requests = JoinSet::new();
     for Founder { member, address, .. } in members.iter().cloned() {

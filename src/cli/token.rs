@@ -5,11 +5,11 @@ use super::layout::{self, plural};
 use super::private_file::NewFile;
 use super::request_flags::parse_ttl;
 use super::{Exit, GlobalArgs, output};
-use crate::auth::{AccessReply, AccessRequest, Grant, PROTOCOL_TOKEN_EXPIRY, Rights, S3Secret, Token, TokenHash, TokenRecord};
+use crate::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, Token, TokenHash, TokenRecord};
 use crate::base::cold_sort;
 use crate::client::{Admin, ClientError};
 use crate::gateway::json::KeyJson;
-use crate::message::{DatabaseId, PROTOCOL_ATTRIBUTES, database_suffix, key_name};
+use crate::message::{DatabaseId, database_suffix, key_name};
 use bytes::Bytes;
 use serde_json::json;
 use std::collections::HashMap;
@@ -112,13 +112,8 @@ impl NewToken {
     /// Sends the token's hash and S3 secret, and writes its credentials to `file` if there is one.
     pub(super) async fn create(self, admin: &Admin, file: Option<&Path>) -> Result<(NewToken, Spread), Exit> {
         let record = self.record.clone();
-        let too_old = |feature: &str| {
-            Exit::new(Exit::REFUSED, format!("this peer runs a release without {feature}; upgrade it, or use another --peer"))
-        };
         let request = match (self.s3_secret, self.expires_ms) {
-            (_, Some(_)) if admin.protocol() < PROTOCOL_TOKEN_EXPIRY => return Err(too_old("tokens that expire")),
             (secret, Some(expires_ms)) => AccessRequest::CreateExpiring(record, secret, expires_ms),
-            (Some(_), None) if admin.protocol() < PROTOCOL_ATTRIBUTES => return Err(too_old("S3")),
             (Some(secret), None) => AccessRequest::CreateWithSecret(record, secret),
             (None, None) => AccessRequest::Create(record),
         };
@@ -142,9 +137,6 @@ impl NewToken {
 
 /// The names of the tokens that have an S3 secret.
 pub(super) async fn s3_access_keys(admin: &Admin) -> Result<Vec<String>, Exit> {
-    if admin.protocol() < PROTOCOL_ATTRIBUTES {
-        return Ok(Vec::new());
-    }
     match admin.access(AccessRequest::ListWithSecrets).await? {
         AccessReply::Names(names) => Ok(names),
         other => Err(unexpected(other)),
@@ -153,9 +145,6 @@ pub(super) async fn s3_access_keys(admin: &Admin) -> Result<Vec<String>, Exit> {
 
 /// When each token expires that has an expiry, in Unix milliseconds.
 async fn expiries(admin: &Admin) -> Result<HashMap<TokenHash, u64>, Exit> {
-    if admin.protocol() < PROTOCOL_TOKEN_EXPIRY {
-        return Ok(HashMap::new());
-    }
     match admin.access(AccessRequest::ListExpiries).await? {
         AccessReply::Expiries(expiries) => Ok(expiries.into_iter().collect()),
         other => Err(unexpected(other)),
@@ -245,9 +234,7 @@ impl Spread {
         }
         if !self.pending.is_empty() {
             let pending = self.pending.join(", ");
-            output::eprint_line(format!(
-                "warning: not confirmed by {pending}; they will {effect} once they are linked and upgraded"
-            ));
+            output::eprint_line(format!("warning: not confirmed by {pending}; they will {effect} once they are linked"));
         }
         Ok(())
     }

@@ -10,8 +10,8 @@ use crate::message::{Failure, Reply};
 use crate::ring::MemberId;
 use crate::wire::extension::browse::{decode_browse_reply, encode_browse_request};
 use crate::wire::{
-    ExtensionError, ExtensionKind, Frame, decode_access_reply, decode_admin_reply, decode_reply, encode_access_request,
-    encode_admin_request, take_frame,
+    ExtensionError, Frame, decode_access_reply, decode_admin_reply, decode_reply, encode_access_request, encode_admin_request,
+    take_frame,
 };
 use bytes::BytesMut;
 use std::time::Duration;
@@ -35,9 +35,6 @@ pub struct Admin {
 
 /// An encoded request, and the decoder of its reply.
 struct Exchange<'a, R> {
-    kind: ExtensionKind,
-    /// The feature that a peer without `kind` lacks, for the error message.
-    feature: &'a str,
     request: &'a [u8],
     awaits_consensus: bool,
     decode: fn(&Frame) -> Result<R, ExtensionError>,
@@ -90,27 +87,20 @@ impl Admin {
     /// run one at a time. The first one after an error reconnects.
     ///
     /// # Errors
-    /// `Protocol` if the peer supports only protocol version 1. `Lost` if the connection breaks or the reply is late; a proposal
-    /// may then still take effect. `Unreachable` if the peer is down, or stops gracefully without running the request.
+    /// `Lost` if the connection breaks or the reply is late; a proposal may then still take effect. `Unreachable` if the peer is
+    /// down, or stops gracefully without running the request.
     pub async fn request(&self, request: AdminRequest) -> Result<AdminReply, ClientError> {
         let mut out = BytesMut::new();
         encode_admin_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
 
         let awaits_consensus = matches!(request, AdminRequest::Propose(_) | AdminRequest::Exchange(_));
-        self.run(&Exchange {
-            kind: ExtensionKind::AdminRequest,
-            feature: "ring changes",
-            request: &out,
-            awaits_consensus,
-            decode: decode_admin_reply,
-        })
-        .await
+        self.run(&Exchange { request: &out, awaits_consensus, decode: decode_admin_reply }).await
     }
 
     /// Like [`Admin::request`], for tokens and security settings.
     ///
     /// # Errors
-    /// `Protocol` if the peer predates tokens. After `Lost`, a change may still take effect; it is safe to repeat.
+    /// After `Lost`, a change may still take effect; it is safe to repeat.
     pub async fn access(&self, request: AccessRequest) -> Result<AccessReply, ClientError> {
         let mut out = BytesMut::new();
         encode_access_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
@@ -119,14 +109,7 @@ impl Admin {
             request,
             AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets | AccessRequest::ListExpiries
         );
-        self.run(&Exchange {
-            kind: ExtensionKind::AccessRequest,
-            feature: "tokens",
-            request: &out,
-            awaits_consensus,
-            decode: decode_access_reply,
-        })
-        .await
+        self.run(&Exchange { request: &out, awaits_consensus, decode: decode_access_reply }).await
     }
 
     /// Like [`Admin::request`], for the serial databases. The inner error is the peer's own.
@@ -135,8 +118,6 @@ impl Admin {
         encode_browse_request(0, request, &mut out).map_err(|error| self.violation(error))?;
 
         self.run(&Exchange {
-            kind: ExtensionKind::BrowseRequest,
-            feature: "requests for serial keys",
             request: &out,
             awaits_consensus: matches!(request, BrowseRequest::Query(..)),
             decode: |frame| match decode_reply(frame) {
@@ -161,7 +142,7 @@ impl Admin {
     }
 
     async fn attempt<R>(&self, exchange: &Exchange<'_, R>) -> Result<R, ClientError> {
-        let Exchange { kind, feature, request, awaits_consensus, decode } = *exchange;
+        let Exchange { request, awaits_consensus, decode } = *exchange;
         let mut connection = self.connection.lock().await;
         let mut dialed = match connection.take() {
             Some(dialed) => dialed,
@@ -170,11 +151,6 @@ impl Admin {
 
         if dialed.attempt.member != self.member {
             return Err(self.refused(format!("member {} has taken the address of member {}", dialed.attempt.member, self.member)));
-        }
-        if !kind.is_in(dialed.protocol) {
-            return Err(
-                self.violation(format!("the peer supports only protocol {}, which has no {feature}: upgrade it", dialed.protocol))
-            );
         }
 
         let timeout = self.connector.options.deadline.max(if awaits_consensus { COMMIT_TIMEOUT } else { Duration::ZERO });

@@ -9,7 +9,6 @@ use crate::message::changes::{ChangesReply, ChangesRequest, ChangesResult, Subje
 use crate::message::{Failure, FailureKind, Reply, Request};
 use crate::ops::Follower;
 use crate::system::wall_ms;
-use crate::wire::ExtensionKind;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -52,12 +51,6 @@ impl Routed for ChangesRequest {
 
     async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> AttemptResult<Result<ChangesReply, Failure>> {
         let Target { endpoint, channel, .. } = target;
-        // No other peer would do better, since the whole cluster must have been upgraded.
-        if !ExtensionKind::ChangesRequest.is_in(channel.protocol()) {
-            let address = endpoint.address();
-            let message = format!("{address} is too old to follow changes: upgrade every peer, and run `henge cluster upgrade`");
-            return AttemptResult::Response(Err(failure(FailureKind::BadRequest, message)));
-        }
 
         let result = tokio::select! {
             result = channel.changes(self, Instant::now() + wait_of(self) + WORK_TIME) => result,

@@ -45,7 +45,6 @@ pub(super) enum CallError {
 pub(super) struct Channel {
     shared: Arc<Shared>,
     attempt: Attempt,
-    protocol: u16,
 }
 
 struct Shared {
@@ -108,7 +107,6 @@ impl Channel {
     pub(super) async fn open(address: &str, connector: &Connector) -> Result<Channel, ClientError> {
         let connection = Connection::open_with(address, connector).await?;
         let attempt = connection.attempt();
-        let protocol = connection.protocol;
         let (reader, writer) = connection.into_halves();
 
         let shared = Arc::new(Shared {
@@ -121,24 +119,19 @@ impl Channel {
             drained: Notify::new(),
         });
 
-        if ExtensionKind::Slow.is_in(protocol) && connector.options.hedges {
+        if connector.options.hedges {
             encode_slow(true, &mut shared.lock().out);
             shared.queued.notify_one();
         }
 
         let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
         shared.lock().tasks = tasks;
-        Ok(Channel { shared, attempt, protocol })
+        Ok(Channel { shared, attempt })
     }
 
     /// The remote peer and its generation.
     pub(super) fn attempt(&self) -> Attempt {
         self.attempt
-    }
-
-    /// The negotiated protocol version.
-    pub(super) fn protocol(&self) -> u16 {
-        self.protocol
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -169,17 +162,17 @@ impl Channel {
         self.exchange(move |id, out| encode(id, request, out), Caller::Request, deadline)
     }
 
-    /// Like `call_until`. The channel's protocol must have transactions.
+    /// Like `call_until`, for a transaction.
     pub(super) async fn transact(&self, transaction: &Transaction, deadline: Instant) -> Result<TransactionReply, CallError> {
         self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, deadline).await
     }
 
-    /// Like `call_until`. The channel's protocol must have reverse scans.
+    /// Like `call_until`, for a reverse scan.
     pub(super) async fn list_in_reverse(&self, list: &List, deadline: Instant) -> Result<Reply, CallError> {
         self.exchange(|id, out| encode_reverse_list(id, list, out), Caller::Request, deadline).await
     }
 
-    /// Like `call_until`. The channel's protocol must have the change feed.
+    /// Like `call_until`, for a page of the change feed.
     pub(super) async fn changes(&self, request: &ChangesRequest, deadline: Instant) -> Result<ChangesResult, CallError> {
         self.exchange(|id, out| encode_changes_request(id, request, out), Caller::Changes, deadline).await
     }

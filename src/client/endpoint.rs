@@ -162,7 +162,7 @@ impl Endpoint {
             state.restart_seen = Some(Instant::now());
         }
 
-        // An older peer exits without a dismissal, so send it nothing more. The calls in flight keep the connection open.
+        // A stopping peer refuses all further requests, so send it nothing more. The calls in flight keep the connection open.
         if failure.reason() == Some(FailureReason::Stopping) {
             state.channel = None;
         }

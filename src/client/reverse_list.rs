@@ -1,11 +1,10 @@
-//! Sends a scan in descending order, which a released `Request` cannot express.
+//! Sends a scan in descending order, which has a frame of its own.
 
 use super::handle::{AttemptResult, Client, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
 use super::routing::{Routed, Target};
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Failure, FailureKind, List, Reply};
-use crate::wire::ExtensionKind;
 use tokio::time::Instant;
 
 /// Lists the keys before its `after`.
@@ -33,14 +32,6 @@ impl Routed for ReverseList {
 
     async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> AttemptResult<Result<Reply, Failure>> {
         let Target { endpoint, channel, .. } = target;
-        // No other peer would do better, since the whole cluster must have been upgraded.
-        if !ExtensionKind::ReverseList.is_in(channel.protocol()) {
-            let message = format!(
-                "{} is too old for a reverse scan: upgrade every peer, and run `henge cluster upgrade`",
-                endpoint.address()
-            );
-            return AttemptResult::Response(Err(failure(FailureKind::BadRequest, message)));
-        }
 
         let started = Instant::now();
         endpoint.on_request(started);

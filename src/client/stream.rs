@@ -7,7 +7,7 @@ use crate::message::{Failure, FailureKind, Reply};
 use crate::object::ObjectUsage;
 use crate::transport::{Reader, Socket, Writer};
 use crate::wire::{
-    ExtensionError, ExtensionKind, StreamReply, StreamRequest, WireError, decode_reply, decode_stream_data, decode_stream_reply,
+    ExtensionError, StreamReply, StreamRequest, WireError, decode_reply, decode_stream_data, decode_stream_reply,
     encode_stream_data, encode_stream_request, take_frame,
 };
 use bytes::{Bytes, BytesMut};
@@ -48,8 +48,6 @@ pub(super) enum Received {
 pub(super) enum StreamError {
     #[error(transparent)]
     Dial(#[from] ClientError),
-    #[error("it needs an upgrade for values above 1 MiB")]
-    Unsupported,
     /// The peer sent a refusal with this message.
     #[error("{0}")]
     Refused(String),
@@ -69,7 +67,7 @@ impl Client {
     /// The large objects that the peer at `address` collects. The sum over all peers counts each once.
     ///
     /// # Errors
-    /// `Unavailable` if the peer does not respond or predates large objects.
+    /// `Unavailable` if the peer does not respond.
     pub async fn object_usage_at(&self, address: &str) -> Result<ObjectUsage, Failure> {
         let reason = match self.open_stream(address, &StreamRequest::Usage, self.options().deadline).await {
             Ok((_, StreamReply::Usage(usage))) => return Ok(usage),
@@ -87,10 +85,7 @@ impl Client {
         request: &StreamRequest,
         wait: Duration,
     ) -> Result<(Stream, StreamReply), StreamError> {
-        let Dialed { socket: Socket { reader, writer }, read_buffer, protocol, .. } = dial(address, self.connector()).await?;
-        if !ExtensionKind::StreamRequest.is_in(protocol) {
-            return Err(StreamError::Unsupported);
-        }
+        let Dialed { socket: Socket { reader, writer }, read_buffer, .. } = dial(address, self.connector()).await?;
 
         let mut sender = Sender { socket: writer, buffer: BytesMut::new() };
         let mut receiver = Receiver { socket: reader, buffer: read_buffer };

@@ -4,13 +4,9 @@ use super::channel::CallError;
 use super::handle::{AttemptResult, Client, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
 use super::routing::{Destination, Routed, Target};
-use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::message::journal_key::JournalKey;
-use crate::message::{
-    Failure, FailureKind, PROTOCOL_ATTRIBUTES, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction,
-    TransactionOutcome, TransactionReply,
-};
+use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionReply};
 use tokio::time::Instant;
 
 impl Client {
@@ -49,18 +45,6 @@ impl Routed for Transaction {
         let Target { endpoint, channel, .. } = target;
         let address = endpoint.address();
         let is_write = !self.is_read_only();
-        if channel.protocol() < PROTOCOL_COLLECTION_TRANSACTIONS && self.uses_collections() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade for transactions on sets and hashes"));
-        }
-        if channel.protocol() < PROTOCOL_TRANSACTIONS {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade for conditional writes and linearizable reads"));
-        }
-        if channel.protocol() < PROTOCOL_SNAPSHOTS && self.uses_snapshots() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade to restore backups"));
-        }
-        if channel.protocol() < PROTOCOL_ATTRIBUTES && self.uses_attributes() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade to store S3 objects"));
-        }
 
         let started = Instant::now();
         // The peer must give up before the client does, also after a failover.

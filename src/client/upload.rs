@@ -4,7 +4,7 @@ use super::handle::{AttemptResult, Client, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, StreamError, within};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
-use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SNAPSHOTS};
+use crate::message::{Failure, FailureKind, Mutation};
 use crate::object::Publication;
 use crate::ops::{Retry, Upload, Verdict};
 use crate::system::SystemRuntime;
@@ -177,13 +177,6 @@ impl Routed for UploadRequest {
 
     async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> AttemptResult<Result<Self::Output, Failure>> {
         let address = target.endpoint.address();
-        if target.channel.protocol() < PROTOCOL_SNAPSHOTS && self.operation.uses_snapshots() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade to restore backups"));
-        }
-        if target.channel.protocol() < PROTOCOL_ATTRIBUTES && self.operation.uses_attributes() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade to store S3 objects"));
-        }
-
         match client.open_stream(address, &StreamRequest::Upload(Box::new(self.clone())), STEP_TIMEOUT).await {
             Ok((_, StreamReply::Failed(failure))) => AttemptResult::Response(Err(failure)),
             Ok(opened) => AttemptResult::Response(Ok(opened)),

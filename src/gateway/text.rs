@@ -3,9 +3,6 @@
 use super::json::RingChange;
 use crate::membership::Phase;
 
-/// Why a peer is missing from the cluster's activity.
-pub(crate) const NO_ACTIVITY_IN_RELEASE: &str = "the peer runs an older release, which does not report its activity";
-
 /// A count and a noun with a regular plural: `1 key`, `2 keys`.
 pub(crate) fn plural(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();

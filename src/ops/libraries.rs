@@ -65,17 +65,12 @@ pub(crate) async fn read_from(backend: &impl Backend, r: Quorum) -> Result<Libra
 
 async fn read_plain(backend: &impl Backend, key: LibraryKey, r: Quorum) -> Result<Option<Bytes>, RequestError> {
     let read = Read { r, consistency: Consistency::Strict, ..Read::of(key.to_bytes()) };
-    match read.send(backend).await {
-        Ok(lookup) => Ok(lookup.into_found().and_then(|found| bytes_of(found.value))),
-        // Only an older peer refuses the key, and its cluster cannot have libraries.
-        Err(failure) if failure.kind == FailureKind::BadRequest && !failure.is_permission_denied() => Ok(None),
-        Err(failure) => Err(failure),
-    }
+    Ok(read.send(backend).await?.into_found().and_then(|found| bytes_of(found.value)))
 }
 
 /// The libraries and their version, as of one instant during the call.
 pub(crate) async fn read(backend: &impl Backend) -> Result<(LibrariesVersion, Libraries), RequestError> {
-    // This also keeps the transaction from older peers.
+    // A plain read spares a cluster without libraries the consensus round.
     if current_version(backend).await? == LibrariesVersion::default() {
         return Ok(Default::default());
     }

@@ -66,24 +66,18 @@ impl Read {
     }
 
     pub async fn send(&self, backend: &impl Backend) -> Result<Lookup, RequestError> {
-        let mut part = &self.part;
-        loop {
-            let result = match self.consistency {
-                // Boxed, so that it does not enlarge the future of every plain read.
-                Consistency::Linearizable => Box::pin(self.transact(part, backend)).await,
-                _ => Lookup::of(backend.call(self.with_part(part).into_request()).await),
-            };
+        let lookup = match self.consistency {
+            // Boxed, so that it does not enlarge the future of every plain read.
+            Consistency::Linearizable => Box::pin(self.transact(backend)).await?,
+            _ => Lookup::of(backend.call(self.clone().into_request()).await)?,
+        };
 
-            match result {
-                // The coordinator predates samples.
-                Err(failure) if failure.kind == FailureKind::BadRequest && matches!(part, Part::Sample(_)) => part = &Part::Whole,
-                Ok(Lookup::Found(found)) if self.consistency == Consistency::Strict => {
-                    found.require_owners()?;
-                    return Ok(Lookup::Found(found));
-                }
-                result => return result,
-            }
+        if let Lookup::Found(found) = &lookup
+            && self.consistency == Consistency::Strict
+        {
+            found.require_owners()?;
         }
+        Ok(lookup)
     }
 
     /// Repeats the read after any failure but an invalid request, up to this many attempts in all.
@@ -117,16 +111,12 @@ impl Read {
         PlainRequest::Read(PlainRead { key, part, r, session, last_writer_wins, deadline_ms, wants_context })
     }
 
-    fn with_part(&self, part: &Part) -> Read {
-        Read { key: self.key.clone(), part: part.clone(), session: self.session.clone(), ..*self }
-    }
-
-    async fn transact(&self, part: &Part, backend: &impl Backend) -> Result<Lookup, RequestError> {
+    async fn transact(&self, backend: &impl Backend) -> Result<Lookup, RequestError> {
         if self.r != Quorum::Default || !self.session.is_empty() {
             return Err(invalid("a linearizable read takes no quorum or session"));
         }
 
-        let step = KeyStep { last_writer_wins: self.last_writer_wins, ..KeyStep::new(self.key.clone()).at(part.clone()) };
+        let step = KeyStep { last_writer_wins: self.last_writer_wins, ..KeyStep::new(self.key.clone()).at(self.part.clone()) };
         let mut outcome = backend
             .transact(TransactionRequest { deadline_ms: self.deadline_ms, ..TransactionRequest::new([step.returning_value()]) })
             .await?;

@@ -2,8 +2,7 @@
 
 use super::{Backend, Consistency, Lookup, Part, Read, Verdict, invalid};
 use crate::message::{
-    Condition, ETag, FailureKind, Found, KeySnapshot, KeyStep, Quorum, RequestError, RestoreMode, Restored, StepWrite,
-    TransactionRequest, Value,
+    Condition, ETag, Found, KeySnapshot, KeyStep, Quorum, RequestError, RestoreMode, Restored, StepWrite, TransactionRequest, Value,
 };
 use bytes::Bytes;
 
@@ -35,10 +34,6 @@ pub(crate) async fn read(
             Ok(SnapshotRead::Found(KeySnapshot::decode(&packed).map_err(|_| invalid_response())?, packed))
         }
         Ok(Lookup::Found(_)) => Err(invalid_response()),
-        // The caller has listed the key with this quorum, so only the path can be at fault.
-        Err(failure) if failure.kind == FailureKind::BadRequest && !failure.is_permission_denied() => {
-            Err(invalid("an owner of the key runs a release without online backups: upgrade every peer first"))
-        }
         Err(failure) => Err(failure),
     };
     Ok((read?, has_clients))

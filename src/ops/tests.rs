@@ -92,17 +92,6 @@ fn a_strict_read_refuses_a_value_that_fallback_nodes_helped_to_find() {
 }
 
 #[test]
-fn a_sample_that_an_older_coordinator_refuses_is_read_whole_once() {
-    let refused = || PlainReply::Failed(failure(FailureKind::BadRequest));
-    let read = Read { part: Part::SUMMARY, ..Read::of(KEY) };
-    for (second, is_ok) in [(missing(), true), (refused(), false)] {
-        let backend = backend([refused(), second], []);
-        assert_eq!(run(read.send(&backend)).is_ok(), is_ok);
-        assert_eq!(backend.requests.take(), [read.clone().into_request(), Read::of(KEY).into_request()].map(Request::from));
-    }
-}
-
-#[test]
 fn a_scan_continues_after_an_empty_page_and_stops_if_its_cursor_does_not_advance() {
     let empty_page = || PlainReply::Listed(Listed { keys: Vec::new(), more: true, resume_after: KEY });
     let backend = backend([empty_page(), empty_page()], []);

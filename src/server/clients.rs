@@ -9,7 +9,6 @@ use super::driver::{Driver, NATIVE, SharedDriver};
 use super::frontends::yield_to_eviction;
 use super::handshake::{Established, write_refused};
 use super::imports::check_import;
-use super::older_backups::{backup_quorum, check_no_serial_databases};
 use super::reader::FrameReader;
 use super::requester::{on_behalf_of, watch_connection};
 use super::streams::{Transfer, serve_stream};
@@ -18,9 +17,7 @@ use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::browse::BrowseRequest;
 use crate::message::folders::Direction;
-use crate::message::journal_key::PROTOCOL_SERIAL;
-use crate::message::released::PROTOCOL_DISMISSAL;
-use crate::message::{FailureKind, PlainRequest, Quorum, Reply, RequestError, TransactionRequest};
+use crate::message::{FailureKind, PlainRequest, Reply, RequestError, TransactionRequest};
 use crate::ops::redis::{Append, Import};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
@@ -40,20 +37,18 @@ use tokio::time::timeout;
 
 /// Serves one client until its connection ends.
 pub(super) async fn serve_client(driver: SharedDriver, established: Established, principal: Principal) {
-    let Established { mut reader, connection, protocol } = established;
+    let Established { mut reader, connection, .. } = established;
 
-    // An older client would take a dismissal for a lost connection, so its requests are rejected until the process exits.
-    let has_dismissal = protocol >= PROTOCOL_DISMISSAL;
-    let _delays_exit = has_dismissal.then(|| driver.borrow().signals.open_clients.subscribe());
+    let _delays_exit = driver.borrow().signals.open_clients.subscribe();
     let (dismiss, dismissed) = oneshot::channel();
 
-    let client = driver.borrow_mut().add_client(connection.clone(), protocol, principal.clone(), has_dismissal.then_some(dismiss));
+    let client = driver.borrow_mut().add_client(connection.clone(), principal.clone(), dismiss);
     let Some(id) = client else {
         return refuse(connection, reader, Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)).await;
     };
 
     let watch = watch_connection(driver.borrow().peer.interruptions(), &connection.socket());
-    let client = Client { id, protocol, principal: &principal, watch: &watch, may_back_up: protocol >= PROTOCOL_SERIAL };
+    let client = Client { id, principal: &principal, watch: &watch };
     let mut expelled = pin!(principal.clone().expelled());
     let ending = tokio::select! {
         biased;
@@ -72,7 +67,7 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
         }
         Ending::Stream(local, request, transfer) => {
             watch.on_first_request();
-            let stream = Box::pin(serve_stream(&local, reader.into_stream_input(), &connection, request, protocol, transfer));
+            let stream = Box::pin(serve_stream(&local, reader.into_stream_input(), &connection, request, transfer));
             let input = tokio::select! {
                 biased;
                 input = on_behalf_of(watch, stream) => input,
@@ -107,12 +102,8 @@ async fn refuse(connection: Rc<Connection>, reader: FrameReader, refused: Refuse
 #[derive(Clone, Copy)]
 struct Client<'a> {
     id: u64,
-    /// The negotiated protocol version.
-    protocol: u16,
     principal: &'a Principal,
     watch: &'a Arc<ConnectionWatch>,
-    /// False for an older client, until the cluster has been found to have no serial databases.
-    may_back_up: bool,
 }
 
 /// How a connection ends.
@@ -126,12 +117,7 @@ enum Ending {
 }
 
 /// Serves requests until the connection ends.
-async fn serve_requests(
-    driver: &SharedDriver,
-    reader: &mut FrameReader,
-    connection: &Connection,
-    mut client: Client<'_>,
-) -> Ending {
+async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connection: &Connection, client: Client<'_>) -> Ending {
     let mut has_waited = false;
     let mut backlog = Backlog::default();
     let mut import = Import::default();
@@ -173,19 +159,6 @@ async fn serve_requests(
                     Err(failure) => encode_reply(id, &Reply::Failed(failure.into()), out),
                 });
             }
-            NextAction::CheckBackup(id, request, r) => {
-                let peer = driver.borrow().frontends.client(NATIVE);
-                driver.borrow_mut().begin_request(client.id);
-                let checked = Box::pin(check_no_serial_databases(&peer, r)).await;
-                client.may_back_up = checked.is_ok();
-
-                let mut driver = driver.borrow_mut();
-                match checked {
-                    Ok(()) => driver.on_client_call(client.id, client.watch, id, Call::Request(*request)),
-                    Err(failure) => driver.fail_request(client.id, id, failure),
-                }
-                driver.end_request(client.id, |_| Ok(()));
-            }
             NextAction::CheckImport { id, frame_bytes, append } => {
                 let peer = driver.borrow().frontends.client(NATIVE);
                 let others = driver.borrow().linked_serial_members().map(|member| member.address.clone()).collect();
@@ -225,8 +198,6 @@ enum NextAction {
     Access(u64, Box<AccessRequest>),
     /// Answer the request with this ID from the serial databases.
     Browse(u64, Box<BrowseRequest>),
-    /// Submit the request with this ID, an older backup's first read, once the journals have been read with this quorum.
-    CheckBackup(u64, Box<PlainRequest>, Quorum),
     /// Submit the append with this ID once it is known to fit the memory.
     CheckImport { id: u64, frame_bytes: usize, append: Box<Append> },
     /// Close the connection after a framing error.
@@ -246,13 +217,12 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
         }
 
         match reader.next_frame() {
-            Ok(Some(frame)) if ExtensionKind::StreamRequest.matches(&frame, client.protocol) => {
+            Ok(Some(frame)) if frame.kind() == ExtensionKind::StreamRequest as u8 => {
                 if let Some(stream) = submit_stream_request(&mut driver, &frame, client) {
                     return stream;
                 }
             }
-            Ok(Some(frame)) if ExtensionKind::AccessRequest.matches(&frame, client.protocol) => match decode_access_request(&frame)
-            {
+            Ok(Some(frame)) if frame.kind() == ExtensionKind::AccessRequest as u8 => match decode_access_request(&frame) {
                 Ok(request) => return NextAction::Access(frame.id(), Box::new(request)),
                 Err(error) => driver.fail_request(client.id, frame.id(), bad_request(error)),
             },
@@ -270,13 +240,13 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
 
 /// `None` if the next frame may follow at once.
 fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
-    let Client { id: client, protocol, principal, watch, may_back_up } = client;
+    let Client { id: client, principal, watch } = client;
     let submit = |driver: &mut Driver, call| {
         driver.count_call(client, &call, frame.bytes().len());
         driver.on_client_call(client, watch, frame.id(), call);
     };
 
-    if ExtensionKind::Transaction.matches(frame, protocol) {
+    if frame.kind() == ExtensionKind::Transaction as u8 {
         match decode_transaction(frame).map(TransactionRequest::from).map(Append::of) {
             Ok(Ok(append)) => match principal.authorize_transaction(append.transaction()) {
                 Ok(()) => {
@@ -288,38 +258,35 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
             Ok(Err(transaction)) => submit(driver, Call::Transaction(transaction)),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
-    } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
+    } else if frame.kind() == ExtensionKind::AdminRequest as u8 {
         match decode_admin_request(frame) {
             Ok(request) => submit(driver, Call::Admin(Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
-    } else if ExtensionKind::BrowseRequest.matches(frame, protocol) {
+    } else if frame.kind() == ExtensionKind::BrowseRequest as u8 {
         match decode_browse_request(frame) {
             Ok(request) => return Some(NextAction::Browse(frame.id(), Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
-    } else if ExtensionKind::ReverseList.matches(frame, protocol) {
+    } else if frame.kind() == ExtensionKind::ReverseList as u8 {
         match decode_reverse_list(frame) {
             Ok(list) => {
                 submit(driver, Call::Request(PlainRequest::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse }))
             }
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
-    } else if ExtensionKind::ChangesRequest.matches(frame, protocol) {
+    } else if frame.kind() == ExtensionKind::ChangesRequest as u8 {
         match decode_changes_request(frame) {
             Ok(request) => submit(driver, Call::Changes(Box::new(request))),
             Err(error) => driver.answer(client, frame.id(), Response::Changes(Box::new(Err(bad_request(error))))),
         }
-    } else if ExtensionKind::Slow.matches(frame, protocol) {
+    } else if frame.kind() == ExtensionKind::Slow as u8 {
         match decode_slow(frame) {
             Ok(are_wanted) => driver.set_slow_notices(client, are_wanted),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {
         match decode_request(frame).map(PlainRequest::from) {
-            Ok(request) if !may_back_up && let Some(r) = backup_quorum(&request) => {
-                return Some(NextAction::CheckBackup(frame.id(), Box::new(request), r));
-            }
             Ok(request) => submit(driver, Call::Request(request)),
             Err(error) => match error.failure() {
                 Some(failure) => driver.fail_request(client, frame.id(), failure.into()),

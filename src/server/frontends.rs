@@ -11,7 +11,6 @@ use super::objects::Objects;
 use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
 use crate::limits;
-use crate::membership::PROTOCOL;
 use crate::ops::redis::{PROTOCOL_SHARED_MEMORY, SerialUsage};
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
@@ -234,7 +233,7 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
     };
 
     let weight = call.weight();
-    driver.admit(from, frontend, PROTOCOL, call);
+    driver.admit(from, frontend, call);
     weight
 }
 

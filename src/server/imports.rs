@@ -30,11 +30,11 @@ pub(super) async fn check_import(
     spawn_blocking(|| record.check()).await.map_err(|_| RequestError::stopping())?
 }
 
-/// The client then tries the other members. A released one tries only one more.
+/// The client then tries the other members.
 fn lacks_copies(others: &[String]) -> RequestError {
     let message = format!(
         "this peer has no serial port, so it cannot tell whether the keys fit; nothing was written. \
-         Use the `henge` command of this release, which sends them to {}",
+         Send them to {}",
         others.join(" or ")
     );
     RequestError::new(FailureKind::Unavailable, message)

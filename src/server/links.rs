@@ -26,7 +26,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let Established { reader, connection, protocol } = established;
     let member = other.member;
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
-    let link = Link { member, generation: other.start, link_id, protocol };
+    let link = Link { member, generation: other.start, link_id };
     connection.keep_buffer_between_bursts();
 
     let mut decoder = Decoder::new(protocol);
@@ -57,8 +57,6 @@ struct Link {
     member: MemberId,
     generation: Generation,
     link_id: u64,
-    /// The negotiated protocol version.
-    protocol: u16,
 }
 
 /// Why this peer closes a link.
@@ -84,7 +82,7 @@ fn submit_frames(
     connection: &Connection,
     link: Link,
 ) -> Result<bool, LinkError> {
-    let Link { member, generation, link_id, protocol } = link;
+    let Link { member, generation, link_id } = link;
     let mut driver = driver.borrow_mut();
     let mut messages = 0;
     while messages < limits::FRAMES_PER_BATCH_MAX {
@@ -107,9 +105,9 @@ fn submit_frames(
         }
 
         // Addresses and tokens are the state of the driver, and never reach the peer.
-        if ExtensionKind::HttpAddress.matches(&frame, protocol) {
+        if frame.kind() == ExtensionKind::HttpAddress as u8 {
             driver.on_addresses(member, decode_frontend_addresses(&frame)?);
-        } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
+        } else if frame.kind() == ExtensionKind::TokenSync as u8 {
             driver.on_token_sync(member, &decode_token_sync(&frame)?);
         } else {
             match decoder.decode(&frame)? {

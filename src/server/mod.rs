@@ -36,7 +36,6 @@ mod metrics;
 mod monitor;
 pub(crate) mod names;
 mod objects;
-mod older_backups;
 mod ops_backend;
 mod port;
 mod preflight;

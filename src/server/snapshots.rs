@@ -9,7 +9,7 @@ use crate::limits::CONNECT_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, Snapshot};
 use crate::peer::{Call, NodeIdentity, Response};
 use crate::ring::Change;
-use crate::wire::{ExtensionError, ExtensionKind, WireError, decode_admin_reply, encode_admin_request};
+use crate::wire::{ExtensionError, WireError, decode_admin_reply, encode_admin_request};
 use std::future::poll_fn;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -24,8 +24,6 @@ pub(super) async fn exchange(driver: &SharedDriver, address: &str, credentials: 
 /// Why no snapshots were exchanged.
 #[derive(Debug, thiserror::Error)]
 enum ExchangeError {
-    #[error("it supports only protocol 1")]
-    OldProtocol,
     #[error("it is not in this cluster")]
     NotInCluster,
     #[error("timed out")]
@@ -46,9 +44,6 @@ async fn try_exchange(driver: &SharedDriver, address: &str, credentials: &Creden
     let now = driver.borrow().clock.now();
     driver.borrow_mut().peer.on_found_at(address, &remote, now);
 
-    if !ExtensionKind::AdminRequest.is_in(established.protocol) {
-        return Err(ExchangeError::OldProtocol);
-    }
     // Unlike `Peer::ring_snapshot`, this waits for the disk. A sole voter's decision could otherwise be undone by a crash.
     let ours = exchange_locally(driver, None).await.filter(|ours| may_receive(&remote, ours)).ok_or(ExchangeError::NotInCluster)?;
     let call = call(established, AdminRequest::Exchange(Some(ours)));

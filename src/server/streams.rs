@@ -6,7 +6,7 @@ use super::objects::DOWNLOAD_IDLE_TIMEOUT;
 use super::stream_input::StreamInput;
 use super::{LocalClient, Source, Stored, Worker, limit_unsent};
 use crate::limits::STREAM_IDLE_MS;
-use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation, PROTOCOL_ATTRIBUTES};
+use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation};
 use crate::ops::{Guard, Lookup, Read, Scope, Upload, WriteOptions, Written, unexpected_reply};
 use crate::transport::{Reader, Writer};
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
@@ -67,7 +67,6 @@ pub(super) async fn serve_stream(
     mut input: StreamInput,
     connection: &Connection,
     id: u64,
-    protocol: u16,
     transfer: Transfer,
 ) -> Option<Reader> {
     let (index, _assignment) = Worker::assign(client.workers());
@@ -88,7 +87,7 @@ pub(super) async fn serve_stream(
         let sent = tokio::select! {
             biased;
             () = disconnected => None,
-            sent = run(&client, &mut input, Sender { socket: &socket, id, protocol, meter: &meter }, transfer) => sent.ok(),
+            sent = run(&client, &mut input, Sender { socket: &socket, id, meter: &meter }, transfer) => sent.ok(),
         };
         sent.map(|()| input.socket)
     };
@@ -150,11 +149,6 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
         None => found.value.as_ref().and_then(Manifest::of),
     };
     let Some(manifest) = manifest else { return Ok(StreamReply::Found(found)) };
-    if sender.protocol < PROTOCOL_ATTRIBUTES && manifest.data_checksum().is_none() {
-        let message =
-            "the value is a multipart S3 object, which this client cannot verify; read it over HTTP, or upgrade the client";
-        return Ok(StreamReply::Failed(Failure::new(FailureKind::BadRequest, message)));
-    }
 
     let mut stream = client.objects().download(manifest.clone(), range);
     sender.reply(StreamReply::Sending(found, manifest)).await?;
@@ -180,24 +174,12 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
 struct Sender<'a> {
     socket: &'a Writer,
     id: u64,
-    /// The client's version.
-    protocol: u16,
     meter: &'a Meter<'a>,
 }
 
 impl Sender<'_> {
-    async fn reply(self, mut reply: StreamReply) -> io::Result<()> {
+    async fn reply(self, reply: StreamReply) -> io::Result<()> {
         self.meter.on_reply();
-        match &mut reply {
-            StreamReply::Transacted(outcome) => outcome.adapt_to_protocol(self.protocol),
-            _ if self.protocol >= PROTOCOL_ATTRIBUTES => {}
-            StreamReply::Found(found) => found.remove_attributes(),
-            StreamReply::Sending(found, manifest) => {
-                found.remove_attributes();
-                *manifest = manifest.clone().plain();
-            }
-            _ => {}
-        }
         let mut frame = BytesMut::new();
         wire::encode_stream_reply(self.id, &reply, &mut frame).map_err(io::Error::other)?;
 

@@ -151,11 +151,9 @@ def test_latency_survives_restarts_and_a_slow_disk_stands_out(page: Page, peer: 
     expect(row(page, "peer-1").get_by_role("cell").nth(P99)).to_have_text("0.99 ms")
     expect(page.locator("#peers .pill.warn")).to_have_text(["40 ms"])
 
-    # The second restarts, and the third goes back to an older release.
-    older = status(1, 0, 0, start=2) | dict.fromkeys(["transactions", "transactions_failed", "latency", "syncs", "sync_seconds"])
-    expect_after([status(3, 200, 0), status(1, 0, 5, start=2), older], "2 of 3 peers", "0.99 ms")
-    expect_after([status(4, 300, 0), status(2, 0, 105, start=2), older | {"uptime_ms": 2000}], "2 of 3 peers", "96 ms")
-    expect(row(page, "peer-3").get_by_role("cell").nth(LOG_SYNC)).to_have_text("–")
+    # The second and the third restart.
+    expect_after([status(3, 200, 0), status(1, 0, 5, start=2), status(1, 0, 0, start=2)], "3 peers", "0.99 ms")
+    expect_after([status(4, 300, 0), status(2, 0, 105, start=2), status(2, 0, 0, start=2)], "3 peers", "96 ms")
     expect(page.locator("#peers .pill.warn")).to_have_count(0)
 
 

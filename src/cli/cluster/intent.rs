@@ -4,7 +4,7 @@ use super::refused;
 use super::survey::{Survey, cluster_of, inspect, resolve};
 use crate::cli::Exit;
 use crate::client::{Admin, Connector};
-use crate::membership::{Command, PROTOCOL, PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES, PlanError, RingReport};
+use crate::membership::{Command, PROTOCOL, PlanError, RingReport};
 use crate::ring::{Founder, MemberId};
 use crate::server::check_dial_address;
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ impl Intent {
             Intent::Remove(names) => return removal(survey, select(names)?).map(Some),
             Intent::Recover(names) => return recovery(survey, select(names)?).map(Some),
             Intent::Upgrade if survey.config().protocol >= PROTOCOL => return Ok(None),
-            Intent::Upgrade => return check_ready(survey, PROTOCOL).map(|()| Some(Command::Upgrade(PROTOCOL))),
+            Intent::Upgrade => return upgrade(survey).map(Some),
             Intent::Join(_) => {
                 for joiner in joiners {
                     check_joiner(survey, &target, joiner)?;
@@ -75,7 +75,7 @@ impl Intent {
                     member.zone = zone.as_ref().unwrap_or(&member.zone).clone();
                 }
                 if let Some(replicas) = replicas.filter(|replicas| *replicas != survey.topology.old().configured_replicas()) {
-                    return check_ready(survey, PROTOCOL_REPLICAS).map(|()| Some(Command::Replicate(target, replicas)));
+                    return check_ready(survey).map(|()| Some(Command::Replicate(target, replicas)));
                 }
             }
         }
@@ -83,7 +83,7 @@ impl Intent {
         if target == current && survey.config().phase().is_none() {
             return Ok(None);
         }
-        check_ready(survey, PROTOCOL_RING_CHANGES).map(|()| Some(Command::Reshape(target)))
+        check_ready(survey).map(|()| Some(Command::Reshape(target)))
     }
 }
 
@@ -115,11 +115,10 @@ fn check_joiner(survey: &Survey, target: &[Founder], joiner: &RingReport) -> Res
 }
 
 /// A planned change needs an idle cluster whose members are all linked.
-fn check_ready(survey: &Survey, protocol: u16) -> Result<(), Exit> {
+fn check_ready(survey: &Survey) -> Result<(), Exit> {
     if let Some(phase) = survey.config().phase() {
         return Err(refused(PlanError::Busy(phase)));
     }
-    check_protocol(survey, protocol)?;
     if survey.down().is_empty() {
         return Ok(());
     }
@@ -132,11 +131,13 @@ fn check_ready(survey: &Survey, protocol: u16) -> Result<(), Exit> {
     Err(Exit::new(Exit::UNAVAILABLE, message))
 }
 
-fn check_protocol(survey: &Survey, needed: u16) -> Result<(), Exit> {
-    let outdated = survey.view().members.iter().filter(|seen| seen.protocol.is_some_and(|protocol| protocol < needed));
+fn upgrade(survey: &Survey) -> Result<Command, Exit> {
+    check_ready(survey)?;
+
+    let outdated = survey.view().members.iter().filter(|seen| seen.protocol.is_some_and(|protocol| protocol < PROTOCOL));
     match survey.names(outdated.map(|seen| seen.member.member)).as_str() {
-        "" => Ok(()),
-        names => Err(refused(format!("every member must support protocol {needed}; upgrade henge on {names} first"))),
+        "" => Ok(Command::Upgrade(PROTOCOL)),
+        names => Err(refused(format!("every member must support protocol {PROTOCOL}; upgrade henge on {names} first"))),
     }
 }
 
@@ -144,7 +145,7 @@ fn check_dead(survey: &Survey, lost: &BTreeSet<MemberId>) -> Result<(), Exit> {
     let down = survey.down();
     match lost.iter().find(|member| !down.contains(member) || survey.reports.contains_key(member)) {
         Some(live) => Err(refused(format!("{} is running; use `henge cluster leave`, or stop it first", survey.names([*live])))),
-        None => check_protocol(survey, PROTOCOL_RING_CHANGES),
+        None => Ok(()),
     }
 }
 

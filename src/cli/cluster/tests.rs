@@ -3,7 +3,9 @@ use super::plan::Plan;
 use super::survey::{Survey, resolve};
 use super::wait::{Outcome, outcome};
 use crate::cli::Exit;
-use crate::membership::{Command, Consent, MemberReport, PartitionUsage, Resources, RingConfig, RingReport, Snapshot};
+use crate::membership::{
+    Command, Consent, MemberReport, PROTOCOL, PartitionUsage, Resources, RingConfig, RingReport, Snapshot, Topology,
+};
 use crate::ring::{Change, ClusterId, Founder, MemberId};
 
 const PARTITIONS: u16 = 16;
@@ -32,12 +34,18 @@ fn survey(count: u128, live: u128) -> Survey {
 
 fn survey_of(count: u128, live: u128, founder: fn(u128) -> Founder) -> Survey {
     let founders = (1..=count).map(founder).collect();
-    let formed =
-        Change::Formed { cluster: ClusterId(1), secret: [0; 16], partitions: PARTITIONS, replicas: 3, placement_rule: 1, founders };
+    let formed = Change::Formed {
+        cluster: ClusterId::with_protocol(1, PROTOCOL),
+        secret: [0; 16],
+        partitions: PARTITIONS,
+        replicas: 3,
+        placement_rule: 1,
+        founders,
+    };
     let seen = |id| MemberReport {
         member: founder(id),
         is_live: id <= live,
-        protocol: Some(2),
+        protocol: Some(PROTOCOL),
         is_awaited: false,
         progress: Default::default(),
     };
@@ -79,8 +87,7 @@ fn a_plan_counts_every_new_replica_and_warns_about_quorums() {
     assert!(two.is_covered_by(&two) && !two.is_covered_by(&three));
 }
 
-fn set_replicas(mut survey: Survey, replicas: u8, consent: Consent) -> Result<Plan, Exit> {
-    contact(&mut survey).members.iter_mut().for_each(|seen| seen.protocol = Some(5));
+fn set_replicas(survey: Survey, replicas: u8, consent: Consent) -> Result<Plan, Exit> {
     plan(&survey, &replicas_intent(replicas), &[], consent)
 }
 
@@ -108,8 +115,7 @@ fn a_plan_warns_if_a_zone_could_no_longer_be_lost() {
 }
 
 #[test]
-fn a_change_of_n_needs_protocol_5_and_enough_members() {
-    assert_refused(plan(&survey(5, 5), &replicas_intent(5), &[], Consent::default()), "must support protocol 5");
+fn a_change_of_n_needs_enough_members() {
     assert_refused(set_replicas(survey(4, 4), 5, Consent::default()), "only 4 of 5 replicas");
     assert!(set_replicas(survey(4, 4), 5, Consent { fewer_replicas: true, data_loss: false }).is_ok());
     assert_eq!(replicas_intent(3).command(&survey(5, 5), &[]), Ok(None));
@@ -153,12 +159,25 @@ fn an_incomplete_survivor_does_not_count() {
 }
 
 #[test]
-fn a_change_uses_current_addresses_and_needs_current_binaries() {
+fn a_change_uses_current_addresses() {
     let mut survey = survey(3, 3);
     contact(&mut survey).members[1].member.address = "moved:2".into();
     assert_eq!(join(&survey, &[unformed(4)]).unwrap().next.target()[1].address, "moved:2");
-    contact(&mut survey).members[1].protocol = Some(1);
-    assert_refused(join(&survey, &[unformed(4)]), "upgrade henge on p2");
+}
+
+#[test]
+fn an_upgrade_needs_current_binaries() {
+    let mut survey = survey(3, 3);
+    assert_eq!(Intent::Upgrade.command(&survey, &[]), Ok(None));
+
+    let mut config = survey.config().clone();
+    config.protocol = PROTOCOL - 1;
+    survey.topology = Topology::new(&contact(&mut survey).ring.as_ref().unwrap().formed, config.clone(), None).unwrap();
+    contact(&mut survey).ring.as_mut().unwrap().config = config;
+    assert_eq!(Intent::Upgrade.command(&survey, &[]), Ok(Some(Command::Upgrade(PROTOCOL))));
+
+    contact(&mut survey).members[1].protocol = Some(PROTOCOL - 1);
+    assert_refused(Intent::Upgrade.command(&survey, &[]), "upgrade henge on p2");
 }
 
 #[test]

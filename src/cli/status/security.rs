@@ -6,7 +6,7 @@ use crate::client::{Admin, Client};
 use crate::gateway::health::expiry_text;
 use crate::gateway::text::plural;
 
-/// A peer's security settings. `None` if it is down or predates TLS.
+/// A peer's security settings. `None` if it is down.
 pub(super) async fn fetch(client: &Client, address: &str) -> Option<SecurityReport> {
     let admin = Admin::connect_with(address, client.connector()).await.ok()?;
     if let Ok(AccessReply::Report(report)) = admin.access(AccessRequest::Report).await { Some(report) } else { None }

@@ -4,8 +4,7 @@ use crate::activity::{Counters, Report};
 use crate::cli::Exit;
 use crate::cli::cluster::survey::unexpected_reply;
 use crate::client::{Admin, Connector};
-use crate::gateway::text::NO_ACTIVITY_IN_RELEASE;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_OPERATOR_REQUESTS, RingReport, Snapshot};
+use crate::membership::{AdminReply, AdminRequest, RingReport, Snapshot};
 use crate::ring::{Change, Founder};
 use crate::server::names::describe_stranger;
 use std::collections::VecDeque;
@@ -81,9 +80,6 @@ impl Watcher {
             Some(admin) => admin,
             empty => empty.insert(Admin::connect_with(address, connector).await?),
         };
-        if admin.protocol() < PROTOCOL_OPERATOR_REQUESTS {
-            return Err(Exit::new(Exit::UNAVAILABLE, NO_ACTIVITY_IN_RELEASE));
-        }
 
         let now = Instant::now();
         let span_ms = self.last.as_ref().map_or(0, |(polled_at, _)| (now - *polled_at).as_millis() as u64);

@@ -4,7 +4,7 @@ use super::{RingChange, role_text};
 use crate::activity::{Counters, Report, Summary};
 use crate::base::cold_sort;
 use crate::gateway::health::{Health, Response};
-use crate::gateway::text::{NO_ACTIVITY_IN_RELEASE, change_text};
+use crate::gateway::text::change_text;
 use crate::gateway::zones::{Zone, Zones};
 use crate::membership::{Phase, Route};
 use crate::message::{Status, ViewState};
@@ -44,7 +44,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
             "role": topology.as_ref().map_or("member", |topology| role_text(topology.config(), member.member)),
             "state": state(survey, member.member, response), "reason": response.err(),
             "pulls_done": progress.unwrap_or_default().done, "pulls_total": progress.unwrap_or_default().total,
-            "status": response.ok().map(|status| figures(status, survey.counters.get(&member.member), &positions)),
+            "status": response.ok().zip(survey.counters.get(&member.member)).map(|(status, counters)| figures(status, counters, &positions)),
         })
     });
     let owners = |layout: fn(&Route) -> &[MemberId]| {
@@ -86,11 +86,8 @@ pub(crate) fn activity_summary(survey: &Survey, limit: usize) -> Summary {
     let empty = Report::default();
 
     let peers = members.iter().filter_map(|Founder { member, .. }| {
-        let report = match survey.statuses.get(member)? {
-            Err(reason) => Err(reason.clone()),
-            Ok(_) if !survey.counters.contains_key(member) => Err(NO_ACTIVITY_IN_RELEASE.into()),
-            Ok(_) => Ok(survey.activity.get(member).unwrap_or(&empty)),
-        };
+        let status = survey.statuses.get(member)?.as_ref().map_err(String::clone);
+        let report = status.map(|_| survey.activity.get(member).unwrap_or(&empty));
         Some((names.name_of(*member), report))
     });
     Summary::of(&Vec::from_iter(peers), limit)
@@ -128,7 +125,7 @@ fn state(survey: &Survey, member: MemberId, response: Result<&Status, &str>) -> 
     }
 }
 
-fn figures(Status { member, .. }: &Status, counters: Option<&Counters>, positions: &Positions) -> Value {
+fn figures(Status { member, .. }: &Status, counters: &Counters, positions: &Positions) -> Value {
     let requests = member.requests;
     let hints = member.debts.iter().filter(|backlog| backlog.hints > 0).filter_map(|backlog| {
         Some(json!({ "target": positions.get(&backlog.member)?, "count": backlog.hints, "bytes": backlog.bytes }))
@@ -138,9 +135,9 @@ fn figures(Status { member, .. }: &Status, counters: Option<&Counters>, position
         "reads": requests.gets.saturating_add(requests.lists),
         "writes": requests.puts.saturating_add(requests.updates).saturating_add(requests.removes),
         "failed": requests.failed,
-        "transactions": counters.map(|it| it.transactions), "transactions_failed": counters.map(|it| it.failed_transactions),
-        "latency": counters.map(|it| Vec::from_iter(it.latency.iter().map(|(_, count)| count))),
-        "syncs": counters.map(|it| it.syncs), "sync_seconds": counters.map(|it| it.sync_microseconds as f64 / 1e6),
+        "transactions": counters.transactions, "transactions_failed": counters.failed_transactions,
+        "latency": Vec::from_iter(counters.latency.iter().map(|(_, count)| count)),
+        "syncs": counters.syncs, "sync_seconds": counters.sync_microseconds as f64 / 1e6,
         "memory_held_bytes": member.memory_held_bytes, "memory_cache_bytes": member.memory_cache_bytes,
         "memory_bytes_max": member.memory_bytes_max, "log_bytes": member.log_bytes,
         "hints": hints.collect::<Vec<_>>(),

@@ -49,10 +49,10 @@ impl Driver {
         }
     }
 
-    /// The digest that this peer and each linked member that supports tokens last reported as stored.
+    /// The digest that this peer and each linked member last reported as stored.
     pub(in crate::server) fn stored_token_digests(&self) -> Vec<(MemberId, u64)> {
-        let links = self.links.iter().filter(|(_, link)| ExtensionKind::TokenSync.is_in(link.protocol));
-        links.map(|(member, link)| (*member, link.stored_tokens)).chain([(self.me, self.tokens.stored_digest())]).collect()
+        let linked = self.links.iter().map(|(member, link)| (*member, link.stored_tokens));
+        linked.chain([(self.me, self.tokens.stored_digest())]).collect()
     }
 
     fn send_token_sync(&mut self, to: Vec<MemberId>, message: &TokenSync) {

@@ -5,7 +5,6 @@ use crate::link::SendQueues;
 use crate::ring::{MemberId, MemberInfo};
 use crate::server::address::check_http_address;
 use crate::server::port::RedisPort;
-use crate::server::succession::PROTOCOL_RANKS;
 use crate::wire::{self, ExtensionKind, FrontendAddresses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +33,7 @@ pub(crate) struct ClientRouting {
 impl Driver {
     /// Sends this peer's addresses to a member, if there is a link.
     pub(super) fn announce_addresses(&mut self, to: MemberId) {
-        let Some(link) = self.links.get(&to) else { return };
-        if self.http_address.is_none() && self.redis.own.is_empty() {
+        if !self.has_link(to) || (self.http_address.is_none() && self.redis.own.is_empty()) {
             return;
         }
 
@@ -43,7 +41,7 @@ impl Driver {
             http: self.http_address.clone().unwrap_or_default(),
             redis: self.redis.own.get(&RedisPort::Sharded).cloned(),
             serial: self.redis.own.get(&RedisPort::Serial).cloned(),
-            serial_rank: if link.protocol >= PROTOCOL_RANKS { self.ranks.own } else { None },
+            serial_rank: self.ranks.own,
             has_referred: self.redis.unreported_referrals.remove(&to),
         };
         self.queue_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));

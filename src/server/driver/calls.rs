@@ -1,6 +1,5 @@
 //! The admission of calls, whatever their kind and frontend, and the delivery of their responses.
 
-use super::objects::adapt_to_protocol;
 use super::ring::departure_failure;
 use super::{Driver, NATIVE, Phase, slot_key};
 use crate::abandonment::{ConnectionWatch, SharedRequester};
@@ -10,10 +9,8 @@ use crate::membership::AdminRequest;
 use crate::message::changes::ChangesResult;
 use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
-use crate::ring::database::PROTOCOL_DATABASES;
 use crate::server::clock::PauseDetector;
 use crate::server::completions::Recipient;
-use crate::server::older_backups::{backup_quorum, refusal};
 use crate::wire::{self, WireError};
 use bytes::BytesMut;
 use std::sync::Arc;
@@ -35,7 +32,6 @@ impl Driver {
 
         state.in_flight += 1;
         let from = Origin { client, request: id };
-        let protocol = state.protocol;
         let authorized = match &call {
             Call::Request(request) => state.principal.authorize(Action::of_plain_request(request)).inspect(|()| {
                 if matches!(request, PlainRequest::Form(_)) {
@@ -69,7 +65,7 @@ impl Driver {
         {
             state.large_reads.add(id, cost);
         }
-        self.admit_for(requester, from, NATIVE, protocol, call);
+        self.admit_for(requester, from, NATIVE, call);
     }
 
     pub(in crate::server) fn pause_detector(&self) -> PauseDetector {
@@ -78,15 +74,15 @@ impl Driver {
 
     /// Like `admit_for`, for the next call of a port's batch.
     #[inline(always)]
-    pub(in crate::server) fn admit(&mut self, from: Origin, frontend: &'static str, protocol: u16, call: Call) {
+    pub(in crate::server) fn admit(&mut self, from: Origin, frontend: &'static str, call: Call) {
         let requester = self.frontends.completions.take_requester(from);
-        self.admit_for(requester, from, frontend, protocol, call);
+        self.admit_for(requester, from, frontend, call);
     }
 
-    /// Passes a call that has been authorized to the peer, or refuses it. `protocol` is the caller's version.
+    /// Passes a call that has been authorized to the peer, or refuses it.
     #[inline(always)]
-    fn admit_for(&mut self, requester: Option<SharedRequester>, from: Origin, frontend: &'static str, protocol: u16, call: Call) {
-        match self.check_call(from, &call, protocol) {
+    fn admit_for(&mut self, requester: Option<SharedRequester>, from: Origin, frontend: &'static str, call: Call) {
+        match self.check_call(from, &call) {
             Ok(()) if matches!(call, Call::Admin(_)) => self.step_alone(Event::Call { from, call }),
             Ok(()) => {
                 self.frontends.completions.requesters.push(from, requester);
@@ -99,7 +95,7 @@ impl Driver {
     /// Fails if the peer is about to exit, and so starts no transaction or upload.
     pub(in crate::server) fn check_admission(&self) -> Result<(), RequestError> {
         match self.phase {
-            Phase::Serving if self.peer.is_departing() => Err(departure_failure(FailureKind::Unavailable)),
+            Phase::Serving if self.peer.is_departing() => Err(departure_failure()),
             Phase::Serving => Ok(()),
             Phase::Draining | Phase::Stopping => Err(RequestError::stopping()),
         }
@@ -107,13 +103,12 @@ impl Driver {
 
     /// Like `check_admission`, with the exceptions for each kind of call.
     #[inline]
-    fn check_call(&self, from: Origin, call: &Call, protocol: u16) -> Result<(), RequestError> {
+    fn check_call(&self, from: Origin, call: &Call) -> Result<(), RequestError> {
         let is_accepted = match call {
             // Uploads must be published or aborted while the peer drains.
             _ if from.client == Origin::OBJECTS_CLIENT => self.is_running(),
             Call::Request(request) if self.phase == Phase::Serving => {
-                self.check_backup_client(request, protocol)?;
-                return self.redirection(request, protocol).map_or(Ok(()), Err);
+                return self.redirection(request).map_or(Ok(()), Err);
             }
             Call::Request(_)
             | Call::Transaction(_)
@@ -129,17 +124,6 @@ impl Driver {
             }
         };
         if is_accepted { Ok(()) } else { Err(RequestError::stopping()) }
-    }
-
-    /// The backup of an older release would omit the databases that it does not know, and report success.
-    fn check_backup_client(&self, request: &PlainRequest, protocol: u16) -> Result<(), RequestError> {
-        if protocol < PROTOCOL_DATABASES
-            && backup_quorum(request).is_some()
-            && self.peer.store().database_sizes()[1..].iter().any(|size| size.keys > 0)
-        {
-            return Err(refusal("several databases"));
-        }
-        Ok(())
     }
 
     /// Fails a call, bypassing the peer.
@@ -206,17 +190,11 @@ impl Driver {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => {
                 let placeholder = Err(RequestError::new(FailureKind::Unknown, ""));
-                let mut reply = std::mem::replace(reply, placeholder).map_err(Failure::from);
-                if let (Ok(outcome), Some(state)) = (&mut reply, self.clients.get(slot_key(to.client))) {
-                    outcome.adapt_to_protocol(state.protocol);
-                }
+                let reply = std::mem::replace(reply, placeholder).map_err(Failure::from);
                 self.queue_reply(to.client, |out| encode_transaction_reply(to.request, &reply, out));
             }
             Response::Admin(reply) => {
-                if let Some(state) = self.clients.get(slot_key(to.client)) {
-                    reply.adapt_to_protocol(state.protocol);
-                    self.complete_report(reply, state.protocol);
-                }
+                self.complete_report(reply);
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
             }
             Response::Changes(result) => self.deliver_changes(to, result),
@@ -230,12 +208,7 @@ impl Driver {
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);
 
-        let mut reply = Reply::from(reply.take());
-        if let Reply::Found(found) = &mut reply
-            && let Err(failure) = adapt_to_protocol(found, state.protocol)
-        {
-            reply = Reply::Failed(failure.into());
-        }
+        let reply = Reply::from(reply.take());
         self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
     }
 

@@ -140,11 +140,9 @@ struct ClientState {
     connection: Rc<Connection>,
     in_flight: usize,
     large_reads: Reservations,
-    /// The negotiated protocol version.
-    protocol: u16,
     principal: Principal,
     wants_slow_notices: bool,
-    /// Makes the connection's task dismiss the client. `None` once used, or if its protocol has no dismissal.
+    /// Makes the connection's task dismiss the client. `None` once used.
     dismiss: Option<oneshot::Sender<()>>,
 }
 
@@ -303,9 +301,8 @@ impl Driver {
     pub(super) fn add_client(
         &mut self,
         connection: Rc<Connection>,
-        protocol: u16,
         principal: Principal,
-        dismiss: Option<oneshot::Sender<()>>,
+        dismiss: oneshot::Sender<()>,
     ) -> Option<u64> {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             return None;
@@ -313,7 +310,7 @@ impl Driver {
 
         let large_reads = Reservations::new(self.unsent.clone());
         let mut state =
-            ClientState { connection, in_flight: 0, large_reads, protocol, principal, wants_slow_notices: false, dismiss };
+            ClientState { connection, in_flight: 0, large_reads, principal, wants_slow_notices: false, dismiss: Some(dismiss) };
         state.dismiss_if_drained(self.phase);
         Some(self.clients.insert(state).data().as_ffi())
     }

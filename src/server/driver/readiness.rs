@@ -1,7 +1,7 @@
 //! Combines the state of the peer and of its frontends, for the judgement of its readiness.
 
 use super::Driver;
-use crate::membership::{AdminReply, Impairments, PROTOCOL_IMPAIRMENTS};
+use crate::membership::{AdminReply, Impairments};
 use crate::server::Readiness;
 
 /// A member that is silent for this long counts as unreachable. When packets are dropped, its link stays up, and the gossip of a
@@ -20,11 +20,9 @@ impl Driver {
             .with_slow(self.peer.slow_members())
     }
 
-    /// Adds the impairments to a report for a client of this protocol version.
-    pub(super) fn complete_report(&self, reply: &mut AdminReply, protocol: u16) {
-        if let AdminReply::Report(report) = reply
-            && protocol >= PROTOCOL_IMPAIRMENTS
-        {
+    /// Adds the impairments to a report.
+    pub(super) fn complete_report(&self, reply: &mut AdminReply) {
+        if let AdminReply::Report(report) = reply {
             report.reported_impairments = Some(self.impairments());
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Driver, Phase};
 use crate::auth::Action;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_RING_CHANGES, SharedOptions};
+use crate::membership::{AdminReply, AdminRequest, SharedOptions};
 use crate::message::{FailureKind, PlainRequest, RequestError};
 use crate::ring::MemberId;
 use crate::server::SERIAL_MEMORY_OPTION;
@@ -85,9 +85,9 @@ impl Driver {
     }
 
     /// The failure that sends a client elsewhere, if this peer is about to leave. A write in flight at its exit would have an
-    /// unknown outcome. `protocol` is the client's version.
+    /// unknown outcome.
     #[inline]
-    pub(super) fn redirection(&self, request: &PlainRequest, protocol: u16) -> Option<RequestError> {
+    pub(super) fn redirection(&self, request: &PlainRequest) -> Option<RequestError> {
         if !self.peer.is_departing() {
             return None;
         }
@@ -98,17 +98,11 @@ impl Driver {
             PlainRequest::Write(write) => write.retry.is_some_and(|retry| retry.first.is_some()),
         };
         // Only this peer knows the outcome of the first attempt.
-        if is_retry && !self.peer.is_removed() {
-            return None;
-        }
-
-        // The Rust client of protocol 1 fetches the ring again only on `NotFormed`, and gives up at its second `Unavailable`.
-        let is_in_ring = self.peer.topology()?.config().serving().iter().any(|founder| founder.member == self.me);
-        let needs_ring = protocol < PROTOCOL_RING_CHANGES && !is_in_ring && !is_retry;
-        Some(departure_failure(if needs_ring { FailureKind::NotFormed } else { FailureKind::Unavailable }))
+        (!is_retry || self.peer.is_removed()).then(departure_failure)
     }
 }
 
-pub(super) fn departure_failure(kind: FailureKind) -> RequestError {
-    RequestError::new(kind, "this peer is leaving the cluster; nothing was done; try another peer").retry_after(0)
+pub(super) fn departure_failure() -> RequestError {
+    RequestError::new(FailureKind::Unavailable, "this peer is leaving the cluster; nothing was done; try another peer")
+        .retry_after(0)
 }

@@ -47,7 +47,7 @@ pub(crate) struct Survey {
     pub(crate) round_trips: BTreeMap<MemberId, RoundTrips>,
     /// The options of the same members that must be equal.
     pub(crate) options: BTreeMap<MemberId, SharedOptions>,
-    /// The counters of those that are new enough to report them.
+    /// The counters of the same members.
     pub(crate) counters: BTreeMap<MemberId, Counters>,
     /// The members' activity, while a viewer asks for it.
     pub(crate) activity: BTreeMap<MemberId, Report>,
@@ -167,7 +167,7 @@ impl Surveyor<'_> {
                 round_trips.insert(*member, response.round_trips.clone());
                 options.insert(*member, response.options.clone());
                 warnings.insert(*member, response.warnings.clone());
-                counters.extend(response.counters.clone().map(|reported| (*member, reported)));
+                counters.insert(*member, response.counters.clone());
                 activity.extend(response.activity.clone().map(|reported| (*member, reported)));
             }
             statuses.insert(*member, response.map(|response| response.status));

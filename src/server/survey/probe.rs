@@ -2,10 +2,7 @@
 
 use crate::activity::{Counters, Report, SPAN_MS_MAX};
 use crate::limits::SURVEY_TIMEOUT_MS;
-use crate::membership::{
-    AdminReply, AdminRequest, Impairments, PROTOCOL_OPERATOR_REQUESTS, PROTOCOL_RING_CHANGES, PROTOCOL_ROUND_TRIPS,
-    PROTOCOL_WARNINGS, RoundTrips, SharedOptions,
-};
+use crate::membership::{AdminReply, AdminRequest, Impairments, RoundTrips, SharedOptions};
 use crate::message::{Reply, Request, Status};
 use crate::ring::{ClusterId, MemberInfo};
 use crate::server::handshake::{ConnectError, Credentials, Established, dial_as_client};
@@ -21,13 +18,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub(super) struct Response {
     pub(super) status: Status,
     pub(super) impairments: Impairments,
-    /// Empty if it predates heartbeats.
     pub(super) round_trips: RoundTrips,
-    /// Empty if it is too old to report them.
     pub(super) options: SharedOptions,
-    /// `None` in the same case.
-    pub(super) counters: Option<Counters>,
-    /// Also `None` unless it was asked for.
+    pub(super) counters: Counters,
+    /// `None` unless it was asked for.
     pub(super) activity: Option<Report>,
     pub(super) warnings: Vec<String>,
 }
@@ -52,15 +46,9 @@ enum ProbeError {
 }
 
 const STATUS_ID: u64 = 0;
-/// The other requests, each with the protocol version that it needs.
-const ADMIN_REQUESTS: [(AdminRequest, u16); 6] = [
-    (AdminRequest::Inspect, PROTOCOL_RING_CHANGES),
-    (AdminRequest::RoundTrips, PROTOCOL_ROUND_TRIPS),
-    (AdminRequest::Options, PROTOCOL_OPERATOR_REQUESTS),
-    (AdminRequest::Counters, PROTOCOL_OPERATOR_REQUESTS),
-    (AdminRequest::Warnings, PROTOCOL_WARNINGS),
-    (AdminRequest::Activity(SPAN_MS_MAX), PROTOCOL_OPERATOR_REQUESTS),
-];
+/// The requests that accompany each one for the status.
+const ADMIN_REQUESTS: [AdminRequest; 5] =
+    [AdminRequest::Inspect, AdminRequest::RoundTrips, AdminRequest::Options, AdminRequest::Counters, AdminRequest::Warnings];
 
 /// One member's connection and latest response. Dropping it cancels the request and closes the connection.
 #[derive(Default)]
@@ -138,14 +126,13 @@ async fn fetch_status(
 
 /// Sends all requests at once, since the member may be far away.
 async fn request_status(mut established: Established, wants_activity: bool) -> Result<(Response, Established), ProbeError> {
-    let mut requests = Vec::from_iter(ADMIN_REQUESTS.into_iter().filter(|(_, protocol)| established.protocol >= *protocol));
-    requests.retain(|(request, _)| wants_activity || !matches!(request, AdminRequest::Activity(_)));
+    let mut requests = Vec::from(ADMIN_REQUESTS);
+    requests.extend(wants_activity.then_some(AdminRequest::Activity(SPAN_MS_MAX)));
 
     let mut encoded = Ok(());
     established.connection.queue(|out| {
-        encoded = encode_request(STATUS_ID, &Request::Status, out).and_then(|()| {
-            (STATUS_ID + 1..).zip(&requests).try_for_each(|(id, (request, _))| encode_admin_request(id, request, out))
-        });
+        encoded = encode_request(STATUS_ID, &Request::Status, out)
+            .and_then(|()| (STATUS_ID + 1..).zip(&requests).try_for_each(|(id, request)| encode_admin_request(id, request, out)));
     });
     encoded?;
 
@@ -175,6 +162,7 @@ async fn request_status(mut established: Established, wants_activity: bool) -> R
 
     match reply {
         Some(Reply::Status(status)) => {
+            let counters = counters.ok_or(ProbeError::UnexpectedResponse)?;
             Ok((Response { status: *status, impairments, round_trips, options, counters, activity, warnings }, established))
         }
         Some(Reply::Failed(failure)) => Err(ProbeError::Failed { message: failure.message }),

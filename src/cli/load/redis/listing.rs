@@ -122,7 +122,7 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// The peers may predate browsing, or have no serial port yet.
+    /// The peers may have no serial port yet.
     async fn fall_back_to_journal(&mut self, failure: RequestError) -> Result<Vec<Bytes>, Failure> {
         let lister = self.lister;
         let journal = Journal::new(&lister.client, self.database);

@@ -185,7 +185,7 @@ pub(super) async fn load_snapshot(
         return survey.report(&end.notes, global.json);
     }
 
-    let mut destination = Destination::connect(args, global, &progress, &selection, None).await?;
+    let mut destination = Destination::connect(args, global, &progress, &selection).await?;
     destination.preview(&args.file).await?;
     let end = pump(read, &mut destination).await?;
 
@@ -227,7 +227,7 @@ pub(super) async fn load_server(url: &str, args: &Args, global: &GlobalArgs) -> 
         return survey.report(&Vec::from_iter(notes), global.json);
     }
 
-    let mut destination = Destination::connect(args, global, &progress, &selection, Some(source.servers[0].clock)).await?;
+    let mut destination = Destination::connect(args, global, &progress, &selection).await?;
     for server in &mut source.servers {
         notes.extend(server.adapt_expiries(&destination.clock));
         destination.expiry_slack_ms = destination.expiry_slack_ms.max(server.expiry_slack_ms());

@@ -71,7 +71,6 @@ impl Destination {
         global: &GlobalArgs,
         progress: &ProgressBar,
         selection: &Selection,
-        source_clock: Option<RemoteClock>,
     ) -> Result<Destination, Exit> {
         let client = global.connect().await?;
         let compatibility = Compatibility::of_cluster(global).await;
@@ -79,10 +78,7 @@ impl Destination {
         let mut summary = Summary::new(args.verify);
         let mut capacity = SerialCapacity::default();
 
-        let mut clock = RemoteClock::of_cluster(&client).await?;
-        if clock.is_local {
-            clock = source_clock.unwrap_or(clock);
-        }
+        let clock = RemoteClock::of_cluster(&client).await?;
 
         let lister = Lister {
             client: client.clone(),

@@ -62,12 +62,9 @@ export function showCluster(overview) {
   const { peers, me, disk_free_bytes: free } = overview;
   const responding = peers.filter((peer) => peer.status);
   const scope = plural(responding.length, "peer");
-  // Peers of an older release report neither their latency nor their conditional writes.
-  const current = responding.filter((peer) => peer.status?.latency).length;
-  const isMixed = current < responding.length;
   history.record(overview);
-  throughput.update(history.samples, `per second, ${isMixed ? `conditional at ${current} of ${responding.length}` : scope}`);
-  latencies.update(history.samples, isMixed ? `${current} of ${scope}` : scope);
+  throughput.update(history.samples, `per second, ${scope}`);
+  latencies.update(history.samples, scope);
   memory.update(history.samples, `${scope}, limit ${size(sum(peers, (peer) => peer.status?.memory_bytes_max ?? 0))}`);
   disk.update(history.samples, free === null ? scope : `${size(free)} free at ${peers[me].name}`);
   hints.update(history.samples, "kept for absent peers");

@@ -15,7 +15,7 @@ const WINDOW_MS = 5000;
  * What one peer did lately. Times are in seconds, and null if it did nothing or is too old to say.
  * @typedef {object} Recent
  * @property {Rates} rates
- * @property {number[] | null} counts Requests in each latency bucket.
+ * @property {number[]} counts Requests in each latency bucket.
  * @property {number | null} p99
  * @property {number | null} meanSync
  */
@@ -42,7 +42,7 @@ export class History {
     // Differences are taken per peer and then added, so a peer that restarts, comes or goes does not show as a jump.
     const recents = [...this.#peers.values()].flatMap((peer) => peer.recent ?? []);
     const total = (/** @type {keyof Rates} */ name) => (recents.length ? sum(recents, ({ rates }) => rates[name]) : null);
-    const counts = bounds.map((_, bucket) => sum(recents, (recent) => recent.counts?.[bucket] ?? 0));
+    const counts = bounds.map((_, bucket) => sum(recents, (recent) => recent.counts[bucket] ?? 0));
     const statuses = peers.flatMap((peer) => peer.status ?? []);
     const values = {
       reads: total("reads"),
@@ -88,7 +88,7 @@ function summarize(statuses, bounds) {
   const [before, now] = statuses.slice(-2);
 
   const seconds = (now.uptime_ms - before.uptime_ms) / 1000;
-  const rate = (/** @type {keyof Rates | "transactions_failed"} */ name) => ((now[name] ?? 0) - (before[name] ?? 0)) / seconds;
+  const rate = (/** @type {keyof Rates | "transactions_failed"} */ name) => (now[name] - before[name]) / seconds;
   const rates = {
     reads: rate("reads"),
     writes: rate("writes"),
@@ -96,10 +96,10 @@ function summarize(statuses, bounds) {
     failed: rate("failed") + rate("transactions_failed"),
   };
 
-  const counts = now.latency?.map((count, bucket) => count - (oldest.latency?.[bucket] ?? count)) ?? null;
-  const syncs = (now.syncs ?? 0) - (oldest.syncs ?? 0);
-  const syncSeconds = (now.sync_seconds ?? 0) - (oldest.sync_seconds ?? 0);
-  return { rates, counts, p99: counts && quantile(bounds, counts, 0.99), meanSync: syncs > 0 ? syncSeconds / syncs : null };
+  const counts = now.latency.map((count, bucket) => count - (oldest.latency[bucket] ?? count));
+  const syncs = now.syncs - oldest.syncs;
+  const syncSeconds = now.sync_seconds - oldest.sync_seconds;
+  return { rates, counts, p99: quantile(bounds, counts, 0.99), meanSync: syncs > 0 ? syncSeconds / syncs : null };
 }
 
 /** @param {PeerStatus} status */
