@@ -23,5 +23,3 @@ pub use token::{S3Secret, Token, TokenError, TokenHash};
 
 /// The protocol version that introduced TLS, tokens and HMAC proofs.
 pub const PROTOCOL_ACCESS: u16 = 4;
-/// The protocol version that introduced the expiry of tokens. An older peer would accept an expired one.
-pub(crate) const PROTOCOL_TOKEN_EXPIRY: u16 = 7;

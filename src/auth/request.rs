@@ -1,4 +1,4 @@
-//! Requests that manage tokens or inspect a peer's security settings, and their replies. They need protocol 4.
+//! Requests that manage tokens or inspect a peer's security settings, and their replies.
 
 use super::{Action, S3Secret, TokenHash, TokenRecord};
 use serde::{Deserialize, Serialize};
@@ -15,14 +15,13 @@ pub enum AccessRequest {
     Create(TokenRecord),
     /// Revokes the token of this name. Returns [`AccessReply::Changed`] or [`AccessReply::NotFound`].
     Revoke(String),
-    /// Like `Create`, for a token that can also sign S3 requests. It needs protocol 5.
+    /// Like `Create`, for a token that can also sign S3 requests.
     CreateWithSecret(TokenRecord, S3Secret),
-    /// Returns [`AccessReply::Names`] of the tokens that have an S3 secret. It needs protocol 5.
+    /// Returns [`AccessReply::Names`] of the tokens that have an S3 secret.
     ListWithSecrets,
-    /// Like `Create` or `CreateWithSecret`, for a token that expires at this time, in Unix milliseconds. The cluster must require
-    /// protocol 7.
+    /// Like `Create` or `CreateWithSecret`, for a token that expires at this time, in Unix milliseconds.
     CreateExpiring(TokenRecord, Option<S3Secret>, u64),
-    /// Returns [`AccessReply::Expiries`]. It needs protocol 7.
+    /// Returns [`AccessReply::Expiries`].
     ListExpiries,
 }
 

@@ -3,14 +3,14 @@
 //! It is an observed-remove set without tombstones, by the rule that keys follow too: each token has a dot, the table has a clock of
 //! the dots that it has seen, and a token that is seen and not held was revoked. A stale copy therefore cannot bring a token back.
 //!
-//! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. Older releases
-//! thus store, replicate and revoke it, and no client can present it to them, since that would take a preimage.
+//! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. It is thus stored,
+//! replicated and revoked with its token, and no client can present it as a token, since that would take a preimage.
 //!
 //! A token's expiry never changes, and the table has no clock. An expired token stays until it is revoked, so a peer whose clock
 //! jumps ahead destroys nothing.
 
 use super::grant::GrantError;
-use super::{Grant, PROTOCOL_TOKEN_EXPIRY, S3Secret, TokenHash};
+use super::{Grant, S3Secret, TokenHash};
 use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
@@ -21,7 +21,7 @@ use twox_hash::XxHash3_64;
 /// The start of the stored table, followed by the format version.
 const MAGIC: &[u8; 4] = b"HNGT";
 const FORMAT: u8 = 2;
-/// The format of a table in which no token expires. Earlier releases read it.
+/// The format of a table in which no token expires.
 const FORMAT_WITHOUT_EXPIRY: u8 = 1;
 
 /// A token as peers know it.
@@ -37,7 +37,7 @@ pub struct TokenRecord {
     pub created_ms: u64,
 }
 
-/// The attributes of a token that are newer than the released [`TokenRecord`].
+/// The attributes of a token that are not in its [`TokenRecord`], which clients may list.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Extras {
     pub s3_secret: Option<S3Secret>,
@@ -94,10 +94,8 @@ pub(crate) enum CreateError {
     Exists { name: String },
     #[error("a cluster has at most {TOKENS_MAX} tokens; revoke one")]
     TableFull,
-    #[error(
-        "a token that expires needs a cluster of protocol {PROTOCOL_TOKEN_EXPIRY}: upgrade every peer, and run `henge cluster upgrade`"
-    )]
-    NeedsUpgrade,
+    #[error("a token that expires cannot be created yet: {reason}")]
+    AwaitsUpgrade { reason: String },
     #[error("by this peer's clock, the token would already have expired; give it longer, or correct the clocks")]
     AlreadyExpired,
 }

@@ -5,11 +5,11 @@ use super::ReadError;
 use std::io::{self, Read, Write};
 use twox_hash::XxHash3_64;
 
-/// The format that every release reads.
+/// The first format, which has only the plain values of database 0.
 pub const FORMAT: u32 = 1;
-/// The format in which values may have attributes. An older release would not recognize the manifests among them.
+/// The format in which values may have attributes.
 pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
-/// The format that also has keys of numbered databases, which an earlier release would report as damage.
+/// The format that also has keys of numbered databases.
 pub(crate) const FORMAT_DATABASES: u32 = 3;
 /// The format of a backup that has serial databases.
 pub(crate) const FORMAT_SERIAL: u32 = 4;
@@ -17,8 +17,6 @@ pub(crate) const FORMAT_SERIAL: u32 = 4;
 pub(crate) const FORMAT_LIBRARIES: u32 = 5;
 /// The format of a backup that has the S3 bucket of its prefix.
 pub(crate) const FORMAT_BUCKET: u32 = 6;
-/// Format 6 waits for this protocol, so that a backup can be restored after a rollback.
-pub(crate) const PROTOCOL_FORMAT_BUCKET: u16 = 9;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 

@@ -54,16 +54,6 @@ impl<D: Disk> Copies<D> {
         self.0[0].1.cluster()
     }
 
-    /// True if its values may have attributes.
-    pub(crate) fn allows_attributes(&self) -> bool {
-        self.0.iter().any(|(_, store)| store.allows_attributes())
-    }
-
-    /// The newest protocol that any copy knows its cluster to require.
-    pub(crate) fn protocol(&self) -> u16 {
-        self.0.iter().map(|(_, store)| store.protocol()).max().unwrap_or_default()
-    }
-
     /// All partitions of the cluster.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = PartitionId> + use<D> {
         (0..self.0[0].1.partitions()).map(PartitionId)

@@ -12,9 +12,7 @@ mod serial;
 mod tests;
 
 pub use block::{BLOCK_BYTES, BlockWriter, FORMAT, check_blocks};
-pub(crate) use block::{
-    FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL, PROTOCOL_FORMAT_BUCKET,
-};
+pub(crate) use block::{FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL};
 pub use copies::{Copies, CopiesError, Coverage};
 pub use reader::{Reader, Record};
 pub use record::{Encoder, Losses, Origin, Totals};

@@ -5,7 +5,6 @@ mod fetch;
 mod line;
 mod loss;
 
-use super::compatibility::Compatibility;
 use super::key_filter::{KeyFilter, KeyFilterFlags};
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
@@ -125,7 +124,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress_bar() };
     let sink = Sink { file, block: Vec::new(), summary: &mut summary, progress: &progress };
     let fetcher = Fetcher { filter, client, r: args.r, patience, format, inspects: !args.no_inspect };
-    let written = copy(fetcher, &args, global, sink).await;
+    let written = copy(fetcher, &args, sink).await;
     progress.finish_and_clear();
 
     match written {
@@ -155,17 +154,16 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 }
 
 /// Writes every key, and commits the file.
-async fn copy(fetcher: Fetcher, args: &Args, global: &GlobalArgs, mut sink: Sink<'_>) -> Result<(), Stop> {
+async fn copy(fetcher: Fetcher, args: &Args, mut sink: Sink<'_>) -> Result<(), Stop> {
     let patience = Patience::new(args.patience, sink.progress);
     let source = SerialSource { client: &fetcher.client, filter: &fetcher.filter, patience: &patience };
-    let compatibility = Compatibility::of_cluster(global).await;
-    let used = source.databases(compatibility, args.r).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+    let used = source.databases(args.r).await.map_err(|failure| Stop::Cluster(failure.into()))?;
 
     if args.serial {
         if let Some(failure) = used.denial {
             return Err(Stop::Cluster(failure.into()));
         }
-        if fetcher.filter == KeyFilter::AllDatabases && compatibility.may_have_libraries() {
+        if fetcher.filter == KeyFilter::AllDatabases {
             let sources = libraries::read_sources(&fetcher.client, &patience, args.r).await;
             for source in sources.map_err(|failure| Stop::Cluster(failure.into()))? {
                 sink.write(&commands::of_library(source))?;

@@ -1,12 +1,10 @@
 //! Reads and writes the function libraries of a running cluster, for `backup`, `export`, `load` and `restore`.
 
 use super::Exit;
-use super::compatibility::Compatibility;
 use super::layout::nonzero;
 use super::output::{eprint_line, print_line};
 use super::patience::Patience;
 use crate::client::Client;
-use crate::membership::PROTOCOL;
 use crate::message::{Failure, FailureKind, Quorum, RequestError, RestoreMode};
 use crate::ops::libraries::{self, Libraries};
 use crate::ops::redis::script::functions::{install, library_name};
@@ -44,7 +42,7 @@ impl LibraryReport {
     /// Reports what a new cluster would do with these libraries. Fails if they are too large together.
     pub fn survey(sources: &[Bytes]) -> Result<LibraryReport, String> {
         let mut libraries = Libraries::default();
-        let report = merge(&mut libraries, sources, RestoreMode::Replace, Some(PROTOCOL));
+        let report = merge(&mut libraries, sources, RestoreMode::Replace);
         libraries.encode().map(|_| report).map_err(|failure| failure.to_string())
     }
 
@@ -59,7 +57,6 @@ impl LibraryReport {
     pub async fn write(
         client: &Client,
         patience: &Patience,
-        compatibility: Compatibility,
         sources: &[Bytes],
         outdated: &[Bytes],
         mode: RestoreMode,
@@ -68,7 +65,7 @@ impl LibraryReport {
             let (version, before) = libraries::read(client).await?;
             let mut after = before.clone();
             after.sources.retain(|_, source| !outdated.contains(source));
-            let report = merge(&mut after, sources, mode, compatibility.protocol());
+            let report = merge(&mut after, sources, mode);
             if after == before {
                 return Ok(report);
             }
@@ -171,7 +168,7 @@ fn label(source: &[u8]) -> String {
 }
 
 /// Validates the sources, and adds them to `libraries`.
-fn merge(libraries: &mut Libraries, sources: &[Bytes], mode: RestoreMode, cluster_protocol: Option<u16>) -> LibraryReport {
+fn merge(libraries: &mut Libraries, sources: &[Bytes], mode: RestoreMode) -> LibraryReport {
     let mut results = BTreeMap::new();
     let mut pending = Vec::new();
     for source in sources {
@@ -185,7 +182,7 @@ fn merge(libraries: &mut Libraries, sources: &[Bytes], mode: RestoreMode, cluste
     }
 
     let changed = Vec::from_iter(pending.iter().map(|(_, source, _)| Bytes::clone(source)));
-    for ((name, _, success), installed) in pending.into_iter().zip(install(libraries, &changed, cluster_protocol)) {
+    for ((name, _, success), installed) in pending.into_iter().zip(install(libraries, &changed)) {
         results.insert(name, installed.map_or_else(LibraryResult::Rejected, |()| success));
     }
     LibraryReport(results)

@@ -9,7 +9,6 @@ mod verify;
 mod write;
 
 use super::clock::RemoteClock;
-use super::compatibility::Compatibility;
 use super::load_input::{self, Record};
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs, round_trips};
@@ -102,7 +101,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         report::verification(&verify, started.elapsed(), global.json)
     } else {
         let retry_timeout = Duration::from_secs(args.patience.into());
-        let load = Arc::new(Load::new(client, clock, Compatibility::of_cluster(global).await, source, args.w, retry_timeout));
+        let load = Arc::new(Load::new(client, clock, source, args.w, retry_timeout));
         run_workers(workers, |_| load_records(load.clone())).await?;
         bar.finish_and_clear();
         report::load(&load, started.elapsed(), global.json)

@@ -7,7 +7,6 @@ mod cgroup;
 mod check;
 mod clock;
 mod cluster;
-mod compatibility;
 mod completions;
 mod condition;
 mod config;

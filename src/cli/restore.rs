@@ -11,7 +11,6 @@ mod window;
 
 use super::backup::summary::{self, Summary, quoted};
 use super::clock::RemoteClock;
-use super::compatibility::Compatibility;
 use super::key_filter::KeyFilterFlags;
 use super::libraries::LibraryReport;
 use super::output;
@@ -27,7 +26,7 @@ use crate::ops::snapshot;
 use crate::serial::Dataset;
 use bookmark::FileCursor;
 use bytes::Bytes;
-use input::{Batch, Destination, HeldKey, Input, Item};
+use input::{Batch, HeldKey, Input, Item};
 use serde_json::json;
 use serial_memory::SerialMemory;
 use std::fs::File;
@@ -78,7 +77,6 @@ struct Target {
     clock: RemoteClock,
     mode: RestoreMode,
     patience: Patience,
-    compatibility: Compatibility,
     /// False if the latest object that was compared with the cluster was already there.
     expects_absent_keys: Arc<AtomicBool>,
 }
@@ -115,20 +113,18 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
     let clock = RemoteClock::of_cluster(&client).await?;
-    let compatibility = Compatibility::of_cluster(global).await;
-    let destination = Destination { partitions, clock, compatibility };
 
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
     let window = Window::new(round_trips::longest_ms(&client, &global.peer).await);
     let patience = Patience::new(args.patience, &progress);
-    let target = Target { client, clock, mode, patience, compatibility, expects_absent_keys: Arc::new(AtomicBool::new(true)) };
+    let target = Target { client, clock, mode, patience, expects_absent_keys: Arc::new(AtomicBool::new(true)) };
 
     let cursor =
         if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };
     let mut input =
-        Input::start(progress.wrap_read(file), cursor, filter, destination).map_err(|error| unreadable(&name, &error.into()))?;
+        Input::start(progress.wrap_read(file), cursor, filter, partitions).map_err(|error| unreadable(&name, &error.into()))?;
 
     let mut tally = Tally::new(&progress);
     let ended = match target.restore_all(&mut input, window, &mut tally).await {
@@ -190,11 +186,9 @@ impl Target {
                         }
                     },
                     Item::Libraries(sources) => {
-                        let Target { client, patience, compatibility, mode, .. } = self;
-                        tally.libraries = LibraryReport::write(client, patience, *compatibility, &sources, &[], *mode).await?;
+                        let Target { client, patience, mode, .. } = self;
+                        tally.libraries = LibraryReport::write(client, patience, &sources, &[], *mode).await?;
                     }
-                    Item::Refusal(failure) => return Err(failure),
-                    Item::Skipped(key, result) => tally.add(&key, result),
                     Item::OtherDatabases(databases) => tally.other_databases = databases,
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),

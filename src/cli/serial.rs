@@ -1,7 +1,6 @@
 //! Reads and writes the serial databases of a running cluster, for `backup`, `export` and `restore`.
 
 use super::clock::RemoteClock;
-use super::compatibility::Compatibility;
 use super::key_filter::KeyFilter;
 use super::patience::Patience;
 use crate::client::{Admin, Client};
@@ -41,9 +40,9 @@ pub(super) enum Damage {
 }
 
 impl SerialSource<'_> {
-    pub async fn databases(&self, compatibility: Compatibility, r: Quorum) -> Result<UsedDatabases, Failure> {
+    pub async fn databases(&self, r: Quorum) -> Result<UsedDatabases, Failure> {
         let mut databases = UsedDatabases::default();
-        for database in self.filter.databases().filter(|_| compatibility.may_have_serial_databases()) {
+        for database in self.filter.databases() {
             let journal = Journal::new(self.client, database);
             match self.patience.retry(|| journal.exists(r)).await {
                 Ok(exists) => databases.readable.extend(exists.then_some(database)),
@@ -61,21 +60,14 @@ impl SerialSource<'_> {
     }
 
     /// Like [`SerialSource::read`], but makes do with `r` owners, and with a part of a damaged journal. Also returns the damage.
-    pub async fn salvage(
-        &self,
-        database: DatabaseId,
-        compatibility: Compatibility,
-        r: Quorum,
-    ) -> Result<(Dataset, Option<Damage>), Failure> {
+    pub async fn salvage(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<Damage>), Failure> {
         let journal = Journal::new(self.client, database);
         let read = || async {
             let mut copy = Replay::default();
             match journal.catch_up(&mut copy, &mut |_, _| {}).await {
                 Ok(()) => Ok((copy.dataset, None)),
                 Err(CatchUpError::Failed(failure)) if !matches!(r, Quorum::Exactly(_)) => Err(failure),
-                Err(CatchUpError::Failed(_)) if compatibility.may_have_journal_tails() => {
-                    self.read_without_majority(database, r).await
-                }
+                Err(CatchUpError::Failed(_)) => self.read_without_majority(database, r).await,
                 Err(_) => journal.salvage(r, None).await.map(|salvage| (salvage.copy.dataset, salvage.damage.map(Damage::Journal))),
             }
         };

@@ -10,10 +10,6 @@ use bytes::Bytes;
 /// An older peer would refuse these keys, and leave them out of backups.
 pub(crate) const PROTOCOL_SERIAL: u16 = 7;
 
-/// An older peer cannot read format 2 of the journal, which has the expiries of hash fields.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_JOURNAL_2: u16 = 8;
-
 const TAG_START: &[u8] = b"j{s";
 
 const HEAD: u8 = b'h';

@@ -8,9 +8,6 @@ use super::{FailureKind, INTERNAL_PREFIX, RequestError};
 
 /// An older peer would refuse these keys, and leave them out of backups.
 pub(crate) const PROTOCOL_LIBRARIES: u16 = 8;
-/// An older peer finds no functions in a library that is longer than a script may be.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_LARGE_LIBRARIES: u16 = 9;
 
 const TAG: &[u8] = b"f{f}";
 

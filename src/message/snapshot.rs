@@ -251,7 +251,7 @@ impl KeySnapshot {
     }
 }
 
-/// Gives amounts the form that they had before protocol 6. A counter then has one expiry, which is the latest of its amounts.
+/// Gives amounts the form of snapshots and backups. A counter then has one expiry, which is the latest of its amounts.
 fn move_expiries_to_counter_ttls(versions: &mut Versions) {
     let is_amount = |version: &Version| version.kind == Kind::Amount;
     let taken: DotSet = versions.iter().map(|version| version.dot).collect();

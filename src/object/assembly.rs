@@ -53,7 +53,7 @@ impl<B: Backend> Assembly<B> {
     pub async fn begin(backend: B, key: Bytes, attributes: &[u8]) -> Result<Assembly<B>, Failure> {
         let settings = backend.settings();
         let mut retry = Retry::default();
-        let sizes = msgpack::encode(&(settings.chunk_bytes, striping_for(&backend, &key).await));
+        let sizes = msgpack::encode(&(settings.chunk_bytes, striping_for(&backend, &key)));
         let header = Typed::new("application/msgpack", &sizes).expect("the type is valid").with_attributes(attributes);
         loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.

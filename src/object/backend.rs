@@ -57,12 +57,6 @@ pub trait Backend: Clone {
         async { ObjectChanges { is_incomplete: true, ..ObjectChanges::default() } }
     }
 
-    /// See `Peer::may_spread_chunks`.
-    #[doc(hidden)]
-    fn may_spread_chunks(&self) -> impl Future<Output = bool> {
-        async { false }
-    }
-
     /// Waits for this many milliseconds.
     fn sleep(&self, ms: u64) -> impl Future<Output = ()>;
 
@@ -106,8 +100,8 @@ impl Default for Settings {
 
 /// The [striping](Manifest::striping) of a new object. Its first stripe stays with its key, unless that has a hash tag: names such
 /// as `backup/{GUID}/block` would put a whole data set into one partition.
-pub(super) async fn striping_for(backend: &impl Backend, key: &[u8]) -> u32 {
-    let is_spread = routing_key(key) != key_name(key) && backend.may_spread_chunks().await;
+pub(super) fn striping_for(backend: &impl Backend, key: &[u8]) -> u32 {
+    let is_spread = routing_key(key) != key_name(key);
     Manifest::striping(backend.settings().stripe_chunks, is_spread)
 }
 

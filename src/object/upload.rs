@@ -58,7 +58,7 @@ impl<B: Backend> Upload<B> {
         publication.validate(&backend).await?;
         let settings = backend.settings();
         let mut retry = Retry::default();
-        let striping = striping_for(&backend, &publication.operation.key).await;
+        let striping = striping_for(&backend, &publication.operation.key);
         let id = loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
             let id = ObjectId::new(&publication.operation.key, backend.random());

@@ -178,8 +178,8 @@ impl RedisBackend for MockBackend {
         replies
     }
 
-    fn cluster_protocol(&self) -> Option<u16> {
-        None
+    fn is_in_cluster(&self) -> bool {
+        false
     }
 
     fn hybrid_ms(&self) -> Option<u64> {

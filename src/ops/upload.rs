@@ -17,7 +17,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    /// The write for a value that fits an ordinary one. It needs no stream, and works with fallback nodes and older peers.
+    /// The write for a value that fits an ordinary one. It needs no stream, and works with fallback nodes.
     pub(crate) fn into_write(self, body: Body) -> Write {
         Write { key: self.key, change: Change::Put(body), options: self.options }
     }

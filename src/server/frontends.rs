@@ -11,7 +11,7 @@ use super::objects::Objects;
 use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
 use crate::limits;
-use crate::ops::redis::{PROTOCOL_SHARED_MEMORY, SerialUsage};
+use crate::ops::redis::SerialUsage;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -92,9 +92,8 @@ impl Frontends {
     }
 
     /// True if there are serial databases, and they take the memory that is free instead of a fixed part.
-    pub(super) fn is_serial_memory_shared(&self, cluster_protocol: Option<u16>) -> bool {
-        let Some(databases) = self.template.serial_databases() else { return false };
-        databases.settings.shared_peer_bytes.is_some() && cluster_protocol >= Some(PROTOCOL_SHARED_MEMORY)
+    pub(super) fn is_serial_memory_shared(&self) -> bool {
+        self.template.serial_databases().is_some_and(|databases| databases.settings.shared_peer_bytes.is_some())
     }
 
     /// The memory of the commands, replies, messages and scripts that the frontends hold.
@@ -279,7 +278,6 @@ fn answer(driver: &mut Driver, query: Query) {
             _ = responder.send(());
         }
         Query::PartitionsToCollect(responder) => drop(responder.send(driver.peer.partitions_to_collect())),
-        Query::MaySpreadChunks(responder) => drop(responder.send(driver.peer.may_spread_chunks())),
         Query::ListInternal(partition, after, responder) => {
             drop(responder.send(driver.list_loading(|peer| peer.list_internal(partition, &after))))
         }

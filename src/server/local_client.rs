@@ -262,9 +262,9 @@ impl LocalClient {
         self.port.hybrid_ms()
     }
 
-    /// See `Peer::cluster_protocol`.
-    pub(crate) fn peer_cluster_protocol(&self) -> Option<u16> {
-        self.port.cluster_protocol()
+    /// True once the peer has formed or joined a cluster.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.port.has_cluster()
     }
 
     pub(crate) fn connections(&self) -> usize {

@@ -77,7 +77,7 @@ pub use reader::{READ_BYTES_MIN, next_read_bytes};
 pub(crate) use readiness::{Ability, Obstacle, Readiness};
 pub(crate) use requester::{on_behalf_of, spawn_for_requester};
 pub use run::{serve, serve_with};
-pub(crate) use succession::{MasterScope, PROTOCOL_RANKS};
+pub(crate) use succession::MasterScope;
 pub(crate) use survey::Survey;
 pub(crate) use task::spawn_boxed;
 pub(crate) use workers::{Assignment, Worker, available_cores, default_frontend_threads};

@@ -57,8 +57,4 @@ impl S3Backend for LocalClient {
     fn object_layer(&self) -> PeerBackend {
         self.objects().backend().clone()
     }
-
-    fn cluster_protocol(&self) -> Option<u16> {
-        self.peer_cluster_protocol()
-    }
 }

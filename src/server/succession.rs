@@ -5,9 +5,6 @@
 
 use crate::ring::MemberId;
 
-/// The first protocol whose links carry ranks.
-pub(crate) const PROTOCOL_RANKS: u16 = 8;
-
 /// A place in the line. The lowest is first, and the lower member id wins a tie.
 pub(super) type Rank = i64;
 

@@ -56,7 +56,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
         && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty());
     let filter = if has_only_default { KeyFilter::DEFAULT_DATABASE } else { filter };
     let bucket = read_bucket(&mut copies, &origin)?;
-    let mut sink = Sink::create(&args.dest, origin, &filter, copies.allows_attributes(), bucket, serial_data, &progress)?;
+    let mut sink = Sink::create(&args.dest, origin, &filter, bucket, serial_data, &progress)?;
 
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =
@@ -91,7 +91,7 @@ fn read_bucket(copies: &mut Copies<FileDisk>, origin: &Origin) -> Result<Option<
         bucket::leave_out(&key, "since that key is damaged");
         return Ok(None);
     }
-    Ok(bucket::include(&key, snapshot, Some(copies.protocol())))
+    Ok(bucket::include(snapshot))
 }
 
 fn read_serial_data(

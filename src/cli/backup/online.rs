@@ -7,7 +7,6 @@ use super::summary::{self, Summary, quoted};
 use super::{Args, bucket};
 use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
-use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::serial::{SerialSource, UsedDatabases};
@@ -67,10 +66,9 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     }
     let source = Arc::new(source);
 
-    let compatibility = Compatibility::of_cluster(global).await;
     let serial = SerialSource { client: &source.client, filter: &filter, patience: &source.patience };
     let UsedDatabases { readable: journals, denial } =
-        serial.databases(compatibility, args.r).await.map_err(|failure| failed("list the serial databases", failure))?;
+        serial.databases(args.r).await.map_err(|failure| failed("list the serial databases", failure))?;
     if denial.is_some() {
         output::eprint_line("note: any keys of serial databases are left out, unless the token covers their whole database");
     }
@@ -78,7 +76,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let mut losses = Losses::default();
     let mut serial_data = SerialData::default();
     for database in journals {
-        let read = serial.salvage(database, compatibility, args.r).await;
+        let read = serial.salvage(database, args.r).await;
         let (dataset, damage) = read.map_err(|failure| failed(&format!("read serial database {database}"), failure))?;
         if let Some(damage) = damage {
             let problem = format!("only a part of serial database {database} is readable: {damage}");
@@ -91,14 +89,13 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         }
         serial_data.databases.push((database, dataset));
     }
-    if filter == KeyFilter::AllDatabases && compatibility.may_have_libraries() {
+    if filter == KeyFilter::AllDatabases {
         let read = libraries::read_sources(&source.client, &source.patience, args.r).await;
         serial_data.libraries = read.map_err(|failure| failed("read the function libraries", failure))?;
     }
 
-    let bucket = source.read_bucket(compatibility).await?;
-    let allows_attributes = compatibility.may_have_attributes();
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, allows_attributes, bucket, serial_data, &progress)?;
+    let bucket = source.read_bucket().await?;
+    let mut sink = Sink::create(&args.dest, origin, &source.filter, bucket, serial_data, &progress)?;
 
     let list = |scan| {
         let source = source.clone();
@@ -153,14 +150,11 @@ impl Source {
     }
 
     /// The S3 bucket of the selected objects, if the backup includes one.
-    async fn read_bucket(&self, compatibility: Compatibility) -> Result<Option<KeySnapshot>, Exit> {
+    async fn read_bucket(&self) -> Result<Option<KeySnapshot>, Exit> {
         let Some(key) = bucket_of_prefix(&self.filter.prefix()) else { return Ok(None) };
-        if !compatibility.may_have_attributes() {
-            return Ok(None);
-        }
 
         match self.patience.retry(|| snapshot::read(&self.client, key.clone(), self.r, u32::MAX)).await {
-            Ok((read, _)) => Ok(whole(read)?.and_then(|(snapshot, _)| bucket::include(&key, snapshot, compatibility.protocol()))),
+            Ok((read, _)) => Ok(whole(read)?.and_then(|(snapshot, _)| bucket::include(snapshot))),
             // A token for the objects alone can still back up those.
             Err(failure) if failure.is_permission_denied() => {
                 bucket::leave_out(&key, "since the token may not read that key; give it that prefix too");

@@ -2,8 +2,8 @@
 
 use super::summary::{Summary, is_milestone};
 use crate::backup::{
-    BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL,
-    Losses, Origin,
+    BLOCK_BYTES, BlockWriter, Encoder, FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL, Losses,
+    Origin,
 };
 use crate::cli::Exit;
 use crate::cli::key_filter::KeyFilter;
@@ -44,14 +44,13 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Uses the oldest format that can hold the cluster's values, so that a backup can be restored after a rollback.
+    /// Uses the lowest format that has all the kinds of records that the backup needs.
     ///
     /// `bucket` is the S3 bucket of the origin's prefix.
     pub fn create(
         path: &Path,
         origin: Origin,
         filter: &KeyFilter,
-        allows_attributes: bool,
         bucket: Option<KeySnapshot>,
         serial: SerialData,
         progress: &ProgressBar,
@@ -64,10 +63,8 @@ impl Sink {
             FORMAT_SERIAL
         } else if filter.leaves_default() {
             FORMAT_DATABASES
-        } else if allows_attributes {
-            FORMAT_ATTRIBUTES
         } else {
-            FORMAT
+            FORMAT_ATTRIBUTES
         };
 
         let output = OutputFile::create_private(path).map_err(|error| unwritable(path, &error))?;
@@ -84,13 +81,6 @@ impl Sink {
 
     /// See [`Encoder::key`].
     pub async fn key(&mut self, key: &[u8], snapshot: &KeySnapshot, packed: &[u8]) -> Result<(), Exit> {
-        if self.format < FORMAT_ATTRIBUTES && snapshot.has_attributes() {
-            return Err(Exit::new(
-                Exit::UNAVAILABLE,
-                "no backup was made: the cluster was upgraded for S3 meanwhile; run it again",
-            ));
-        }
-
         self.encoder.key(key, snapshot, packed);
         if is_milestone(self.encoder.totals().keys) {
             self.show_progress();

@@ -5,7 +5,6 @@ use super::super::tally::Tally;
 use super::source::Source;
 use super::{is_expired, lock};
 use crate::cli::clock::RemoteClock;
-use crate::cli::compatibility::Compatibility;
 use crate::client::Client;
 use crate::client::upload::UploadError;
 use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
@@ -21,7 +20,6 @@ use std::time::{Duration, Instant};
 pub(super) struct Load {
     pub(super) client: Client,
     clock: RemoteClock,
-    compatibility: Compatibility,
     pub(super) source: Arc<Source>,
     pub(super) w: Quorum,
     /// Retry timeout per record. The whole load aborts if no write succeeds for this long.
@@ -57,18 +55,10 @@ pub(super) struct RejectedRecord {
 }
 
 impl Load {
-    pub(super) fn new(
-        client: Client,
-        clock: RemoteClock,
-        compatibility: Compatibility,
-        source: Arc<Source>,
-        w: Quorum,
-        retry_timeout: Duration,
-    ) -> Load {
+    pub(super) fn new(client: Client, clock: RemoteClock, source: Arc<Source>, w: Quorum, retry_timeout: Duration) -> Load {
         Load {
             client,
             clock,
-            compatibility,
             source,
             w,
             retry_timeout,
@@ -113,7 +103,7 @@ impl Load {
                 return increment(&self.counts.unacked);
             }
 
-            let Err(failure) = put(&self.client, self.compatibility, record, self.w).await else {
+            let Err(failure) = put(&self.client, record, self.w).await else {
                 *lock(&self.last_ack) = Instant::now();
                 return increment(&self.counts.acked);
             };
@@ -134,9 +124,7 @@ impl Load {
 }
 
 /// The client assigns a new id to each request, so every attempt is a new write.
-pub(super) async fn put(client: &Client, compatibility: Compatibility, record: &Record, w: Quorum) -> Result<(), RequestError> {
-    compatibility.check_record(record)?;
-
+pub(super) async fn put(client: &Client, record: &Record, w: Quorum) -> Result<(), RequestError> {
     let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
     let key = &record.key;
     let options = WriteOptions { w, expiry, ..WriteOptions::default() };

@@ -2,15 +2,12 @@
 
 use super::bookmark::{Bookmark, FileCursor};
 use crate::auth::is_bucket_key;
-use crate::backup::{FORMAT_LIBRARIES, ReadError, Reader, Record};
+use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
-use crate::cli::clock::RemoteClock;
-use crate::cli::compatibility::Compatibility;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::message::bucket_key::bucket_of_prefix;
-use crate::message::journal_key::needs_upgrade;
-use crate::message::{DatabaseId, Failure, KeySnapshot, Restored, key_name};
+use crate::message::{DatabaseId, KeySnapshot, key_name};
 use crate::ring::partition_of;
 use crate::serial::Dataset;
 use bytes::Bytes;
@@ -36,13 +33,6 @@ const KEY_OVERHEAD_BYTES: usize = 128;
 /// Keys of one partition, with their encoded snapshots.
 pub(super) type Batch = Vec<(Bytes, Bytes)>;
 
-/// The cluster that is written to.
-pub(super) struct Destination {
-    pub partitions: u16,
-    pub clock: RemoteClock,
-    pub compatibility: Compatibility,
-}
-
 pub(super) enum Item {
     Batch(Batch),
     /// The key of an S3 bucket.
@@ -56,10 +46,6 @@ pub(super) enum Item {
     Serial(DatabaseId, Dataset),
     /// The sources of the function libraries.
     Libraries(Vec<Bytes>),
-    /// The backup has data that the cluster cannot hold. No key precedes this item.
-    Refusal(Failure),
-    /// A key that the cluster cannot hold. No data follows.
-    Skipped(Bytes, Result<Restored, Failure>),
     /// See [`Record::Data`].
     Data(Bytes),
     /// See [`Record::Cancel`].
@@ -105,16 +91,15 @@ pub(super) struct ObjectData<'a> {
 
 impl Input {
     /// Starts reading on a detached thread, because a blocked task of the runtime would delay the exit. `cursor` is the start of
-    /// `source`, if that is a regular file.
+    /// `source`, if that is a regular file. `partitions` is the number in the cluster that is written to.
     pub fn start(
         source: impl Read + Send + 'static,
         cursor: Option<FileCursor>,
         filter: KeyFilter,
-        Destination { partitions, clock, compatibility }: Destination,
+        partitions: u16,
     ) -> io::Result<Input> {
         let (sender, items) = mpsc::channel(2);
-        let mut batcher =
-            Batcher { sender, clock, compatibility, batches: vec![PendingBatch::default(); partitions.into()], bytes: 0 };
+        let mut batcher = Batcher { sender, batches: vec![PendingBatch::default(); partitions.into()], bytes: 0 };
 
         std::thread::Builder::new().name("henge-input".into()).spawn(move || {
             let read = batcher.read_all(source, cursor, &filter);
@@ -216,8 +201,6 @@ impl AsyncRead for ObjectData<'_> {
 
 struct Batcher {
     sender: mpsc::Sender<Item>,
-    clock: RemoteClock,
-    compatibility: Compatibility,
     /// Indexed by partition.
     batches: Vec<PendingBatch>,
     /// The memory of all of them.
@@ -235,13 +218,6 @@ struct PendingBatch {
 impl Batcher {
     fn read_all(&mut self, source: impl Read, cursor: Option<FileCursor>, filter: &KeyFilter) -> Result<Summary, ReadError> {
         let mut reader = Reader::open(source)?;
-        if reader.format() == FORMAT_LIBRARIES
-            && *filter == KeyFilter::AllDatabases
-            && let Err(failure) = self.compatibility.check_libraries_and_field_expiries()
-        {
-            self.send(Item::Refusal(failure))?;
-        }
-
         let needed_bucket = bucket_of_prefix(&filter.prefix());
         if let Some(bucket) = reader.bucket()
             && (filter.contains(&reader.origin().prefix) || needed_bucket.as_ref() == Some(&bucket.key))
@@ -254,7 +230,7 @@ impl Batcher {
         loop {
             let record = reader.read()?;
             if let Record::Key { key, snapshot, .. } = &record {
-                is_selected = filter.contains(key) && self.admit(key, snapshot)?;
+                is_selected = filter.contains(key);
                 if needed_bucket.as_ref() == Some(key) {
                     self.send_needed_bucket(key, snapshot)?;
                 }
@@ -286,7 +262,7 @@ impl Batcher {
                     for (database, dataset) in
                         reader.serial_databases().filter(|(it, _)| filter.databases().any(|other| other == *it))
                     {
-                        self.send_serial(database, filter.extract(dataset.clone()))?;
+                        self.send(Item::Serial(database, filter.extract(dataset.clone())))?;
                     }
                     for (database, dataset) in reader.serial_databases() {
                         if dataset.keys().iter().any(|(name, _)| filter.misses_only_database(database, &name)) {
@@ -303,7 +279,7 @@ impl Batcher {
     fn send_needed_bucket(&self, key: &Bytes, snapshot: &KeySnapshot) -> io::Result<()> {
         // A value that takes several writes is no bucket's configuration.
         let packed = snapshot.encode();
-        if self.admit(key, snapshot)? && !takes_several_writes(snapshot, &packed) {
+        if !takes_several_writes(snapshot, &packed) {
             self.send(Item::NeededBucket(key.clone(), packed))?;
         }
         Ok(())
@@ -326,24 +302,6 @@ impl Batcher {
 
         self.send(Item::Held(Box::new(held)))?;
         result
-    }
-
-    /// Returns whether the cluster can hold a key, and reports it if not.
-    fn admit(&self, key: &Bytes, snapshot: &KeySnapshot) -> io::Result<bool> {
-        let Err(failure) = self.compatibility.check_snapshot(key, snapshot) else { return Ok(true) };
-
-        let has_expired = KeySnapshot::of(snapshot.entry(), self.clock.earliest_ms()).is_empty();
-        self.send(Item::Skipped(key.clone(), if has_expired { Ok(Restored::Expired) } else { Err(failure) }))?;
-        Ok(false)
-    }
-
-    fn send_serial(&self, database: DatabaseId, dataset: Dataset) -> io::Result<()> {
-        let failure: Failure = match self.compatibility.check_field_expiries() {
-            _ if !self.compatibility.may_have_serial_databases() => needs_upgrade().into(),
-            Err(failure) if dataset.needs_format_2() => failure,
-            _ => return self.send(Item::Serial(database, dataset)),
-        };
-        dataset.keys().iter().try_for_each(|(name, _)| self.send(Item::Skipped(database.key(&name), Err(failure.clone()))))
     }
 
     fn add(&mut self, key: Bytes, packed: Bytes) -> io::Result<()> {

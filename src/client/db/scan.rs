@@ -70,7 +70,7 @@ impl Scan {
         self
     }
 
-    /// Lists the same keys in descending order. A cluster of 0.6.0 refuses that until it has been upgraded.
+    /// Lists the same keys in descending order.
     pub fn reverse(mut self) -> Self {
         let scan = &mut self.range.scan;
         if std::mem::replace(&mut scan.direction, Direction::Reverse) == Direction::Forward {

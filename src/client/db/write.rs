@@ -89,7 +89,7 @@ impl WriteBuilder {
     common_options!();
 
     /// Expires the value after `ttl`, which is raised to at least 1 ms. Peers reject more than
-    /// 8,000 years, or 100 years until `henge cluster upgrade`.
+    /// 8,000 years.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.expiry = expiry_after(ttl);
         self

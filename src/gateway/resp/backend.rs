@@ -82,8 +82,8 @@ impl RedisBackend for LocalClient {
         self.sample_local_key(database, fraction)
     }
 
-    fn cluster_protocol(&self) -> Option<u16> {
-        self.peer_cluster_protocol()
+    fn is_in_cluster(&self) -> bool {
+        self.has_cluster()
     }
 
     fn hybrid_ms(&self) -> Option<u64> {

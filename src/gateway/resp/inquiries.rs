@@ -1,7 +1,7 @@
 //! Keeps a port subscribed to the questions and answers of the other peers.
 
 use super::frontend::Shared;
-use crate::ops::redis::{self, PROTOCOL_INQUIRIES, Policy, RedisBackend};
+use crate::ops::redis::{self, Policy, RedisBackend};
 use crate::server::LocalClient;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -16,7 +16,7 @@ pub(super) async fn serve(shared: Arc<Shared>, client: LocalClient, policy: Poli
     let client = client.limited_to(CALLS_MAX);
     let commands = redis::Shared::with_engine(redis::Engine::for_thread(policy, shared.commands.clone()));
     loop {
-        if client.cluster_protocol() >= Some(PROTOCOL_INQUIRIES) {
+        if client.is_in_cluster() {
             let subscriber = client.new_subscriber();
             let receive = async || {
                 poll_fn(|context| subscriber.poll(true, context)).await.ok()?;

@@ -3,7 +3,7 @@
 use super::frontend::Shared;
 use crate::auth::{Action, Rights};
 use crate::message::channel::{ChannelCall, Topic};
-use crate::ops::redis::{KeyAccess, PROTOCOL_INQUIRIES, Question, RedisBackend, Response, Step};
+use crate::ops::redis::{KeyAccess, Question, RedisBackend, Response, Step};
 use crate::server::{Dropped, LocalClient, Subscriber};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -39,11 +39,8 @@ impl Monitor {
     /// `MONITOR`. It replies once the responsive peers show their commands.
     pub fn start(shared: &Arc<Shared>, client: &LocalClient) -> Result<(Monitor, Step), Response> {
         authorize(client)?;
-        let Some(protocol) = client.cluster_protocol() else {
+        if !client.is_in_cluster() {
             return Err(Response::error("this peer is in no cluster: run `henge form` or `henge cluster join`"));
-        };
-        if protocol < PROTOCOL_INQUIRIES {
-            return Err(Response::error("MONITOR needs a newer cluster: upgrade every peer, and run `henge cluster upgrade`"));
         }
 
         shared.monitors.0.send_modify(|count| *count += 1);

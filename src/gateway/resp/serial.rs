@@ -5,7 +5,6 @@ use crate::base::btree::reclaim::Reclaimer;
 use crate::limits::RESP_THREAD_REQUESTS_MIN;
 use crate::message::DatabaseId;
 use crate::message::channel::{ChannelCall, Topic};
-use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::ops::redis::{self, Policy, Quorums, RedisBackend, SerialDatabases, notice_channel};
 use crate::server::{Ability, LocalClient, Obstacle};
 use futures_util::future::{join, join_all};
@@ -104,8 +103,7 @@ async fn load(databases: &SerialDatabases, client: &LocalClient) -> Infallible {
 }
 
 async fn receive_notices(databases: &SerialDatabases, client: &LocalClient) -> Infallible {
-    // An older peer would list the channel to its clients.
-    while client.cluster_protocol().is_none_or(|protocol| protocol < PROTOCOL_SERIAL) {
+    while !client.is_in_cluster() {
         tokio::time::sleep(RESUBSCRIBE_DELAY).await;
     }
 

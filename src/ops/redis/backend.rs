@@ -78,8 +78,8 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Runs a call that has been authorized. Calls take effect in the order of their first polls.
     fn call_channels(&self, call: ChannelCall) -> impl Future<Output = ChannelReply>;
 
-    /// The protocol that the cluster requires of its members. `None` if the peer is in no cluster.
-    fn cluster_protocol(&self) -> Option<u16>;
+    /// False until the peer has formed or joined a cluster. Calls on channels fail until then.
+    fn is_in_cluster(&self) -> bool;
 
     /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
     /// `None` while the peer has evidence that its clock is wrong.

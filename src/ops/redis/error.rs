@@ -166,9 +166,7 @@ impl From<OperationError> for Response {
     fn from(error: OperationError) -> Response {
         match error {
             OperationError::WrongType => ErrorCode::WrongType.reply(error.to_string()),
-            OperationError::Failed(_) | OperationError::NeedsTransaction | OperationError::OlderProposer => {
-                RequestError::from(error).into()
-            }
+            OperationError::Failed(_) | OperationError::NeedsTransaction => RequestError::from(error).into(),
             other => Response::invalid(other.to_string()),
         }
     }

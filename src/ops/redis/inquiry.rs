@@ -22,9 +22,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// The first cluster protocol with inquiries.
-pub(crate) const PROTOCOL_INQUIRIES: u16 = 8;
-
 /// The longest that an inquiry takes, including the wait for its turn.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// After this long without an answer, an inquiry stops waiting for the peers whose heartbeats are late.
@@ -72,7 +69,7 @@ impl Inquiries {
 
     /// Passes the answers of the other peers to `visit`, until that breaks or no more can be expected.
     pub(crate) async fn ask(&self, backend: &impl RedisBackend, question: Question, visit: impl FnMut(Answer) -> ControlFlow<()>) {
-        if backend.cluster_protocol() >= Some(PROTOCOL_INQUIRIES) {
+        if backend.is_in_cluster() {
             // Boxed, because inquiries are rare branches of commands whose futures must stay small.
             Box::pin(within(backend.runtime(), TIMEOUT, self.gather(backend, question, visit))).await;
         }

@@ -48,7 +48,6 @@ pub use execution::quorums::Quorums;
 pub(crate) use execution::values::{SHARDED_VALUE_BYTES_MAX, to_item};
 pub use feature::{Feature, ParseFeatureError};
 pub(crate) use grants::MemoryGauge;
-pub(crate) use inquiry::PROTOCOL_INQUIRIES;
 pub use inquiry::message::reencode_inquiry;
 pub(crate) use inquiry::message::{Answer, Question};
 pub use receipt::Receipt;
@@ -58,9 +57,7 @@ pub use response::{CommandFuture, CommandResult, Response};
 pub use script::Engine;
 pub(crate) use script::Global;
 pub(crate) use sequencer::browse::{DatabaseView, ValueReader};
-pub(crate) use sequencer::{
-    ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, PROTOCOL_SHARED_MEMORY, Pushed, SerialUsage, bytes_to_reserve,
-};
+pub(crate) use sequencer::{ALARM_PERCENT, Admitted, Append, DatabaseUsage, Import, Pushed, SerialUsage, bytes_to_reserve};
 pub use sequencer::{
     ClientHandle, Invalidation, Invalidations, MaxmemoryPolicy, MeasuredMemory, SerialDatabases, SerialEviction, SerialSettings,
     notice_channel,

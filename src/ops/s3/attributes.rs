@@ -23,7 +23,7 @@ pub struct Attributes {
     pub modified_ms: u64,
     pub headers: Headers,
     pub checksum: Option<Checksum>,
-    /// Left out while unused, so that peers of protocol 5 can decode the rest.
+    /// Not stored while unused.
     #[serde(default, skip_serializing_if = "Tagging::is_unused")]
     pub(super) tagging: Tagging,
 }
@@ -62,11 +62,6 @@ impl Attributes {
 
     pub fn tags(&self) -> &Tags {
         &self.tagging.tags
-    }
-
-    /// True if the object has or had tags. Peers of protocol 5 then cannot decode its attributes.
-    pub fn was_tagged(&self) -> bool {
-        !self.tagging.is_unused()
     }
 
     /// `None` if the attributes are malformed or exceed the limits, so that those of a copy always fit a value.
@@ -168,10 +163,10 @@ mod tests {
     }
 
     #[test]
-    fn only_tags_change_the_encoding_of_protocol_5() {
-        type Released = (u128, EntityTag, u64, Headers, Option<Checksum>);
+    fn tags_are_stored_only_if_there_are_any() {
+        type Untagged = (u128, EntityTag, u64, Headers, Option<Checksum>);
         let mut attributes = attributes([], 4);
-        assert!(msgpack::decode::<Released>(&attributes.encode()).is_ok());
+        assert!(msgpack::decode::<Untagged>(&attributes.encode()).is_ok());
 
         attributes.tagging.tags.insert("state".into(), "draft".into()).unwrap();
         assert_eq!(Attributes::decode(&attributes.encode()), Some(attributes));

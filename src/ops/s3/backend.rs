@@ -1,8 +1,7 @@
 //! The backend of the S3 operations, and their retries.
 
-use super::{Algorithm, Code, Digests, Error, StoredFeature};
+use super::{Algorithm, Code, Digests, Error};
 use crate::auth::Action;
-use crate::broken::mutant;
 use crate::limits::S3_INLINE_BYTES_MAX;
 use crate::limits::s3::{PART_BYTES_MIN, RETRY_MS};
 use crate::message::{FailureKind, RequestError};
@@ -26,9 +25,6 @@ pub trait S3Backend: Backend + Clone {
 
     /// The backend of large objects, which checks no rights.
     fn object_layer(&self) -> Self::Objects;
-
-    /// The protocol that the cluster requires of its members. `None` if this peer is in no cluster.
-    fn cluster_protocol(&self) -> Option<u16>;
 }
 
 /// The data of a write, which has yet to be read. Reading fails unless it has its length and all digests that came with it.
@@ -56,18 +52,6 @@ pub struct Sizes {
 impl Default for Sizes {
     fn default() -> Sizes {
         Sizes { inline_bytes_max: S3_INLINE_BYTES_MAX as u64, part_bytes_min: PART_BYTES_MIN }
-    }
-}
-
-/// Refuses a feature while an older release may still run a member.
-pub(super) fn require_upgrade(backend: &impl S3Backend, StoredFeature { name, protocol }: StoredFeature) -> Result<(), Error> {
-    mutant!(LifecycleUngated, return Ok(()));
-    match backend.cluster_protocol() {
-        Some(required) if required >= protocol => Ok(()),
-        Some(_) => Err(Code::NotImplemented.because(format!(
-            "{name} need a cluster of protocol {protocol}; upgrade every peer, and then run `henge cluster upgrade`"
-        ))),
-        None => Err(Code::ServiceUnavailable.because("this peer is not serving its cluster; use another peer")),
     }
 }
 

@@ -8,7 +8,7 @@
 //! * A write reads the bucket *after* its commit. If the bucket has no mark, any deletion will find the object. If it has a mark,
 //!   the write removes the mark. If the bucket is gone, the write is undone.
 
-use super::backend::{require_upgrade, retry_read, retry_write};
+use super::backend::{retry_read, retry_write};
 use super::list::Walk;
 use super::{Code, Configuration, Error, ListQuery, Policy, S3Backend, Sizes};
 use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
@@ -167,9 +167,6 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     pub async fn set_policy(&self, policy: &Policy) -> Result<(), Error> {
-        if let Some(feature) = policy.newest_feature() {
-            require_upgrade(&self.backend, feature)?;
-        }
         self.configure(|configuration| configuration.policy = Some(policy.clone())).await
     }
 
@@ -333,7 +330,6 @@ async fn read(backend: &impl S3Backend, name: &str, consistency: Consistency) ->
 async fn swap(backend: &impl S3Backend, name: &str, condition: Condition, new: Option<&Configuration>) -> Result<Verdict, Error> {
     let change = new.map_or(Change::DELETE_KEY, |configuration| {
         let json = serde_json::to_vec(configuration).expect("a configuration is plain data");
-        // With attributes, the first bucket upgrades the cluster. Otherwise the first object would, perhaps after a long upload.
         Change::Put(Body::Typed(Typed::new("application/json", &json).expect("the type is valid").with_attributes(b"bucket")))
     });
 

@@ -1,6 +1,6 @@
 //! The configuration of a bucket, which is stored as JSON.
 
-use super::{BucketTags, Lifecycle, StoredFeature};
+use super::{BucketTags, Lifecycle};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -72,17 +72,6 @@ impl Configuration {
 }
 
 impl Policy {
-    /// The newest feature that the policy uses, unless every release with S3 understands all of it.
-    pub(crate) fn newest_feature(&self) -> Option<StoredFeature> {
-        if !self.readable_names.is_empty() {
-            Some(StoredFeature::POLICY_NAMES)
-        } else if !self.listable.is_empty() {
-            Some(StoredFeature::POLICY_CONDITIONS)
-        } else {
-            None
-        }
-    }
-
     fn allows_reading(&self, name: &[u8]) -> bool {
         self.readable.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
             || self.readable_names.iter().any(|readable| name == readable.as_bytes())

@@ -89,7 +89,6 @@ impl<B: S3Backend> Bucket<B> {
     /// Gives an object other metadata without moving its data, unless it has changed since it was read from this key.
     pub async fn replace_metadata(&self, name: &[u8], object: &Object, metadata: Metadata) -> Result<Attributes, Error> {
         let key = self.writable_key(name)?;
-        self.admit_tags(&metadata.tags)?;
 
         let write_id = self.backend.object_layer().random();
         let attributes = Attributes {

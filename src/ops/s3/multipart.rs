@@ -42,7 +42,7 @@ pub struct UploadId {
 struct Initiation {
     headers: Headers,
     checksum: Option<(Algorithm, ChecksumKind)>,
-    /// Left out if empty, so that peers of protocol 5 can decode the rest.
+    /// Not stored if empty.
     #[serde(default, skip_serializing_if = "Tags::is_empty")]
     tags: Tags,
 }
@@ -110,7 +110,6 @@ impl<B: S3Backend> Bucket<B> {
         let key = self.writable_key(name)?;
         let objects = self.backend.object_layer();
         let expiry = Expiry::After(objects.settings().upload_lifetime_ms);
-        self.admit_tags(&tags)?;
 
         let initiation = msgpack::encode(&Initiation { headers, checksum, tags });
         let object = Assembly::begin(objects, key, &initiation).await?.id();

@@ -1,9 +1,8 @@
 //! Tags. Those of an object are among its attributes, so they change atomically with it.
 
-use super::backend::require_upgrade;
 use super::copy::in_place_attempts;
 use super::write::conflict;
-use super::{Attributes, Bucket, Code, Error, S3Backend, StoredFeature};
+use super::{Attributes, Bucket, Code, Error, S3Backend};
 use crate::auth::Action;
 use crate::limits::s3::{BUCKET_TAGS_MAX, TAG_KEY_UNITS_MAX, TAG_VALUE_UNITS_MAX, TAGS_MAX};
 use crate::message::Expiry;
@@ -97,7 +96,6 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn set_tags(&self, name: &[u8], tags: &Tags) -> Result<(), Error> {
         let key = self.existing_key(name)?;
         self.backend.authorize(Action::Write(&key))?;
-        self.admit_tags(tags)?;
 
         let mut attempts = in_place_attempts();
         while attempts.next(self.backend.runtime()).await {
@@ -119,10 +117,5 @@ impl<B: S3Backend> Bucket<B> {
         }
 
         Err(conflict())
-    }
-
-    /// Fails if a member might be unable to read these tags.
-    pub(super) fn admit_tags(&self, tags: &Tags) -> Result<(), Error> {
-        if tags.is_empty() { Ok(()) } else { require_upgrade(&self.backend, StoredFeature::OBJECT_TAGS) }
     }
 }

@@ -57,7 +57,6 @@ impl<B: S3Backend> Bucket<B> {
         let key = self.writable_key(name)?;
         let write_id = self.backend.object_layer().random();
         check_length(data.length())?;
-        self.admit_tags(&metadata.tags)?;
 
         let written = if data.length() <= self.sizes().inline_bytes_max {
             let (bytes, digests) = data.read_all().await?;

@@ -1,7 +1,7 @@
 //! Serves `henge token` and the security part of `henge status`.
 
 use super::Principal;
-use crate::auth::{AccessReply, AccessRequest, CreateError, Extras, PROTOCOL_TOKEN_EXPIRY, TokenRecord};
+use crate::auth::{AccessReply, AccessRequest, CreateError, Extras, TokenRecord};
 use crate::limits::TOKEN_CHANGE_DEADLINE_MS;
 use crate::server::driver::{Driver, SharedDriver};
 use crate::server::names::DisplayNames;
@@ -84,8 +84,12 @@ fn apply(driver: &SharedDriver, principal: &Principal, address: &str, request: A
 }
 
 fn create(driver: &mut Driver, record: TokenRecord, extras: Extras) -> Result<(), CreateError> {
-    if extras.expires_ms.is_some() && driver.cluster_protocol() < PROTOCOL_TOKEN_EXPIRY {
-        return Err(CreateError::NeedsUpgrade);
+    // The table reaches members that this peer has no link to, and one that is too old would accept the token forever. Other
+    // changes mean the same to every release, and the operator may need them to finish the upgrade.
+    if extras.expires_ms.is_some()
+        && let Some(reason) = driver.peer.awaited_upgrade()
+    {
+        return Err(CreateError::AwaitsUpgrade { reason });
     }
     if extras.has_expired(wall_ms()) {
         return Err(CreateError::AlreadyExpired);

@@ -33,11 +33,7 @@ impl Driver {
         let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections;
 
         let room = self.peer.memory_overhead_max().saturating_sub(overhead);
-        let serial = self
-            .frontends
-            .serial_usage()
-            .map(|usage| usage.reserve(self.peer.cluster_protocol(), room, buffers))
-            .unwrap_or_default();
+        let serial = self.frontends.serial_usage().map(|usage| usage.reserve(room, buffers)).unwrap_or_default();
         self.peer.set_memory_overhead_with_buffers(overhead + serial.lasting, buffers + serial.overflow, eviction + serial.unused);
 
         if now_ms >= self.sampled_ms + SAMPLE_INTERVAL_MS {

@@ -259,7 +259,7 @@ impl Driver {
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
             port.set_checked_clock(checked_clock);
-            port.set_cluster_protocol(self.peer.cluster_protocol());
+            port.set_has_cluster(self.peer.topology().is_some());
             port.set_forwards_reads(self.peer.forwards_reads());
         }
         self.frontends.completions.flush();
@@ -354,7 +354,7 @@ impl Driver {
             disk_free_bytes: free_bytes(&self.data_dir),
             last_backup_seconds: self.last_backup.unix_seconds,
             serial: self.frontends.serial_usage().map(AsRef::as_ref),
-            is_serial_memory_shared: self.frontends.is_serial_memory_shared(self.peer.cluster_protocol()),
+            is_serial_memory_shared: self.frontends.is_serial_memory_shared(),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
 

@@ -2,7 +2,7 @@
 
 use super::{Driver, Phase};
 use crate::auth::Action;
-use crate::membership::{AdminReply, AdminRequest, SharedOptions};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_MIN, SharedOptions};
 use crate::message::{FailureKind, PlainRequest, RequestError};
 use crate::ring::MemberId;
 use crate::server::SERIAL_MEMORY_OPTION;
@@ -44,10 +44,10 @@ impl Driver {
         }
     }
 
-    /// The shared options that now apply. The default of `--serial-memory` ends once the ports share the peer's memory.
+    /// The shared options that apply. `--serial-memory` does not if the ports share the peer's memory.
     pub(in crate::server) fn reported_options(&self) -> SharedOptions {
         let mut options = self.shared_options.clone();
-        if self.frontends.is_serial_memory_shared(self.peer.cluster_protocol()) {
+        if self.frontends.is_serial_memory_shared() {
             options.remove(SERIAL_MEMORY_OPTION);
         }
         options
@@ -81,7 +81,7 @@ impl Driver {
 
     /// The oldest protocol version that a link may have.
     pub(in crate::server) fn cluster_protocol(&self) -> u16 {
-        self.peer.topology().map_or(1, |topology| topology.config().protocol)
+        self.peer.topology().map_or(PROTOCOL_MIN, |topology| topology.config().protocol)
     }
 
     /// The failure that sends a client elsewhere, if this peer is about to leave. A write in flight at its exit would have an

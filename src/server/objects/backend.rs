@@ -95,10 +95,6 @@ impl Backend for PeerBackend {
         self.port.query(|responder| Query::ObjectChanges(retired, responder)).await.unwrap_or_default()
     }
 
-    async fn may_spread_chunks(&self) -> bool {
-        self.port.query(Query::MaySpreadChunks).await.unwrap_or_default()
-    }
-
     fn sleep(&self, ms: u64) -> impl Future<Output = ()> {
         tokio::time::sleep(Duration::from_millis(ms))
     }

@@ -25,7 +25,7 @@ use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
@@ -68,8 +68,8 @@ pub(super) struct Port {
     hybrid_ms: AtomicU64,
     /// The result of the latest `Peer::checked_time`, and when that time was reached.
     checked_clock: Mutex<Option<(CheckedClock, Instant)>>,
-    /// See `Peer::cluster_protocol`. 0 stands for `None`.
-    cluster_protocol: AtomicU16,
+    /// True once the peer has formed or joined a cluster.
+    has_cluster: AtomicBool,
     /// See `Peer::forwards_reads`.
     forwards_reads: AtomicBool,
 }
@@ -157,7 +157,7 @@ impl Default for Port {
             window_factor: AtomicUsize::new(1),
             hybrid_ms: AtomicU64::new(0),
             checked_clock: Mutex::default(),
-            cluster_protocol: AtomicU16::new(0),
+            has_cluster: AtomicBool::new(false),
             forwards_reads: AtomicBool::new(false),
         }
     }
@@ -187,8 +187,8 @@ impl Port {
         Some(reading.time_after(reached_at.elapsed()))
     }
 
-    pub(super) fn cluster_protocol(&self) -> Option<u16> {
-        Some(self.cluster_protocol.load(Ordering::Relaxed)).filter(|protocol| *protocol != 0)
+    pub(super) fn has_cluster(&self) -> bool {
+        self.has_cluster.load(Ordering::Relaxed)
     }
 
     /// Queues work, which metrics count under the name of its frontend.
@@ -320,8 +320,8 @@ impl Port {
         *self.checked_clock.lock().unwrap_or_else(PoisonError::into_inner) = checked;
     }
 
-    pub(super) fn set_cluster_protocol(&self, protocol: Option<u16>) {
-        self.cluster_protocol.store(protocol.unwrap_or(0), Ordering::Relaxed);
+    pub(super) fn set_has_cluster(&self, has_cluster: bool) {
+        self.has_cluster.store(has_cluster, Ordering::Relaxed);
     }
 
     pub(super) fn set_forwards_reads(&self, forwards_reads: bool) {

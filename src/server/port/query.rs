@@ -58,8 +58,6 @@ pub(in crate::server) enum Query {
     WatchManifest(Bytes, ObjectId, Sender<()>),
     /// See `Peer::exchange_object_changes`.
     ObjectChanges(Vec<ObjectId>, Sender<ObjectChanges>),
-    /// See `Peer::may_spread_chunks`.
-    MaySpreadChunks(Sender<bool>),
     /// See `Peer::list_internal`.
     ListInternal(PartitionId, Bytes, Sender<Option<Vec<(Bytes, u64)>>>),
 }

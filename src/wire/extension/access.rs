@@ -1,4 +1,4 @@
-//! Frames that manage and replicate tokens (protocol 4).
+//! Frames that manage and replicate tokens.
 
 use super::{ExtensionError, ExtensionKind, decode, decode_body, encode, encode_body};
 use crate::auth::{AccessReply, AccessRequest, SecurityReport, TokenSync, Validity};

@@ -1,4 +1,4 @@
-//! The frames of protocol 3 that stream values of any size.
+//! The frames that stream values of any size.
 //!
 //! An upload or download takes over its connection, which must have no request in flight, and the server closes it afterwards.
 //!

@@ -186,7 +186,6 @@ pub(super) async fn load_snapshot(
     }
 
     let mut destination = Destination::connect(args, global, &progress, &selection).await?;
-    destination.preview(&args.file).await?;
     let end = pump(read, &mut destination).await?;
 
     // Only the checksum at the end shows that a library is intact.

@@ -5,7 +5,6 @@ use super::destination::compare_expiries;
 use super::record::serial_item;
 use super::summary::Summary;
 use crate::cli::clock::RemoteClock;
-use crate::cli::compatibility::Compatibility;
 use crate::cli::patience::Patience;
 use crate::client::Client;
 use crate::message::{DatabaseId, Failure};
@@ -19,7 +18,6 @@ use std::collections::BTreeMap;
 pub(super) struct SerialPort {
     client: Client,
     clock: RemoteClock,
-    compatibility: Compatibility,
     patience: Patience,
     /// Where each journal ended after the last write.
     heads: [Head; DatabaseId::COUNT],
@@ -89,23 +87,17 @@ fn is_same_stream(found: &Stream, expected: &Stream) -> bool {
 }
 
 impl SerialPort {
-    pub fn new(client: Client, clock: RemoteClock, compatibility: Compatibility, patience: Patience) -> SerialPort {
-        SerialPort { client, clock, compatibility, patience, heads: Default::default(), copy: None }
+    pub fn new(client: Client, clock: RemoteClock, patience: Patience) -> SerialPort {
+        SerialPort { client, clock, patience, heads: Default::default(), copy: None }
     }
 
     pub async fn write(
         &mut self,
-        mut entries: Vec<Entry>,
+        entries: Vec<Entry>,
         missing: Vec<KeyName>,
         summary: &mut Summary,
         done: &mut Vec<KeyName>,
     ) -> Result<(), Failure> {
-        if let Err(failure) = self.compatibility.check_field_expiries() {
-            for entry in entries.extract_if(.., |entry| !entry.field_expiries.is_empty()) {
-                summary.unsupported.add(&KeyName::of(&entry), &failure.message);
-            }
-        }
-
         let mut entries = entries.into_iter();
         let mut deletes = missing.into_iter().filter_map(|key| Some((key.serial_database().ok()?, key, None)));
         let mut by_database: [Pending; DatabaseId::COUNT] = Default::default();

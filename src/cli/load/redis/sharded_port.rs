@@ -5,11 +5,11 @@ use super::destination::compare_expiries;
 use super::record::sharded_port_record;
 use super::summary::Summary;
 use crate::cli::clock::RemoteClock;
-use crate::cli::compatibility::Compatibility;
 use crate::cli::load::{verify, write};
 use crate::cli::load_input::Record;
 use crate::cli::patience::Patience;
 use crate::client::Client;
+use crate::message::expiry_limit::LATEST_EXPIRY_MS;
 use crate::message::{Failure, Quorum, RequestError};
 use crate::ops::{Change, Write, WriteOptions, is_transient};
 use crate::rdb::Entry;
@@ -19,7 +19,6 @@ use futures_util::stream::{self, StreamExt};
 pub(super) struct ShardedPort {
     pub client: Client,
     pub clock: RemoteClock,
-    pub compatibility: Compatibility,
     pub patience: Patience,
     pub in_flight: usize,
     pub r: Quorum,
@@ -34,12 +33,11 @@ enum Update {
 impl ShardedPort {
     /// The records of the keys that fit.
     fn convert(&self, entries: Vec<Entry>, summary: &mut Summary) -> Vec<(KeyName, Record)> {
-        let now_ms = self.clock.earliest_ms();
         let mut records = Vec::with_capacity(entries.len());
         for entry in entries {
             match sharded_port_record(&entry) {
                 Ok(record) => {
-                    let expiry_ms = self.compatibility.expiry_limit().shorten_time(record.expiry_ms, now_ms);
+                    let expiry_ms = record.expiry_ms.min(LATEST_EXPIRY_MS);
                     summary.shortened_expiries += u64::from(expiry_ms < record.expiry_ms);
                     records.push((KeyName::of(&entry), Record { expiry_ms, ..record }));
                 }
@@ -81,7 +79,7 @@ impl ShardedPort {
 
     async fn send(&self, update: &Update) -> Result<(), RequestError> {
         match update {
-            Update::Put(record) => write::put(&self.client, self.compatibility, record, self.w).await,
+            Update::Put(record) => write::put(&self.client, record, self.w).await,
             Update::Delete(key) => {
                 let options = WriteOptions { w: self.w, ..WriteOptions::default() };
                 Write { key: key.clone(), change: Change::DELETE_KEY, options }.send(&self.client).await.map(drop)

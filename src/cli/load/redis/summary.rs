@@ -154,7 +154,7 @@ impl Summary {
         let mut notes = [notes, &self.notes].concat();
         if self.shortened_expiries > 0 {
             notes.push(format!(
-                "{} with too distant an expiry will expire in the year 9999, or in 2120 if the cluster is not upgraded yet",
+                "{} with too distant an expiry will expire in the year 9999",
                 plural(self.shortened_expiries, "key")
             ));
         }

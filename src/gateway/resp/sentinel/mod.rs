@@ -112,7 +112,7 @@ impl SentinelSession {
 
     /// Ends the handshake of a client that would otherwise wait here for an address that a peer without a cluster cannot know.
     pub(super) fn turn_away(&self, library: &str) -> Option<Step> {
-        let has_cluster = self.thread.authenticator.unrestricted().peer_cluster_protocol().is_some();
+        let has_cluster = self.thread.authenticator.unrestricted().has_cluster();
         (!has_cluster && asks_only_one_sentinel(library)).then(|| self.reply_or_hang_up(async { None }))
     }
 

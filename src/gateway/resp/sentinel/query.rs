@@ -4,7 +4,7 @@ use super::discovery::Address;
 use super::others::{Other, Others};
 use crate::gateway::resp::frontend::PerThread;
 use crate::ops::redis::{CommandResult, ErrorCode, Response};
-use crate::server::{LocalClient, MasterScope, Obstacle, PROTOCOL_RANKS};
+use crate::server::{LocalClient, MasterScope, Obstacle};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -72,10 +72,9 @@ impl Query {
         }
     }
 
-    /// The address on which all ready peers agree. Older ones know no ranks, so all go by ids until the cluster is upgraded.
+    /// The address on which all ready peers agree. Only the serial port has ranks, so the sharded one goes by ids.
     async fn common_master(&self) -> Option<Address> {
-        let has_ranks = self.thread.shared.serial.is_some() && self.client().peer_cluster_protocol() >= Some(PROTOCOL_RANKS);
-        let master = if has_ranks {
+        let master = if self.thread.shared.serial.is_some() {
             Other::master(self.client(), MasterScope::Cluster).await
         } else {
             Others::observe(self.client()).await?.first_ready().cloned()

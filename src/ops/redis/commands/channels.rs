@@ -1,8 +1,8 @@
 //! PUBLISH, SPUBLISH and PUBSUB. Subscriptions belong to a connection, so the frontend runs their commands.
 
 use crate::auth::Action;
-use crate::limits::{CHANNEL_BYTES_MAX, RESP_COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::channel::{ChannelCall, PROTOCOL_LARGE_MESSAGES, Topic};
+use crate::limits::{CHANNEL_BYTES_MAX, RESP_COMMAND_BYTES_MAX};
+use crate::message::channel::{ChannelCall, Topic};
 use crate::message::reserved_channels::is_sentinel_channel;
 use crate::message::{INTERNAL_PREFIX, is_reserved_name};
 use crate::ops::Backend;
@@ -30,17 +30,17 @@ pub(crate) fn shard_name(channel: &Bytes) -> Option<Bytes> {
 
 /// `PUBLISH channel message`. In a block or script the message is sent after the commit, and the reply is the count until then.
 pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    check_message(args, db.backend.cluster_protocol())?;
+    check_message(args)?;
     db.publish(&args[1], &args[2]).await.map(Response::count)
 }
 
 /// `SPUBLISH channel message`.
 pub(crate) async fn spublish(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    check_message(args, db.backend.cluster_protocol())?;
+    check_message(args)?;
     db.publish(&shard_channel(&args[1]), &args[2]).await.map(Response::count)
 }
 
-fn check_message(args: &[Bytes], cluster_protocol: Option<u16>) -> Result<(), Response> {
+fn check_message(args: &[Bytes]) -> Result<(), Response> {
     if args[1].len() > CHANNEL_BYTES_MAX {
         return Err(Response::error(format!("a channel's name must be at most {CHANNEL_BYTES_MAX} bytes")));
     }
@@ -52,9 +52,6 @@ fn check_message(args: &[Bytes], cluster_protocol: Option<u16>) -> Result<(), Re
     }
     if args[2].len() > RESP_COMMAND_BYTES_MAX {
         return Err(Response::error(format!("a message must be at most {RESP_COMMAND_BYTES_MAX} bytes")));
-    }
-    if args[2].len() > VALUE_BYTES_MAX && cluster_protocol < Some(PROTOCOL_LARGE_MESSAGES) {
-        return Err(Response::error(format!("a message must be at most {VALUE_BYTES_MAX} bytes until `henge cluster upgrade`")));
     }
     Ok(())
 }

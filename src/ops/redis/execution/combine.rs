@@ -40,9 +40,9 @@ pub(crate) trait Job: Clone {
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Self]) -> Result<Vec<Response>, Self::Error>;
 }
 
-/// An operation that runs as a block, because its proposer cannot evaluate it.
+/// A removal that runs as a block, because it names more members than fit a transaction.
 #[derive(Clone)]
-pub(super) struct Unproposed(pub Operation);
+pub(super) struct LargeRemoval(pub Operation);
 
 /// The groups that still accept members, by a hash of their keys and kind.
 pub(crate) struct Groups<J>(RefCell<BTreeMap<u64, Rc<Group<J>>>>);

@@ -2,12 +2,12 @@
 
 use super::database::Database;
 use crate::message::Expiry;
-use crate::message::expiry_limit::ExpiryLimit;
+use crate::message::expiry_limit::{may_shorten, shorten};
 use crate::message::operation::{Action, Operation};
 use crate::ops::redis::backend::RedisBackend;
 
 impl<B: RedisBackend> Database<B> {
-    /// Brings the expiry that an operation sets within the cluster's limit. GT and LT still compare the time that was asked for.
+    /// Brings the expiry that an operation sets within the limit. GT and LT still compare the time that was asked for.
     #[inline]
     pub(crate) fn limit_expiry(&self, operation: &mut Operation) {
         match operation {
@@ -33,9 +33,6 @@ impl<B: RedisBackend> Database<B> {
 
     #[inline]
     fn limited(&self, expiry: Expiry) -> Expiry {
-        if !ExpiryLimit::may_shorten(expiry) {
-            return expiry;
-        }
-        ExpiryLimit::of_protocol(self.backend.cluster_protocol()).shorten(expiry, self.wall_ms())
+        if may_shorten(expiry) { shorten(expiry, self.wall_ms()) } else { expiry }
     }
 }

@@ -1,6 +1,6 @@
 //! The settings and the state that the commands of one listener share.
 
-use super::combine::{Groups, Unproposed};
+use super::combine::{Groups, LargeRemoval};
 use super::cursors::Cursors;
 use super::quorums::{Quorums, ReplicaCount};
 use super::update::Updates;
@@ -40,7 +40,7 @@ pub(crate) struct Listener {
     pub(crate) policy: Policy,
     pub(super) replicas: ReplicaCount,
     pub(super) updates: Updates,
-    pub(super) unproposed: Groups<Unproposed>,
+    pub(super) large_removals: Groups<LargeRemoval>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) inquiries: Arc<Inquiries>,
 }
@@ -67,7 +67,7 @@ impl Listener {
             policy,
             replicas: ReplicaCount::default(),
             updates: Updates::default(),
-            unproposed: Groups::default(),
+            large_removals: Groups::default(),
             reads,
             inquiries,
         }

@@ -1,7 +1,7 @@
 //! Runs an operation: chooses how its edit is committed, and turns its outcome into a reply.
 
 use super::database::{Database, Mode};
-use super::{document_limits, objects, older_proposer};
+use super::{document_limits, large_removal, objects};
 use crate::broken::mutant;
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::{FailureKind, Found, Part, RequestError, TransactionRequest};
@@ -47,8 +47,8 @@ impl<B: RedisBackend> Database<B> {
                 outcome_reply(&operation, outcome, previous)
             }
             (Err(error), Operation::Append(suffix)) if is_too_large(&error) => Box::pin(objects::append(self, key, suffix)).await,
-            (Err(error), _) if !self.is_on_copy() && needs_block(&error, &operation) => {
-                Box::pin(older_proposer::run(self, key, operation)).await
+            (Err(error), _) if !self.is_on_copy() && is_too_large(&error) && operation.removed_names().is_some() => {
+                Box::pin(large_removal::run(self, key, operation)).await
             }
             (Err(error), _) => Err(error.into()),
         }
@@ -77,11 +77,6 @@ impl<B: RedisBackend> Database<B> {
 
 fn is_too_large(error: &OperationError) -> bool {
     matches!(error, OperationError::Failed(failure) if failure.kind == FailureKind::TooLarge)
-}
-
-/// A removal may name more members than fit a transaction. A block sends only those that exist.
-fn needs_block(error: &OperationError, operation: &Operation) -> bool {
-    *error == OperationError::OlderProposer || (is_too_large(error) && operation.removed_names().is_some())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::coordinator::DryRun;
 use crate::evaluate::Evaluation;
 use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::channel::Published;
-use crate::message::expiry_limit::ExpiryLimit;
+use crate::message::expiry_limit;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
     Body, Change, Detail, Expiry, FailureKind, Found, KeyStep, PlainReply, RequestError, StepWrite, TransactionRequest,
@@ -347,7 +347,7 @@ impl StagingArea {
             && !matches!(edit.change, Change::Delete { .. })
             && let Some(PlainReply::Found(found)) = self.copy.borrow().read(key, &Path::ROOT, Some(&[]))
         {
-            edit.expiry = ExpiryLimit::Millennia.shorten(Expiry::exactly(found.expires_at()), self.wall_ms);
+            edit.expiry = expiry_limit::shorten(Expiry::exactly(found.expires_at()), self.wall_ms);
         }
     }
 }

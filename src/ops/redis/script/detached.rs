@@ -37,7 +37,6 @@ pub(in crate::ops::redis) struct Detached {
     authorizer: Authorizer,
     random: Random,
     wall_ms: u64,
-    cluster_protocol: Option<u16>,
     fetched: Fetched,
     /// The channels whose receivers were needed and are not in `fetched`.
     pub uncounted: RefCell<Vec<Bytes>>,
@@ -47,12 +46,11 @@ pub(in crate::ops::redis) struct Detached {
 
 impl Detached {
     /// `seed` is from 0 to 1.
-    pub fn new(authorizer: Authorizer, seed: f64, wall_ms: u64, cluster_protocol: Option<u16>, fetched: Fetched) -> Detached {
+    pub fn new(authorizer: Authorizer, seed: f64, wall_ms: u64, fetched: Fetched) -> Detached {
         Detached {
             authorizer,
             random: Random::from_fraction(seed),
             wall_ms,
-            cluster_protocol,
             fetched,
             uncounted: RefCell::default(),
             missing_object: OnceCell::new(),
@@ -146,8 +144,8 @@ impl RedisBackend for Detached {
         Ok(ChannelReport::of_counts(channels.iter().map(|channel| receivers.get(channel).copied().unwrap_or(0)).collect()))
     }
 
-    fn cluster_protocol(&self) -> Option<u16> {
-        self.cluster_protocol
+    fn is_in_cluster(&self) -> bool {
+        false
     }
 
     fn hybrid_ms(&self) -> Option<u64> {

@@ -24,7 +24,6 @@ pub(crate) struct ScriptJob {
     pub(in crate::ops::redis) origin: Origin,
     pub(in crate::ops::redis) programs: Vec<Program>,
     pub(in crate::ops::redis) fetched: Fetched,
-    pub(in crate::ops::redis) cluster_protocol: Option<u16>,
     /// The limit on the results of each block's scripts together, in bytes.
     pub(in crate::ops::redis) result_bytes_max: usize,
     /// The memory that is left for the results of all blocks, in bytes. Small results are accepted even if none is left.
@@ -95,13 +94,7 @@ impl ScriptJob {
         let mut outcome = ScriptOutcome::default();
 
         for mut program in std::mem::take(&mut self.programs) {
-            let backend = Detached::new(
-                program.authorizer.clone(),
-                program.seed,
-                staging.wall_ms(),
-                self.cluster_protocol,
-                self.fetched.clone(),
-            );
+            let backend = Detached::new(program.authorizer.clone(), program.seed, staging.wall_ms(), self.fetched.clone());
             let db = Rc::new(Database::new(backend, engine.listener.clone()).in_mode(Mode::Staged(staging.clone())));
 
             let savepoint = staging.savepoint();

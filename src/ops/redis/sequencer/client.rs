@@ -9,7 +9,6 @@ use super::watches::Watch;
 use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::channel::ChannelCall;
-use crate::message::journal_key::{PROTOCOL_SERIAL, needs_upgrade};
 use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::error::ErrorCode;
@@ -200,10 +199,6 @@ impl SerialClient {
         program: Program,
         may_write: bool,
     ) -> Result<Arc<ReplyRoom>, Response> {
-        if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SERIAL) {
-            return Err(needs_upgrade().into());
-        }
-
         let inbox = &self.databases.inboxes[database.index()];
         let is_keyed_read = !may_write && program.is_keyed_read();
         let may_record = may_write && !matches!(&program, Program::Command(args) if Command::<B>::of(args).is_blocking());

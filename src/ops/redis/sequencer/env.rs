@@ -50,9 +50,4 @@ impl<'a, B: RedisBackend> Env<'a, B> {
     pub fn usage(&self) -> &'a SerialUsage {
         &self.databases.usage
     }
-
-    /// True if the cluster requires this protocol or a later one.
-    pub fn has_protocol(&self, protocol: u16) -> bool {
-        self.backend().cluster_protocol() >= Some(protocol)
-    }
 }

@@ -60,7 +60,6 @@ pub use tracking::{Invalidation, Invalidations};
 
 use super::script::{Clock, CountingClock};
 use crate::limits::SERIAL_HOLD_MS;
-use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{DatabaseId, Quorum};
 use crate::ops::journal::{Journal, JournalSettings};
 use crate::ops::redis::backend::RedisBackend;
@@ -78,16 +77,13 @@ use std::time::Duration;
 use task::Sequencer;
 use tracking::Trackers;
 
-/// The cluster protocol from which [`SerialSettings::shared_peer_bytes`] applies.
-pub(crate) const PROTOCOL_SHARED_MEMORY: u16 = notice::PROTOCOL_REPORTS;
-
 /// The settings of one peer's serial databases.
 #[derive(Clone, Debug)]
 pub struct SerialSettings {
     /// For all databases together, in bytes.
     pub memory_bytes_max: usize,
-    /// The peer's memory in bytes, if the databases share it with the sharded port. In a cluster of protocol 8 they may then take
-    /// what is free, and `memory_bytes_max` does not apply.
+    /// The peer's memory in bytes, if the databases share it with the sharded port. They may then take what is free, and
+    /// `memory_bytes_max` does not apply.
     pub shared_peer_bytes: Option<usize>,
     /// The keys that may be evicted.
     pub eviction: SerialEviction,
@@ -197,11 +193,6 @@ impl SerialDatabases {
     /// Waits until the copies include all earlier writes, and calls `on_found` for each database that has any. Returns false if a
     /// journal has not responded. `backend` must have all rights.
     pub(crate) async fn catch_up(&self, backend: &impl RedisBackend, on_found: impl Fn()) -> bool {
-        let Some(protocol) = backend.cluster_protocol() else { return false };
-        if protocol < PROTOCOL_SERIAL {
-            return true;
-        }
-
         let usage = self.usage.databases();
         let catch_up = async |database: DatabaseId| {
             // A plain read spares an unused database the consensus rounds of a load.

@@ -9,9 +9,6 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-/// The first protocol whose notices may have a report.
-pub(super) const PROTOCOL_REPORTS: u16 = 8;
-
 #[derive(Serialize, Deserialize)]
 pub(super) struct Notice {
     pub database: usize,
@@ -21,7 +18,6 @@ pub(super) struct Notice {
     pub entry: Option<Bytes>,
     /// The pops whose replies the sender has delivered.
     pub delivered: Vec<HoldId>,
-    /// Requires [`PROTOCOL_REPORTS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<Report>,
 }

@@ -5,7 +5,7 @@
 
 use super::copy::LocalCopy;
 use super::env::Env;
-use super::notice::{Notice, Outbox, PROTOCOL_REPORTS, Report};
+use super::notice::{Notice, Outbox, Report};
 use super::waiters::Waiters;
 use crate::broken::mutant;
 use crate::limits::SERIAL_HOLD_MS;
@@ -69,13 +69,9 @@ impl Recovery {
         waiters: &mut Waiters,
         catalog: Catalog,
     ) {
-        // An older peer cannot be asked for its copy, so nothing may be discarded.
-        let is_upgraded = env.has_protocol(PROTOCOL_REPORTS);
-        if is_upgraded {
-            ask_for_snapshot(env, outbox, copy.head(), &catalog);
-        }
+        ask_for_snapshot(env, outbox, copy.head(), &catalog);
 
-        let has_asked_all = is_upgraded && are_all_members_up(env.backend()).await;
+        let has_asked_all = are_all_members_up(env.backend()).await;
         let now = env.runtime().monotonic();
         let mut waiting_since = match &self.damage {
             _ if !has_asked_all => None,

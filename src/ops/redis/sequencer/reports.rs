@@ -4,7 +4,7 @@
 //! other peers would meanwhile return its delivered pops to their queues, and the jobs would run twice.
 
 use super::SerialDatabases;
-use super::notice::{Notice, Outbox, PROTOCOL_REPORTS, Report};
+use super::notice::{Notice, Outbox, Report};
 use crate::broken::mutant;
 use crate::message::DatabaseId;
 use crate::ops::Runtime;
@@ -23,7 +23,7 @@ impl SerialDatabases {
         loop {
             backend.runtime().sleep(INTERVAL).await;
             outbox.poll();
-            if backend.cluster_protocol() < Some(PROTOCOL_REPORTS) {
+            if !backend.is_in_cluster() {
                 continue;
             }
 

@@ -1,7 +1,6 @@
 //! A connection's part of FUNCTION: it reads and swaps the stored libraries, and asks a sequencer for all that needs Lua.
 
 use crate::auth::{Action, Rights};
-use crate::message::library_key::{PROTOCOL_LIBRARIES, needs_upgrade};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::libraries::{self, Libraries, LibrariesVersion};
 use crate::ops::redis::backend::RedisBackend;
@@ -71,10 +70,6 @@ pub(super) async fn manage<B: RedisBackend>(client: &SerialClient, db: &Rc<Datab
 
     // A function runs with the rights of its caller, who may be anyone.
     backend.authorize(Action::Unlimited(Rights::Write))?;
-    if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_LIBRARIES) {
-        // A client that flushes as it starts should work before the upgrade, when there can be no libraries.
-        return if let Subcommand::Flush = subcommand { Ok(Response::OK) } else { Err(needs_upgrade().into()) };
-    }
 
     let mut attempts = Attempts::new(ATTEMPTS_MAX, Backoff::UpTo(PAUSE_MAX));
     while attempts.next(backend.runtime()).await {

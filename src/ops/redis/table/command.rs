@@ -7,7 +7,7 @@ use crate::message::RequestError;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::pop_arguments::popped_keys;
-use crate::ops::redis::commands::{atomic, sorted_sets, streams};
+use crate::ops::redis::commands::{atomic, streams};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::execution::events::Event;
 use crate::ops::redis::execution::workspace::Workspace;
@@ -372,9 +372,6 @@ impl<B: RedisBackend> Command<B> {
             Handler::Flush(_) if !db.listener.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
             Handler::Script if !db.listener.policy.allowed.contains(&Feature::Scripts) => {
                 Err(Response::error(unsupported::SCRIPT).recommending_serial())
-            }
-            Handler::Write(_) if matches!(self.group, Group::SortedSets | Group::Geo) => {
-                sorted_sets::require_upgrade(db.backend.as_ref())
             }
             _ => Ok(()),
         }

@@ -6,7 +6,7 @@ use crate::limits::s3::{LIFECYCLE_TAKEOVER_MS, PAGE_ENTRIES_MAX};
 use crate::message::{ETag, PlainReply, PlainRequest, ViewState};
 use crate::object::Backend as _;
 use crate::ops::Runtime;
-use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend, StoredFeature};
+use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,7 +91,7 @@ impl<B: S3Backend> Expirer<B> {
         mutant!(LifecycleIgnoresDeaths, members.clear());
 
         let survey = Some(Survey { day: day_of(self.backend.runtime().wall_ms()), members });
-        if self.surveyed == survey || !self.is_upgraded() {
+        if self.surveyed == survey {
             return Ok(());
         }
 
@@ -138,9 +138,8 @@ impl<B: S3Backend> Expirer<B> {
         let configuration = bucket.configuration();
         let Some(lifecycle) = &configuration.lifecycle else { return Ok(Step::Done) };
 
-        // An older release's restore can bring rules into a cluster whose older peers could neither show nor remove them.
         let wall_ms = checked_time(&self.backend)?.unix_ms();
-        if !lifecycle.needs_pass(wall_ms) || !self.is_upgraded() {
+        if !lifecycle.needs_pass(wall_ms) {
             return Ok(Step::Done);
         }
 
@@ -161,10 +160,6 @@ impl<B: S3Backend> Expirer<B> {
         let lifecycle = Some(Lifecycle { pass, ..lifecycle.clone() });
         bucket.swap_configuration(version, &Configuration { lifecycle, is_deleting: false, ..configuration.clone() }).await?;
         Ok(Step::Advanced(report))
-    }
-
-    fn is_upgraded(&self) -> bool {
-        self.backend.cluster_protocol() >= Some(StoredFeature::LIFECYCLE_RULES.protocol)
     }
 
     fn next_survey_at(&self) -> Duration {

@@ -12,8 +12,7 @@ pub use expirer::Expirer;
 pub use pass::PageReport;
 pub use rule::{Candidate, Expiration, Filter, LifecycleRule, UploadRule};
 
-use super::backend::require_upgrade;
-use super::{Bucket, Code, Error, S3Backend, StoredFeature};
+use super::{Bucket, Code, Error, S3Backend};
 use crate::broken::mutant;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::vclock::CheckedTime;
@@ -25,8 +24,6 @@ pub const DAY_MS: u64 = 86_400_000;
 const SKEW_MARGIN_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
 
 /// The rules of a bucket, and the state of their latest pass.
-///
-/// Release 0.4.0 knows only `rules` and `pass`. It ignores the other fields, and drops them all whenever it writes the bucket.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Lifecycle {
     /// The rules that expire objects.
@@ -105,8 +102,6 @@ impl Lifecycle {
 impl<B: S3Backend> Bucket<B> {
     /// Replaces the lifecycle rules, which makes a new pass due.
     pub async fn set_lifecycle(&self, rules: impl Into<Lifecycle>) -> Result<(), Error> {
-        require_upgrade(&self.backend, StoredFeature::LIFECYCLE_RULES)?;
-
         let lifecycle = Lifecycle { pass: Pass::default(), ..rules.into() };
         self.configure(|configuration| configuration.lifecycle = Some(lifecycle.clone())).await
     }

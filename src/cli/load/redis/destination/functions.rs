@@ -22,9 +22,8 @@ impl Destination {
         let report = if self.summary.is_verification {
             LibraryReport::verify(client, patience, &sources).await?
         } else {
-            self.compatibility.check_libraries()?;
             let outdated = Vec::from_iter(self.library_sources.iter().filter(|source| !sources.contains(source)).cloned());
-            LibraryReport::write(client, patience, self.compatibility, &sources, &outdated, RestoreMode::Replace).await?
+            LibraryReport::write(client, patience, &sources, &outdated, RestoreMode::Replace).await?
         };
 
         self.summary.libraries.update(report);
@@ -32,7 +31,7 @@ impl Destination {
         Ok(())
     }
 
-    pub(super) fn reason_to_skip_libraries(&self) -> Option<&'static str> {
+    fn reason_to_skip_libraries(&self) -> Option<&'static str> {
         match self.port {
             Port::Sharded(_) => Some("since only the serial port runs them; try --serial"),
             Port::Serial(_) if !self.lister.selection.covers_all_names() => Some("since --match or --exclude selects only keys"),

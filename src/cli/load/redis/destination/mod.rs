@@ -2,7 +2,6 @@
 
 mod comparison;
 mod functions;
-mod preview;
 
 use super::ledger::{Digest, KeyState, Ledger};
 use super::listing::Lister;
@@ -12,13 +11,11 @@ use super::sharded_port::ShardedPort;
 use super::summary::Summary;
 use super::{Args, Batch, Exit, GlobalArgs, KeyName, Sink};
 use crate::cli::clock::RemoteClock;
-use crate::cli::compatibility::Compatibility;
 use crate::cli::layout::plural;
 use crate::cli::load::key_set::KEYS_MAX;
 use crate::cli::load::requests_in_flight;
 use crate::cli::patience::Patience;
 use crate::cli::serial_capacity::SerialCapacity;
-use crate::message::journal_key::needs_upgrade;
 use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::rdb::Entry;
 use bytes::Bytes;
@@ -54,7 +51,6 @@ pub(super) struct Destination {
     pub expiry_slack_ms: u64,
     /// Unlimited, unless the keys are written to serial databases.
     capacity: SerialCapacity,
-    compatibility: Compatibility,
     /// The function libraries that the source had when they were last copied.
     library_sources: Vec<Bytes>,
 }
@@ -73,7 +69,6 @@ impl Destination {
         selection: &Selection,
     ) -> Result<Destination, Exit> {
         let client = global.connect().await?;
-        let compatibility = Compatibility::of_cluster(global).await;
         let patience = Patience::new(args.patience, progress);
         let mut summary = Summary::new(args.verify);
         let mut capacity = SerialCapacity::default();
@@ -91,15 +86,13 @@ impl Destination {
         };
         let port = if !args.redis.serial {
             let in_flight = requests_in_flight(&client, args, global).await;
-            Port::Sharded(ShardedPort { client, clock, compatibility, patience, in_flight, r: args.r, w: args.w })
-        } else if compatibility.may_have_serial_databases() {
+            Port::Sharded(ShardedPort { client, clock, patience, in_flight, r: args.r, w: args.w })
+        } else {
             summary.serial_memory_bytes = Some(0);
             if !args.verify {
                 capacity = SerialCapacity::fetch(&client).await;
             }
-            Port::Serial(Box::new(SerialPort::new(client, clock, compatibility, patience)))
-        } else {
-            return Err(Failure::from(needs_upgrade()).into());
+            Port::Serial(Box::new(SerialPort::new(client, clock, patience)))
         };
 
         Ok(Destination {
@@ -115,7 +108,6 @@ impl Destination {
             has_found_changes: false,
             expiry_slack_ms: 0,
             capacity,
-            compatibility,
             library_sources: Vec::new(),
         })
     }

@@ -18,21 +18,3 @@ pub(crate) use ranges::{
 };
 pub(super) use read::members_reply;
 pub(crate) use read::{zmscore, zscan, zscore};
-
-use crate::broken::mutant;
-use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::response::Response;
-
-/// The first protocol whose peers tell a sorted set from a hash. An older one would let HSETNX add a field to it.
-const PROTOCOL_SORTED_SETS: u16 = 6;
-
-/// Refuses a write while an older release may still run a member.
-pub(crate) fn require_upgrade(backend: &impl RedisBackend) -> Result<(), Response> {
-    mutant!(SortedSetsUngated, return Ok(()));
-    if backend.cluster_protocol().is_some_and(|protocol| protocol < PROTOCOL_SORTED_SETS) {
-        return Err(Response::error(format!(
-            "sorted sets need a cluster of protocol {PROTOCOL_SORTED_SETS}: upgrade every peer, and run `henge cluster upgrade`"
-        )));
-    }
-    Ok(())
-}

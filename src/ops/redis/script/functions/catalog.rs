@@ -103,13 +103,13 @@ impl Catalog {
     }
 
     /// Checks and adds a library, and returns its name. After a failure the catalog must be dropped.
-    pub fn load(&mut self, source: &[u8], replace: bool, cluster_protocol: Option<u16>, meter: &Meter) -> Result<String, Failure> {
+    pub fn load(&mut self, source: &[u8], replace: bool, meter: &Meter) -> Result<String, Failure> {
         let name = parse_header(source)?;
         if self.0.remove(&name).is_some() && !replace {
             return Err(Failure::Invalid(format!("Library '{name:.128}' already exists")));
         }
 
-        let library = Library::checked(source, cluster_protocol, Some(meter))?;
+        let library = Library::checked(source, Some(meter))?;
         self.insert(name.clone(), Rc::new(library), Some(meter))?;
         Ok(name)
     }
@@ -126,8 +126,8 @@ impl Catalog {
     }
 
     /// Adds or replaces as many libraries as it can, and returns the result of each. A rejected one leaves its old version in place.
-    pub fn merge(&mut self, sources: &[Bytes], cluster_protocol: Option<u16>) -> Vec<Result<(), Failure>> {
-        let check = |source: &Bytes| Ok((parse_header(source)?, Rc::new(Library::checked(source, cluster_protocol, None)?)));
+    pub fn merge(&mut self, sources: &[Bytes]) -> Vec<Result<(), Failure>> {
+        let check = |source: &Bytes| Ok((parse_header(source)?, Rc::new(Library::checked(source, None)?)));
         let mut candidates: Vec<Result<_, Failure>> = sources.iter().map(check).collect();
 
         loop {

@@ -1,9 +1,7 @@
 //! One library: its first line, and the functions that its top level registers.
 
 use super::Failure;
-use crate::broken::mutant;
 use crate::limits::RESP_SCRIPT_BYTES_MAX;
-use crate::message::library_key::PROTOCOL_LARGE_LIBRARIES;
 use crate::ops::libraries::LIBRARIES_BYTES_MAX;
 use crate::ops::redis::allowance::Allowance;
 use crate::ops::redis::script::{Abort, Clock, CountingClock, Lane, Meter, Script, Vm};
@@ -17,7 +15,7 @@ use std::time::Duration;
 
 /// The limits of a library's top level. Its time is counted in steps, so that all peers agree: this is a million instructions.
 const TOP_LEVEL: Allowance = Allowance { time: Duration::from_millis(10), memory_bytes: 8 << 20, free_bytes: usize::MAX };
-/// The compiled code counts towards that memory, so a large library gets more. A small one must be valid in older peers too.
+/// The compiled code counts towards that memory, so a large library gets more. A small one must be valid in 0.7.0 too.
 const LARGE_TOP_LEVEL: Allowance = Allowance { memory_bytes: 16 << 20, ..TOP_LEVEL };
 /// The words that can add a jump to one of the compiler's lists, which it walks from the start each time.
 const JUMP_WORDS: [&[u8]; 4] = [b"or", b"and", b"elseif", b"break"];
@@ -70,16 +68,7 @@ impl Library {
     }
 
     /// A new library, which is checked at once.
-    pub fn checked(source: &[u8], cluster_protocol: Option<u16>, request: Option<&Meter>) -> Result<Library, Failure> {
-        let mut is_upgraded = cluster_protocol >= Some(PROTOCOL_LARGE_LIBRARIES);
-        mutant!(LargeLibraryUngated, is_upgraded = true);
-        if !is_upgraded && (RESP_SCRIPT_BYTES_MAX + 1..=LIBRARIES_BYTES_MAX).contains(&source.len()) {
-            return Err(Failure::Invalid(format!(
-                "a library must be at most {RESP_SCRIPT_BYTES_MAX} bytes until the cluster has protocol \
-                 {PROTOCOL_LARGE_LIBRARIES}: upgrade every peer, and run `henge cluster upgrade`"
-            )));
-        }
-
+    pub fn checked(source: &[u8], request: Option<&Meter>) -> Result<Library, Failure> {
         let library = Library::new(source);
         Ok(Library { functions: library.inspect(request)?.into(), ..library })
     }

@@ -34,13 +34,13 @@ pub(in crate::ops::redis) enum Policy {
 
 /// Runs a subcommand that needs the functions of the libraries. For a change, the result has the encoded libraries before and after
 /// it, and then its reply.
-pub(super) fn answer(catalog: &Catalog, cluster_protocol: Option<u16>, meter: &Meter, args: &[Bytes]) -> Result<Response, Failure> {
+pub(super) fn answer(catalog: &Catalog, meter: &Meter, args: &[Bytes]) -> Result<Response, Failure> {
     let mut changed = catalog.clone();
     let reply = match parse(args) {
         Ok(Subcommand::List { pattern, with_code }) => return list(catalog, meter, pattern.as_ref(), with_code),
         Ok(Subcommand::Stats) => return stats(catalog, meter),
-        Ok(Subcommand::Load { source, replace }) => Response::Bulk(changed.load(source, replace, cluster_protocol, meter)?.into()),
-        Ok(Subcommand::Restore { payload, policy }) => restore(&mut changed, cluster_protocol, meter, payload, policy)?,
+        Ok(Subcommand::Load { source, replace }) => Response::Bulk(changed.load(source, replace, meter)?.into()),
+        Ok(Subcommand::Restore { payload, policy }) => restore(&mut changed, meter, payload, policy)?,
         _ => return Ok(unexpected_reply().into()),
     };
 
@@ -48,13 +48,7 @@ pub(super) fn answer(catalog: &Catalog, cluster_protocol: Option<u16>, meter: &M
     Ok(Response::Array(vec![Response::Bulk(encode(catalog)?), Response::Bulk(encode(&changed)?), reply]))
 }
 
-fn restore(
-    catalog: &mut Catalog,
-    cluster_protocol: Option<u16>,
-    meter: &Meter,
-    payload: &[u8],
-    policy: Policy,
-) -> Result<Response, Failure> {
+fn restore(catalog: &mut Catalog, meter: &Meter, payload: &[u8], policy: Policy) -> Result<Response, Failure> {
     let sources = payload::decode_libraries(payload).map_err(|reason| {
         Failure::invalid(match reason {
             Unsupported::Type(_) => "given type is not a function",
@@ -65,7 +59,7 @@ fn restore(
 
     let mut restored = Catalog::default();
     for source in sources {
-        restored.load(&source, false, cluster_protocol, meter)?;
+        restored.load(&source, false, meter)?;
     }
     if policy == Policy::Flush {
         catalog.0.clear();

@@ -18,7 +18,6 @@ use super::vm::Entry;
 use super::{Abort, Detached, Meter};
 use crate::ops::libraries::Libraries;
 use crate::ops::redis::arguments::parse_integer;
-use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::response::Response;
 use crate::ops::redis::script::Engine;
@@ -47,9 +46,9 @@ impl Failure {
 
 /// Adds or replaces libraries with the checks of FUNCTION LOAD, and returns the text of each one's error. This runs the top level
 /// of all libraries.
-pub(crate) fn install(libraries: &mut Libraries, sources: &[Bytes], cluster_protocol: Option<u16>) -> Vec<Result<(), String>> {
+pub(crate) fn install(libraries: &mut Libraries, sources: &[Bytes]) -> Vec<Result<(), String>> {
     let mut catalog = Catalog::new(libraries, &Catalog::default());
-    let results = catalog.merge(sources, cluster_protocol);
+    let results = catalog.merge(sources);
     *libraries = catalog.to_stored();
     results.into_iter().map(|result| result.map_err(|failure| failure.to_string())).collect()
 }
@@ -66,7 +65,7 @@ pub(super) fn run_staged(
     let outcome = if command.runs_script() {
         call(engine, db, meter, &catalog, command.has(Flag::ReadOnlyScript), args)
     } else {
-        manage::answer(&catalog, db.backend.cluster_protocol(), meter, args)
+        manage::answer(&catalog, meter, args)
     };
 
     match outcome {
@@ -109,31 +108,25 @@ mod tests {
     }
 
     #[test]
-    fn a_library_that_is_longer_than_a_script_needs_protocol_9() {
-        let install_padded = |length, protocol| {
+    fn a_library_may_be_longer_than_a_script() {
+        let install_padded = |length| {
             let mut padded = Vec::from(source("a", "f"));
             padded.resize(length, b' ');
-            install(&mut Libraries::default(), &[padded.into()], protocol).remove(0)
+            install(&mut Libraries::default(), &[padded.into()]).remove(0)
         };
-        assert_eq!(install_padded(128 << 10, Some(8)), Ok(()));
-        assert_eq!(install_padded((128 << 10) + 1, Some(9)), Ok(()));
-        for protocol in [None, Some(8)] {
-            assert!(install_padded((128 << 10) + 1, protocol).unwrap_err().contains("henge cluster upgrade"));
-        }
-
-        // No upgrade would help this one.
-        assert_eq!(install_padded((1 << 20) + 1, Some(8)), Err("a library must be at most 1048576 bytes".into()));
+        assert_eq!(install_padded((128 << 10) + 1), Ok(()));
+        assert_eq!(install_padded((1 << 20) + 1), Err("a library must be at most 1048576 bytes".into()));
     }
 
     #[test]
     fn libraries_may_exchange_functions_and_a_rejected_one_keeps_its_old_version() {
         let mut libraries = Libraries::default();
-        install(&mut libraries, &[source("a", "f"), source("b", "g"), source("c", "h")], None);
-        assert_eq!(install(&mut libraries, &[source("a", "g"), source("b", "f")], None), [Ok(()), Ok(())]);
+        install(&mut libraries, &[source("a", "f"), source("b", "g"), source("c", "h")]);
+        assert_eq!(install(&mut libraries, &[source("a", "g"), source("b", "f")]), [Ok(()), Ok(())]);
 
         // The new a is rejected because of c, and then the new b because of the old a.
         let before = libraries.clone();
-        assert!(install(&mut libraries, &[source("a", "h"), source("b", "g")], None).iter().all(Result::is_err));
+        assert!(install(&mut libraries, &[source("a", "h"), source("b", "g")]).iter().all(Result::is_err));
         assert_eq!(libraries, before);
     }
 }

@@ -17,8 +17,6 @@ use crate::serial::{Effect, HoldId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-const NEEDS_UPGRADE: &str = "TTLs of hash fields need a newer cluster: upgrade every peer, and run `henge cluster upgrade`";
-
 /// A request that has passed every check. Its reply has taken its memory.
 struct Approved {
     reply: Reply,
@@ -57,7 +55,6 @@ impl<B: RedisBackend> Builder<'_, '_, B> {
         let effects = &workspace.effects()[start.effects..];
 
         check_working_memory(&workspace)?;
-        self.check_journal_format(effects)?;
         self.check_writable(effects)?;
         let response = response_to(request, result, outputs.hold)?;
         let purpose = self.purpose_of(request, &workspace, start);
@@ -98,14 +95,6 @@ impl<B: RedisBackend> Builder<'_, '_, B> {
             }
             Rejection::Postponed(no_room) => Err(no_room),
         }
-    }
-
-    /// Checks that every peer could read these effects.
-    fn check_journal_format(&self, effects: &[Effect]) -> Result<(), Rejection> {
-        if !self.is_upgraded && effects.iter().any(Effect::needs_format_2) {
-            return Err(Rejection::Answer(Response::error(NEEDS_UPGRADE)));
-        }
-        Ok(())
     }
 
     /// Refuses any effect in a batch that will not be committed.

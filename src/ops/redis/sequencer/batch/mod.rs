@@ -19,7 +19,6 @@ use crate::broken::mutant;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::RequestError;
 use crate::message::channel::{ChannelCall, Published};
-use crate::message::journal_key::PROTOCOL_JOURNAL_2;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::{Database, Mode};
@@ -120,8 +119,6 @@ struct Builder<'s, 'a, B> {
     results: Results,
     room: Room,
     next_hold: HoldId,
-    /// True if every peer can read journal format 2.
-    is_upgraded: bool,
     /// The number of effects that `unserved_keys` reflects.
     observed_effects: usize,
     /// The numbers of receivers that PUBLISH has needed.
@@ -215,7 +212,6 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
             results: Results::default(),
             room: env.usage().room_of(env.database()),
             next_hold: HoldId { position: copy.position(), number: env.runtime().random_fraction().to_bits() },
-            is_upgraded: env.has_protocol(PROTOCOL_JOURNAL_2),
             observed_effects: 0,
             fetched: Fetched::default(),
             last_db: None,
@@ -412,8 +408,7 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
 
         let Env { journal, engine, .. } = self.view.env;
         let seed = self.view.env.runtime().random_fraction();
-        let protocol = journal.backend.cluster_protocol();
-        let backend = Detached::new(request.authorizer.clone(), seed, time_ms, protocol, self.fetched.clone());
+        let backend = Detached::new(request.authorizer.clone(), seed, time_ms, self.fetched.clone());
         let mode = Mode::Serial(self.workspace.clone());
         let db = Database { mode, selected: journal.database, ..Database::new(backend, engine.listener.clone()) };
         self.last_db.insert(Rc::new(db)).clone()

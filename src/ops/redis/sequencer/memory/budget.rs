@@ -5,7 +5,7 @@
 use super::room::{Limit, Shortage};
 use crate::broken::mutant;
 use crate::ops::redis::sequencer::SerialSettings;
-use crate::ops::redis::sequencer::notice::{LimitReport, PROTOCOL_REPORTS};
+use crate::ops::redis::sequencer::notice::LimitReport;
 use std::collections::BTreeMap;
 
 /// Entries and parts are in memory several times on their way to the disk. As much as the data takes is kept for them, up to this.
@@ -26,8 +26,6 @@ pub(in crate::ops::redis::sequencer) struct Budget {
     /// The limit while the databases do not share the peer's memory.
     fixed_bytes: usize,
     shared_peer_bytes: Option<usize>,
-    /// True once all peers report their limits.
-    has_reports: bool,
     /// The memory that the rest of the peer leaves to the databases.
     room: usize,
     /// True once the peer keeps the floor for the databases, however little they use.
@@ -106,7 +104,6 @@ impl Budget {
         Budget {
             fixed_bytes: settings.memory_bytes_max,
             shared_peer_bytes: settings.shared_peer_bytes,
-            has_reports: false,
             room: bytes_to_reserve(settings.memory_bytes_max),
             is_floor_set_aside: false,
             overdraft_base: 0,
@@ -120,14 +117,11 @@ impl Budget {
     }
 
     fn is_shared(&self) -> bool {
-        self.has_reports && self.shared_peer_bytes.is_some()
+        self.shared_peer_bytes.is_some()
     }
 
     fn floor(&self) -> usize {
-        match self.shared_peer_bytes {
-            Some(peer_bytes) if self.has_reports => peer_bytes / FLOOR_SHARE,
-            _ => self.fixed_bytes,
-        }
+        self.shared_peer_bytes.map_or(self.fixed_bytes, |peer_bytes| peer_bytes / FLOOR_SHARE)
     }
 
     fn set_aside(&self) -> usize {
@@ -135,8 +129,7 @@ impl Budget {
     }
 
     /// `room` is the memory that the rest of the peer leaves to the databases.
-    pub fn reserve(&mut self, demand: Demand, protocol: Option<u16>, room: usize) -> Reservation {
-        self.has_reports = protocol >= Some(PROTOCOL_REPORTS);
+    pub fn reserve(&mut self, demand: Demand, room: usize) -> Reservation {
         self.room = room;
 
         // Otherwise the first push would stop a sharded port that is nearly full.
@@ -180,11 +173,7 @@ impl Budget {
             return Limit::new(bytes, bytes.max(self.floor()) / 4, Shortage::PeerMemory);
         }
 
-        let shortage = match self.shared_peer_bytes {
-            _ if self.room < self.fixed_bytes => Shortage::PeerMemory,
-            Some(_) => Shortage::OlderProtocol,
-            None => Shortage::SerialMemory,
-        };
+        let shortage = if self.room < self.fixed_bytes { Shortage::PeerMemory } else { Shortage::SerialMemory };
         Limit::new(self.fixed_bytes.min(self.room), self.fixed_bytes / 4, shortage)
     }
 
@@ -255,7 +244,6 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
-    const CURRENT: Option<u16> = Some(PROTOCOL_REPORTS);
 
     fn shared_budget() -> Budget {
         Budget::new(&SerialSettings { shared_peer_bytes: Some(256 * MIB), ..SerialSettings::with_memory(64 * MIB) })
@@ -288,36 +276,30 @@ mod tests {
     #[test]
     fn a_shared_reservation_follows_the_keys_down_to_its_floor() {
         let mut budget = shared_budget();
-        assert_eq!(budget.reserve(Demand::default(), CURRENT, 190 * MIB).lasting, 0);
+        assert_eq!(budget.reserve(Demand::default(), 190 * MIB).lasting, 0);
 
         for (keys_mib, lasting_mib) in [(1, 16), (16, 36), (120, 190), (40, 90), (0, 16)] {
-            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 190 * MIB);
+            let reservation = budget.reserve(demand(keys_mib, 0), 190 * MIB);
             assert_eq!(reservation.lasting, lasting_mib * MIB);
             assert_eq!(limit_of(&budget), (120 * MIB, Shortage::PeerMemory));
         }
     }
 
     #[test]
-    fn an_explicit_limit_or_an_older_protocol_both_limits_and_reserves() {
-        let cases = [
-            (explicit_budget(), CURRENT, Shortage::SerialMemory),
-            (shared_budget(), Some(PROTOCOL_REPORTS - 1), Shortage::OlderProtocol),
-            (shared_budget(), None, Shortage::OlderProtocol),
-        ];
-        for (mut budget, protocol, shortage) in cases {
-            assert_eq!(budget.reserve(demand(1, 0), protocol, 10 * MIB).lasting, MIB);
-            assert_eq!(limit_of(&budget), (10 * MIB, Shortage::PeerMemory));
+    fn an_explicit_limit_both_limits_and_reserves() {
+        let mut budget = explicit_budget();
+        assert_eq!(budget.reserve(demand(1, 0), 10 * MIB).lasting, MIB);
+        assert_eq!(limit_of(&budget), (10 * MIB, Shortage::PeerMemory));
 
-            assert_eq!(budget.reserve(demand(1, 0), protocol, 190 * MIB).lasting, 64 * MIB);
-            assert_eq!(limit_of(&budget), (64 * MIB, shortage));
-        }
+        assert_eq!(budget.reserve(demand(1, 0), 190 * MIB).lasting, 64 * MIB);
+        assert_eq!(limit_of(&budget), (64 * MIB, Shortage::SerialMemory));
     }
 
     #[test]
     fn the_floor_is_set_aside_only_once_it_fits_and_then_stays() {
         let mut budget = shared_budget();
         for (room_mib, lasting_mib) in [(17, 0), (18, 16), (0, 16)] {
-            assert_eq!(budget.reserve(demand(0, 0), CURRENT, room_mib * MIB).lasting, lasting_mib * MIB);
+            assert_eq!(budget.reserve(demand(0, 0), room_mib * MIB).lasting, lasting_mib * MIB);
         }
         assert_eq!(budget.limit().bytes, 16 * MIB / 5 * 4);
     }
@@ -325,9 +307,9 @@ mod tests {
     #[test]
     fn workers_can_drain_the_keys_above_a_limit_that_has_fallen() {
         let mut budget = shared_budget();
-        budget.reserve(demand(100, 0), CURRENT, 190 * MIB);
+        budget.reserve(demand(100, 0), 190 * MIB);
         for (keys_mib, base_mib) in [(100, 100), (105, 100), (60, 60), (10, 16)] {
-            let reservation = budget.reserve(demand(keys_mib, 0), CURRENT, 36 * MIB);
+            let reservation = budget.reserve(demand(keys_mib, 0), 36 * MIB);
             assert_eq!((budget.limit().bytes, budget.limit().overdraft_base), (16 * MIB, base_mib * MIB));
             assert!(reservation.lasting <= keys_mib.max(40) * MIB);
         }
@@ -339,7 +321,7 @@ mod tests {
         for demand in sizes_mib.into_iter().flat_map(|keys| sizes_mib.map(|temporary| demand(keys, temporary))) {
             for mut budget in [shared_budget(), explicit_budget()] {
                 for room_mib in sizes_mib {
-                    let Reservation { lasting, unused, overflow } = budget.reserve(demand, CURRENT, room_mib * MIB);
+                    let Reservation { lasting, unused, overflow } = budget.reserve(demand, room_mib * MIB);
                     assert!(lasting >= demand.keys + unused && overflow <= demand.temporary, "{demand:?}, {budget:?}");
                     assert_eq!(lasting + overflow - unused, demand.keys + demand.temporary);
                 }
@@ -351,7 +333,7 @@ mod tests {
     fn temporary_data_may_take_the_spare_room_or_else_a_sixteenth_of_the_keys() {
         let mut budget = shared_budget();
         for (keys_mib, spare_mib) in [(10, 140), (120, 30), (160, 10)] {
-            budget.reserve(demand(keys_mib, 0), CURRENT, 190 * MIB);
+            budget.reserve(demand(keys_mib, 0), 190 * MIB);
             assert!(!budget.is_overdrawn(demand(keys_mib, spare_mib)));
             assert!(budget.is_overdrawn(demand(keys_mib, spare_mib + 1)));
         }

@@ -64,8 +64,6 @@ pub(in crate::ops::redis::sequencer) enum Purpose {
 pub(in crate::ops::redis::sequencer) enum Shortage {
     SerialMemory,
     PeerMemory,
-    /// The databases have a quarter of the peer's memory until all peers report their limits.
-    OlderProtocol,
     OtherPeer,
 }
 
@@ -216,7 +214,6 @@ impl Shortage {
         match self {
             Shortage::SerialMemory => "raise --serial-memory",
             Shortage::PeerMemory => "raise --memory, which both ports share",
-            Shortage::OlderProtocol => "raise --serial-memory, which is a quarter of --memory until `henge cluster upgrade`",
             Shortage::OtherPeer => "raise --memory or --serial-memory at the peer that has the least",
         }
     }

@@ -134,11 +134,11 @@ impl SerialUsage {
     }
 
     /// See [`Budget::reserve`]. `buffers` is the memory of the peer's connections, in bytes.
-    pub fn reserve(&self, protocol: Option<u16>, room: usize, buffers: usize) -> Reservation {
+    pub fn reserve(&self, room: usize, buffers: usize) -> Reservation {
         let mut state = self.state();
         state.demand.buffers = buffers;
         let demand = Demand { keys: self.key_bytes_in(&state), ..state.demand };
-        state.budget.reserve(demand, protocol, room)
+        state.budget.reserve(demand, room)
     }
 
     /// Like [`SerialUsage::memory_bytes`], with the copies that are being loaded.

@@ -22,7 +22,6 @@ use super::time;
 use super::view::View;
 use super::waiters::{Waiters, with_timeouts};
 use crate::broken::mutant;
-use crate::message::journal_key::PROTOCOL_SERIAL;
 use crate::message::{DatabaseId, FailureKind, RequestError};
 use crate::ops::Runtime;
 use crate::ops::journal::{CatchUpError, Step};
@@ -141,8 +140,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.queue.enqueue_deferred();
         }
 
-        let is_upgraded = self.env.has_protocol(PROTOCOL_SERIAL);
-        if self.queue.ready().is_empty() && (self.is_backing_off || self.is_stopping || !is_upgraded) {
+        if self.queue.ready().is_empty() && (self.is_backing_off || self.is_stopping || !self.env.backend().is_in_cluster()) {
             return None;
         }
 

@@ -17,7 +17,6 @@ use crate::ops::redis::response::Response;
 use crate::ops::redis::script::functions;
 use crate::ops::redis::sequencer::batch::{self, Batch, RequestResult, Scope};
 use crate::ops::redis::sequencer::contention::lock_head;
-use crate::ops::redis::sequencer::notice::PROTOCOL_REPORTS;
 use crate::ops::redis::sequencer::outage::{Outage, journal_unavailable, report_unknown};
 use crate::ops::redis::sequencer::reads::OwnAppend;
 use crate::ops::redis::sequencer::request::{Program, Request};
@@ -112,7 +111,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
     /// Holds up the rounds of a fast writer until it knows the limits of the peers that have just linked. Reads go on.
     async fn await_first_reports(&mut self) {
-        while self.env.usage().awaits_report() && self.env.has_protocol(PROTOCOL_REPORTS) {
+        while self.env.usage().awaits_report() {
             Box::pin(self.await_beside_reads(self.env.runtime().sleep(REPORT_POLL_INTERVAL), None)).await;
         }
     }

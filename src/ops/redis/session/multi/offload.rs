@@ -83,15 +83,7 @@ fn job_of(db: &Database<impl RedisBackend>, staging: &StagingArea, blocks: &[Blo
         has_room: block.has_room,
         progress: block.progress.borrow().clone(),
     });
-    ScriptJob {
-        lane,
-        cluster_protocol: db.backend.cluster_protocol(),
-        origin: staging.hand_over(),
-        programs: programs.collect(),
-        fetched,
-        result_bytes_max,
-        room_bytes: usize::MAX,
-    }
+    ScriptJob { lane, origin: staging.hand_over(), programs: programs.collect(), fetched, result_bytes_max, room_bytes: usize::MAX }
 }
 
 async fn fetch(db: &Database<impl RedisBackend>, object: Manifest, objects: &mut Objects) -> Result<(), Response> {

@@ -17,7 +17,7 @@ use crate::ops::redis::execution::random::random_index;
 use crate::ops::redis::execution::workspace::Workspace;
 use crate::ops::redis::sequencer::SerialSettings;
 use crate::ops::redis::sequencer::env::Env;
-use crate::ops::redis::sequencer::notice::{Notice, Outbox, PROTOCOL_REPORTS, Report};
+use crate::ops::redis::sequencer::notice::{Notice, Outbox, Report};
 use crate::ops::redis::sequencer::queue::Queue;
 use crate::serial::{Dataset, Effect};
 use cache::{Cache, Hand, Quota};
@@ -277,9 +277,7 @@ impl Evictor {
         let Some(hashes) = cache.recent.advance(millis(now), || cache.keys) else { return };
 
         mutant!(SerialReadsUnannounced, return);
-        if env.has_protocol(PROTOCOL_REPORTS) {
-            outbox.send(env.backend(), &Notice::of_report(env.database(), Report::Read(hashes)));
-        }
+        outbox.send(env.backend(), &Notice::of_report(env.database(), Report::Read(hashes)));
     }
 }
 

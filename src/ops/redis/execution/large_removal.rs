@@ -1,14 +1,12 @@
-//! Runs an operation whose proposer has protocol 6. Unless a native transaction can express it, it runs as a block.
+//! Removes more members than fit a transaction. The removal runs as a block, which sends only the members that exist.
 
-use super::combine::{Job, Unproposed};
+use super::combine::{Job, LargeRemoval};
 use super::database::{Database, Mode};
-use super::objects;
 use super::optimistic::run_on_copy;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::Part;
 use crate::message::operation::Operation;
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::text::outcome_reply;
 use bytes::Bytes;
@@ -21,26 +19,15 @@ const OPERATION_BYTES: usize = RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATIONS_
 const MEMBER_BYTES: usize = 64;
 
 pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation: Operation) -> CommandResult {
-    if let Some(conditional) = operation.to_conditional().filter(|conditional| !conditional.needs_string) {
-        let applied = db.apply(conditional.to_step(key)).await?;
-        return Ok(conditional.returns.outcome(applied.is_met).into());
-    }
-
-    let job = Unproposed(operation.clone());
-    match (db.listener.unproposed.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), job).await.result, operation) {
-        // Nothing was written, and an upload has no such limit.
-        (Err(error), Operation::Append(suffix)) if error.error_code() == Some(ErrorCode::TooLarge) => {
-            objects::append(db, key, &suffix).await
-        }
-        (result, _) => result,
-    }
+    let job = LargeRemoval(operation);
+    db.listener.large_removals.run(db, XxHash3_64::oneshot(key), slice::from_ref(key), job).await.result
 }
 
-impl Job for Unproposed {
+impl Job for LargeRemoval {
     type Error = Response;
 
     /// Operations of two kinds may depend on whether the first removes the key's last member, which a sample does not show.
-    fn combines_with(&self, other: &Unproposed) -> bool {
+    fn combines_with(&self, other: &LargeRemoval) -> bool {
         std::mem::discriminant(&self.0) == std::mem::discriminant(&other.0)
     }
 
@@ -48,7 +35,7 @@ impl Job for Unproposed {
         OPERATION_BYTES + self.0.bytes(MEMBER_BYTES)
     }
 
-    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Unproposed]) -> Result<Vec<Response>, Response> {
+    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[LargeRemoval]) -> Result<Vec<Response>, Response> {
         let key = &keys[0];
         let sample = Part::Sample(jobs.iter().flat_map(|job| job.0.paths()).collect());
         let evaluate_all = async |copy: &Database<_>| {
@@ -57,7 +44,7 @@ impl Job for Unproposed {
         };
         let results = run_on_copy(db, key, sample, evaluate_all).await?;
 
-        let replies = jobs.iter().zip(results).map(|(Unproposed(operation), result)| {
+        let replies = jobs.iter().zip(results).map(|(LargeRemoval(operation), result)| {
             let (outcome, previous) = result?;
             db.count_previous(operation, previous.as_ref());
             outcome_reply(operation, outcome, previous)
