@@ -171,6 +171,8 @@ fn unready_warning(name: &str, peer: &Readiness) -> Option<Finding> {
     match peer.can(Ability::ServeAll).err()? {
         // A departure is planned, and is shown with its ring change.
         Obstacle::Leaving | Obstacle::NoCluster | Obstacle::WrongClock(_) | Obstacle::LacksQuorums { .. } => None,
+        // This one raises an alarm.
+        Obstacle::AwaitsUpgrade(_) => None,
         obstacle => Some(Finding { text: format!("{name} {obstacle}"), next: "keep the other peers up until it is ready" }),
     }
 }

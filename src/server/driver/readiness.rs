@@ -16,6 +16,7 @@ impl Driver {
         let silent_for = |duration_ms: u64| self.peer.members_silent_since(now.monotonic_ms.saturating_sub(duration_ms));
         Readiness::new(&self.peer.status(now), self.impairments(), self.peer.topology())
             .without(&silent_for(UNREACHABLE_AFTER_MS))
+            .with_awaited_upgrade(self.peer.awaited_upgrade())
             .with_faltering(silent_for(FALTERING_AFTER_MS))
             .with_slow(self.peer.slow_members())
     }

@@ -51,6 +51,9 @@ pub(crate) enum Obstacle {
     Leaving,
     #[error("is in no cluster")]
     NoCluster,
+    /// The cluster still admits members that are too old for this release, so the peer takes no writes.
+    #[error("awaits an upgrade: {0}")]
+    AwaitsUpgrade(String),
     /// A majority of the clocks contradicts the peer's.
     #[error("has a wrong clock: {0}")]
     WrongClock(String),
@@ -99,6 +102,8 @@ impl Ability {
             Stopping | NoCluster => !matches!(self, Restart | KeepPace),
             // Such a peer forwards most plain commands.
             WrongClock(_) => serves_clients && !matches!(self, ServeShardedInPart(_)),
+            // Such a peer serves plain reads.
+            AwaitsUpgrade(_) => serves_clients && !matches!(self, ServeShardedInPart(_)),
             Leaving | CutOff | LacksQuorums { .. } | SkewedOwners => serves_clients,
             Loading => matches!(self, ServeAll | ServeSerial | StandIn),
             // Every batch of a serial database needs a checked time.
@@ -192,6 +197,14 @@ impl Readiness {
     /// The readiness that the peer would have if these members were unreachable.
     pub(crate) fn without(mut self, members: &BTreeSet<MemberId>) -> Readiness {
         self.reachable.retain(|member| !members.contains(member));
+        self
+    }
+
+    /// Records the upgrade that the peer waits for, if any. It is reported first, since it also keeps databases from loading.
+    pub(super) fn with_awaited_upgrade(mut self, reason: Option<String>) -> Readiness {
+        if let Some(reason) = reason {
+            self.obstacles.insert(0, Obstacle::AwaitsUpgrade(reason));
+        }
         self
     }
 
