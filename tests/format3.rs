@@ -101,7 +101,7 @@ fn assert_directory(disk: FileDisk) {
     for (key, entry) in object() {
         assert_eq!(read(&key).versions(), entry.versions(), "{key:?}");
     }
-    assert_eq!(Manifest::of_version(&read(FILM).versions()[0]), Some(manifest()));
+    assert_eq!(Manifest::stored_in(&read(FILM).versions()[0]), Some(manifest()));
     assert_eq!(Record::decode(&read(&manifest().id.record_key()).versions()[0].value), Some(Record::Published(FILM.into())));
 }
 

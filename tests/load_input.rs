@@ -229,7 +229,7 @@ fn a_key_may_have_several_parts() {
     assert_message("a,b\n1,2\n3,\n", "--key a --key b", 1, &["line 3, column 2", "\"b\" is empty"]);
     assert_message("{\"a\":1,\"b\":2}\n{\"a\":1,\"b\":\"\"}", "--key a --key b", 1, &["line 2, column 8", "\"b\" is empty"]);
     assert_message(table, "--key video,user", 0, &["repeat --key"]);
-    assert_eq!(Flags::parse_from(["load", "--key", "a", "--key", "b"]).options.key.as_deref(), Some("a"));
+    assert_eq!(Flags::parse_from(["load", "--key", "a", "--key", "b"]).options.key, ["a", "b"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::options::EffectiveOptions;
 use super::reexec::Reexec;
-use super::{AnyCommand, Cli, Command};
+use super::{Cli, Command};
 use crate::limits::{SMALL_MEMORY_BYTES, purge_delay_ms};
 use clap::{CommandFactory, FromArgMatches};
 use std::env;
@@ -28,7 +28,7 @@ fn memory_of_peer() -> Option<u64> {
 
     let matches = Cli::command().try_get_matches().ok()?;
     let cli = Cli::from_arg_matches(&matches).ok()?;
-    let AnyCommand::Original(Command::Serve(args)) = cli.command else { return None };
+    let Command::Serve(args) = cli.command else { return None };
     let config = args.config.as_deref();
     if config.is_some_and(|path| !path.is_file()) {
         // A pipe can be read only once.

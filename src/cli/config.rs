@@ -4,7 +4,7 @@ use super::layout::plural;
 use super::options::{EffectiveOptions, PeerOptions, Source};
 use super::serve::{exit_code, prepare};
 use super::{Exit, GlobalArgs, output};
-use crate::server::check_with;
+use crate::server;
 use clap::ArgMatches;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
@@ -79,8 +79,8 @@ fn show(effective: &EffectiveOptions, file: Option<&Path>, json: bool) -> Result
 /// Runs every check that is possible before startup: option names and values, referenced files, addresses and the data directory.
 /// Environment variables apply, as they do to `serve`.
 async fn check_file(effective: &EffectiveOptions, file: &Path, global: &GlobalArgs) -> Result<(), Exit> {
-    let (config, options, gateways) = prepare(&effective.options)?;
-    check_with(&config, &options, &gateways)
+    let (config, gateways) = prepare(&effective.options)?;
+    server::check(&config, &gateways)
         .await
         .map_err(|error| Exit::new(exit_code(&error), format!("configuration file {}: {error}", file.display())))?;
 

@@ -3,7 +3,7 @@
 use super::cluster::survey::inspect;
 use super::global::{Secrets, client_tls};
 use super::options::{EffectiveOptions, PeerOptions};
-use super::{AnyCommand, Cli, Command, Exit, GlobalArgs, output};
+use super::{Cli, Command, Exit, GlobalArgs, output};
 use crate::client::{ClientTls, Connector, Options};
 use crate::transport::host_of;
 use clap::{ArgMatches, Parser};
@@ -32,7 +32,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Succeeds if the peer responds, whatever the state of its cluster. No other peer is contacted.
 pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {
     let effective = match args.pid.and_then(command_line) {
-        Some(Cli { command: AnyCommand::Original(Command::Serve(serve)), global }) => {
+        Some(Cli { command: Command::Serve(serve), global }) => {
             EffectiveOptions::resolve(serve.options, &global, matches, serve.config.as_deref())?
         }
         _ => EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?,

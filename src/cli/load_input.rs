@@ -25,7 +25,7 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 use header::Header;
 use json::{Framing, JsonReader};
-use key::{FurtherKeys, KeyFields};
+use key::KeyFields;
 use std::collections::VecDeque;
 use std::io::Read;
 use table::TableReader;
@@ -40,12 +40,9 @@ const LOOKAHEAD_RECORDS: usize = 1_000;
 #[derive(clap::Args, Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
-    // This must come first, since `key` removes all values of the flag from clap's matches.
-    #[command(flatten)]
-    further_keys: FurtherKeys,
     /// Store each object or row as a document, under the value of this field, path or column. Repeat it for a key of several parts
-    #[arg(long, value_name = "FIELD", action = clap::ArgAction::Append, help_heading = "Input")]
-    pub key: Option<String>,
+    #[arg(long, value_name = "FIELD", help_heading = "Input")]
+    pub key: Vec<String>,
     /// With --key, put this text before each key, such as user:
     #[arg(long, value_name = "TEXT", requires = "key", help_heading = "Input")]
     pub key_prefix: Option<String>,
@@ -242,7 +239,7 @@ impl<'a> Parser<'a> {
 impl Options {
     /// True if any is given. The others require `--key`.
     pub(super) fn is_set(&self) -> bool {
-        self.key.is_some() || self.format.is_some() || self.encoding.is_some()
+        !self.key.is_empty() || self.format.is_some() || self.encoding.is_some()
     }
 
     fn has_table_flags(&self) -> bool {

@@ -88,40 +88,12 @@ pub struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
     #[command(subcommand)]
-    command: AnyCommand,
+    command: Command,
 }
 
-// `Command` is public and exhaustive, so new commands go here.
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "there is one per process")]
-enum AnyCommand {
-    #[command(flatten)]
-    Original(Command),
-    /// Filter a value through a command, with compare-and-swap
-    Update(update::Args),
-    /// Print the keys under a prefix and then their changes, as JSON Lines
-    Watch(watch::Args),
-    /// Add, remove and reweight the peers of a running cluster
-    Cluster(cluster::Args),
-    /// Back up a running cluster, or copies of its data directories
-    Backup(backup::Args),
-    /// Load a backup into a cluster, or verify it
-    Restore(restore::Args),
-    /// Write keys and values as JSON Lines, which `load` reads back
-    Export(export::Args),
-    /// Show the busiest keys, tokens and clients, the largest keys and the slow commands
-    Top(top::Args),
-    /// Create, list and revoke access tokens
-    Token(token::Args),
-    /// Make a CA and certificates for peers
-    Tls(tls::Args),
-    /// Check that the peer on this machine responds; takes the options of `serve`
-    Health(health::Args),
-}
-
-/// The commands of the first release.
-#[derive(Subcommand)]
-pub enum Command {
+enum Command {
     /// Start a local cluster
     Up(up::Args),
     /// Run one peer
@@ -164,6 +136,26 @@ pub enum Command {
     Gen(r#gen::Args),
     /// Print a shell completion script
     Completions(completions::Args),
+    /// Filter a value through a command, with compare-and-swap
+    Update(update::Args),
+    /// Print the keys under a prefix and then their changes, as JSON Lines
+    Watch(watch::Args),
+    /// Add, remove and reweight the peers of a running cluster
+    Cluster(cluster::Args),
+    /// Back up a running cluster, or copies of its data directories
+    Backup(backup::Args),
+    /// Load a backup into a cluster, or verify it
+    Restore(restore::Args),
+    /// Write keys and values as JSON Lines, which `load` reads back
+    Export(export::Args),
+    /// Show the busiest keys, tokens and clients, the largest keys and the slow commands
+    Top(top::Args),
+    /// Create, list and revoke access tokens
+    Token(token::Args),
+    /// Make a CA and certificates for peers
+    Tls(tls::Args),
+    /// Check that the peer on this machine responds; takes the options of `serve`
+    Health(health::Args),
 }
 
 /// Parses the command line, runs the command, prints any error and returns the exit code.
@@ -199,22 +191,8 @@ pub fn main() -> u8 {
 }
 
 /// The futures are boxed, so that the compiler does not inline all commands into one function, which is slow to optimize.
-fn dispatch<'a>(command: AnyCommand, global: &'a GlobalArgs, matches: &'a ArgMatches) -> LocalBoxFuture<'a, Result<(), Exit>> {
+fn dispatch<'a>(command: Command, global: &'a GlobalArgs, matches: &'a ArgMatches) -> LocalBoxFuture<'a, Result<(), Exit>> {
     let matches = matches.subcommand().map_or(matches, |(_, matches)| matches);
-    let command = match command {
-        AnyCommand::Original(command) => command,
-        AnyCommand::Update(args) => return Box::pin(update::run(args, global)),
-        AnyCommand::Watch(args) => return Box::pin(output::streaming(watch::run(args, global))),
-        AnyCommand::Cluster(args) => return Box::pin(cluster::run(args, global)),
-        AnyCommand::Backup(args) => return Box::pin(backup::run(args, global)),
-        AnyCommand::Restore(args) => return Box::pin(restore::run(args, global)),
-        AnyCommand::Export(args) => return Box::pin(export::run(args, global)),
-        AnyCommand::Top(args) => return Box::pin(output::streaming(top::run(args, global))),
-        AnyCommand::Token(args) => return Box::pin(token::run(args, global)),
-        AnyCommand::Tls(args) => return Box::pin(async move { tls::run(args, global) }),
-        AnyCommand::Health(args) => return Box::pin(health::run(args, matches, global)),
-    };
-
     match command {
         Command::Up(args) => Box::pin(up::run(args, matches, global)),
         Command::Serve(args) => Box::pin(serve::run(args, matches, global)),
@@ -237,5 +215,15 @@ fn dispatch<'a>(command: AnyCommand, global: &'a GlobalArgs, matches: &'a ArgMat
         Command::Bench(args) => Box::pin(bench::run(args, global)),
         Command::Gen(args) => Box::pin(async move { r#gen::run(&args).map_err(Exit::from) }),
         Command::Completions(args) => Box::pin(async move { completions::run(&args) }),
+        Command::Update(args) => Box::pin(update::run(args, global)),
+        Command::Watch(args) => Box::pin(output::streaming(watch::run(args, global))),
+        Command::Cluster(args) => Box::pin(cluster::run(args, global)),
+        Command::Backup(args) => Box::pin(backup::run(args, global)),
+        Command::Restore(args) => Box::pin(restore::run(args, global)),
+        Command::Export(args) => Box::pin(export::run(args, global)),
+        Command::Top(args) => Box::pin(output::streaming(top::run(args, global))),
+        Command::Token(args) => Box::pin(token::run(args, global)),
+        Command::Tls(args) => Box::pin(async move { tls::run(args, global) }),
+        Command::Health(args) => Box::pin(health::run(args, matches, global)),
     }
 }

@@ -5,7 +5,7 @@ use super::options::{EffectiveOptions, PeerOptions};
 use super::serve::{log_filter, prepare};
 use super::signals::ignored;
 use super::{Exit, GlobalArgs};
-use crate::server::{FrontendTls, ServerTls, Tuning, check_with};
+use crate::server::{FrontendTls, ServerTls, Tuning, check};
 use clap::ArgMatches;
 use std::path::PathBuf;
 use tokio::sync::watch;
@@ -65,8 +65,8 @@ impl Reloader {
 
     async fn reload_options(&mut self) -> Result<(), Exit> {
         let wanted = self.sources.resolve()?;
-        let (config, serve_options, gateways) = prepare(&wanted)?;
-        check_with(&config, &serve_options, &gateways).await.map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
+        let (config, gateways) = prepare(&wanted)?;
+        check(&config, &gateways).await.map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
         let filter = log_filter(&wanted)?;
         check_levels(wanted.log_filter.as_deref().unwrap_or_default())?;
 
@@ -84,7 +84,7 @@ impl Reloader {
         }
 
         self.log_filter.set(filter);
-        self.tuning.send_replace(Some(Tuning { slow_request: config.slow_request, repair_rate: serve_options.repair_rate }));
+        self.tuning.send_replace(Some(Tuning { slow_request: config.slow_request, repair_rate: config.repair_rate }));
         let PeerOptions { log_filter, repair_rate, slow_ms, .. } = wanted;
         self.current = PeerOptions { log_filter, repair_rate, slow_ms, ..self.current.clone() };
         Ok(())

@@ -7,19 +7,13 @@ use crate::membership::{AdminReply, AdminRequest, Snapshot};
 use crate::message::Description;
 use crate::ring::Change;
 use crate::server::file_disk::FileDisk;
-use crate::server::{Config, Replacement, ServeOptions};
+use crate::server::{Config, Replacement};
 use crate::storage::load_identity;
 use crate::vclock::Generation;
 use std::path::Path;
 
 /// Sets the peer up to replace `member`, as the first of `contacts` that is in a cluster knows it.
-pub(super) async fn prepare(
-    member: &str,
-    contacts: &[String],
-    connector: &Connector,
-    config: &mut Config,
-    options: &mut ServeOptions,
-) -> Result<(), Exit> {
+pub(super) async fn prepare(member: &str, contacts: &[String], connector: &Connector, config: &mut Config) -> Result<(), Exit> {
     if contacts.is_empty() && !is_in_cluster(&config.dir) {
         return Err(Exit::new(Exit::USAGE, "--replace needs the address of a running member; set --from or HENGE_FROM"));
     }
@@ -31,14 +25,13 @@ pub(super) async fn prepare(
         Err(error) => return Err(error),
     };
 
-    let (replacement, snapshot) = match fetch(member, from, &description, connector).await {
+    let replacement = match fetch(member, from, &description, connector).await {
         // The cluster forgets the address that a member had before it was replaced.
         Err(error) if error.code == Exit::USAGE && is_in_cluster(&config.dir) => return ignore(&error),
         result => result?,
     };
 
     config.replace = Some(replacement);
-    options.replace_in(snapshot);
     Ok(())
 }
 
@@ -75,12 +68,7 @@ fn not_in_cluster(address: &str) -> Exit {
 }
 
 /// Looks up the member to replace.
-async fn fetch(
-    member: &str,
-    from: &str,
-    description: &Description,
-    connector: &Connector,
-) -> Result<(Replacement, Snapshot), Exit> {
+async fn fetch(member: &str, from: &str, description: &Description, connector: &Connector) -> Result<Replacement, Exit> {
     let Some(Change::Formed { secret, .. }) = description.changes.first() else { return Err(not_in_cluster(from)) };
     if *secret == [0; 16] {
         let message = format!("{from} requires authentication to share the cluster's secret; use --secret-file");
@@ -101,7 +89,7 @@ async fn fetch(
     }
 
     let last = description.starts.iter().find(|(member, _)| *member == id).map_or(Generation(0), |(_, start)| *start);
-    Ok((Replacement { member: id, last, changes: description.changes.clone() }, snapshot))
+    Ok(Replacement { member: id, last, snapshot })
 }
 
 /// A peer's snapshot; `None` if it is in no cluster.

@@ -16,8 +16,7 @@ use crate::limits;
 use crate::ops::redis::SerialSettings;
 use crate::peer::EvictionPolicy;
 use crate::server::{
-    Config, FrontendTls, Gateway, S3Credentials, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address,
-    check_http_address, serve_with,
+    Config, FrontendTls, Gateway, S3Credentials, ServeError, ServerTls, TlsFiles, check_dial_address, check_http_address, serve,
 };
 use bytes::Bytes;
 use clap::ArgMatches;
@@ -66,20 +65,21 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
 
     let sources = Sources { arguments: args.options, global: global.clone(), matches: matches.clone(), file: args.config };
     let options = sources.resolve()?;
-    let (mut config, mut serve_options, gateways) = prepare(&options)?;
+    let (mut config, gateways) = prepare(&options)?;
     let join = join_addresses(&options)?;
     let others = other_peers(&options)?;
 
     let connector = Connector {
-        tls: serve_options.tls.as_ref().map(|tls| tls.dialler().clone()),
-        old_secret: serve_options.old_secret.clone(),
+        tls: config.tls.as_ref().map(|tls| tls.dialler().clone()),
+        old_secret: config.old_secret.clone(),
         ..Options { secret: config.secret.clone(), ..Options::default() }.into()
     };
 
     let log_filter = logging::start(options.log, log_filter(&options)?);
     let tuning = watch::Sender::new(None);
-    serve_options.tuning = Some(tuning.subscribe());
-    let ServeOptions { tls, frontend_tls, .. } = serve_options.clone();
+    config.tuning = Some(tuning.subscribe());
+    let tls = config.tls.clone();
+    let frontend_tls = config.frontend_tls.clone();
     loaded.get_or_init(|| Mutex::new(Reloader { sources, current: options, tls, frontend_tls, log_filter, tuning }));
 
     if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
@@ -98,7 +98,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         // Compose expands an unset variable to the empty string.
         if let Some(member) = args.replace.filter(|member| !member.is_empty() && !args.quarantine) {
             let contacts = args.from.filter(|from| !from.is_empty()).map_or_else(|| others.clone(), |from| vec![from]);
-            replace::prepare(&member, &contacts, &connector, &mut config, &mut serve_options).await?;
+            replace::prepare(&member, &contacts, &connector, &mut config).await?;
         }
     }
 
@@ -106,7 +106,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     let asks_before_founding = config.found && !join.is_empty() && !others.is_empty();
     config.found &= !asks_before_founding;
 
-    let advertised = serve_options.advertised.clone();
+    let advertised = config.advertised.clone();
     let ready = || {
         drop(startup);
         notify_ready();
@@ -121,7 +121,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         });
     };
 
-    let result = serve_with(config, serve_options, gateways, ready).await;
+    let result = serve(config, gateways, ready).await;
     if let Err(ServeError::StartAnew { .. }) = &result {
         reexec.exec();
     }
@@ -141,7 +141,7 @@ fn check_recovery_flags(args: &Args, matches: &ArgMatches) -> Result<(), Exit> {
 }
 
 /// Builds the server configuration and frontends, reading any referenced files. Exit code 2 if an option is missing or invalid.
-pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Vec<Gateway>), Exit> {
+pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, Vec<Gateway>), Exit> {
     let Some(dir) = options.dir.clone() else {
         return Err(Exit::new(Exit::USAGE, "no data directory; set --dir, HENGE_DIR, or `dir` in the --config file"));
     };
@@ -149,17 +149,21 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
     join_addresses(options)?;
 
     let secrets = Secrets::read(options.secret_file.as_deref(), options.old_secret_file.as_deref())?;
+    if options.old_secret_file.is_some() && secrets.current.is_none() {
+        return Err(Exit::new(Exit::USAGE, "--old-secret-file needs the new secret in --secret-file"));
+    }
+
+    let listen = options.listen.clone().unwrap_or_default();
+    let advertise = options.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?;
+    let http_advertise = options.http_advertise.as_ref().map(|text| checked_address("--http-advertise", text, check_http_address));
+    let client_token = client_token(options)?;
     let config = Config {
         name: name(options, &dir)?,
         dir,
-        listen: options.listen.clone().unwrap_or_default(),
-        advertise: options.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?,
         zone: label("--zone", options.zone.as_deref().unwrap_or_default(), limits::ZONE_BYTES_MAX)?,
         weight: options.weight.unwrap_or(1),
         secret: secrets.current,
         found: options.found.unwrap_or_default(),
-        quarantine: false,
-        replace: None,
         sync: options.sync.unwrap_or_default(),
         hedges: !options.no_hedge.unwrap_or_default(),
         slow_request: Duration::from_millis(options.slow_ms.unwrap_or(limits::SLOW_REQUEST_MS_DEFAULT)),
@@ -167,17 +171,9 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         unload_after: options
             .unload_after
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
-        stop_at_eof: false,
-    };
-
-    let http_advertise = options.http_advertise.as_ref().map(|text| checked_address("--http-advertise", text, check_http_address));
-    if options.old_secret_file.is_some() && config.secret.is_none() {
-        return Err(Exit::new(Exit::USAGE, "--old-secret-file needs the new secret in --secret-file"));
-    }
-
-    let client_token = client_token(options)?;
-    let serve_options = ServeOptions {
-        tls: server_tls(options, config.advertise.as_ref().unwrap_or(&config.listen))?,
+        tls: server_tls(options, advertise.as_ref().unwrap_or(&listen))?,
+        listen,
+        advertise,
         frontend_tls: frontend_tls(options)?,
         old_secret: secrets.old,
         require_token: options.require_token,
@@ -197,9 +193,9 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         frontend_threads: options.frontend_threads,
         zone_delay: options.zone_delay.filter(|ms| *ms > 0).map(Duration::from_millis),
         owns_process: true,
-        ..ServeOptions::default()
+        ..Config::default()
     };
-    Ok((config, serve_options, gateways(options, client_token)?))
+    Ok((config, gateways(options, client_token)?))
 }
 
 fn client_token(options: &PeerOptions) -> Result<Option<Token>, Exit> {
@@ -330,10 +326,7 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let insecure = options.insecure.unwrap_or_default();
     let host = |host: &str| host.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --http-allowed-hosts: {error}")));
     let hosts = items(&options.http_allowed_hosts).map(host).collect::<Result<Vec<http::AllowedHost>, Exit>>()?;
-    let http = options
-        .http
-        .clone()
-        .map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
+    let http = options.http.clone().map(|listen| http::gateway(listen, insecure, token.clone(), hosts));
 
     let feature = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-allow: {error}")));
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
@@ -342,8 +335,7 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let policy = resp::Policy { allowed, linearizable, quorums, is_serial: false, allowance: allowance(options)? };
     let serial = serial_gateway(options, token.clone())?;
     let discovery = discovery(options, "--resp-advertise", options.resp_advertise.as_ref())?;
-    let resp =
-        options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy, discovery));
+    let resp = options.resp.clone().map(|listen| resp::gateway(listen, insecure, token, policy, discovery));
 
     let domain = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --s3-domain: {error}")));
     let domains = items(&options.s3_domain).map(domain).collect::<Result<Vec<s3::Domain>, Exit>>()?;
@@ -389,10 +381,7 @@ fn serial_gateway(options: &PeerOptions, token: Option<Token>) -> Result<Option<
         ..SerialSettings::with_memory(usize::try_from(bytes).unwrap_or(usize::MAX))
     };
     let allowance = allowance(options)?;
-    Ok(options
-        .resp_serial
-        .clone()
-        .map(|listen| resp::serial_gateway(listen, insecure, resp::Options { token }, discovery, settings, allowance)))
+    Ok(options.resp_serial.clone().map(|listen| resp::serial_gateway(listen, insecure, token, discovery, settings, allowance)))
 }
 
 /// `advertise` is the value of `flag`.

@@ -12,15 +12,14 @@
 
 use super::Backend;
 use super::backend::striping_for;
-use super::record::{ASSEMBLING, Record};
+use super::record::Record;
 use super::retry::Retry;
 use super::writer::ChunkWriter;
 use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::message::{
-    Body, Condition, Expiry, Extent, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Transaction,
-    Typed, Value,
+    Body, Expiry, Extent, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Transaction, Typed, Value,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -58,7 +57,7 @@ impl<B: Backend> Assembly<B> {
         loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
             let assembly = Assembly { id: ObjectId::new(&key, backend.random()), backend: backend.clone(), key: key.clone() };
-            let record = Mutation::Put(Body::Bytes(assembly.record()), Expiry::After(settings.upload_lifetime_ms));
+            let record = assembly.record().write(Expiry::After(settings.upload_lifetime_ms));
             let transaction = Transaction::new([
                 KeyOperation::new(assembly.id.record_key()).then(record),
                 assembly.page(HEADER_PAGE).then(Mutation::Put(Body::Typed(header.clone()), Expiry::Never)),
@@ -169,12 +168,12 @@ impl<B: Backend> Assembly<B> {
         }
     }
 
-    fn record(&self) -> Bytes {
-        [&[ASSEMBLING], &self.key[..]].concat().into()
+    fn record(&self) -> Record {
+        Record::Assembling(self.key.clone())
     }
 
     fn expect(&self) -> KeyOperation {
-        KeyOperation::new(self.id.record_key()).when(Condition::Equals(self.record()))
+        self.record().expect(self.id)
     }
 
     fn page(&self, page: u8) -> KeyOperation {

@@ -21,10 +21,7 @@ pub trait Backend: Clone {
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
 
     /// True if the client of the running stream has given it up.
-    #[doc(hidden)]
-    fn is_abandoned(&self) -> bool {
-        false
-    }
+    fn is_abandoned(&self) -> bool;
 
     /// See `Peer::partitions_to_collect`.
     fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>>;
@@ -33,29 +30,13 @@ pub trait Backend: Clone {
     fn list_internal(&self, partition: PartitionId, after: Bytes) -> impl Future<Output = Option<Vec<(Bytes, u64)>>>;
 
     /// See `Peer::list_group`.
-    #[doc(hidden)]
-    fn list_group(&self, partition: PartitionId, group: KeyGroup) -> impl Future<Output = Option<Vec<(Bytes, u64)>>> {
-        async move {
-            let mut listed = Vec::new();
-            for prefix in group.data_prefixes() {
-                let page = self.list_internal(partition, prefix.clone()).await?;
-                listed.extend(page.into_iter().take_while(|(key, _)| key.starts_with(&prefix)));
-            }
-            Some(listed)
-        }
-    }
+    fn list_group(&self, partition: PartitionId, group: KeyGroup) -> impl Future<Output = Option<Vec<(Bytes, u64)>>>;
 
     /// See `Peer::watch_manifest`.
-    #[doc(hidden)]
-    fn watch_manifest(&self, _key: Bytes, _id: ObjectId) -> impl Future<Output = ()> {
-        async {}
-    }
+    fn watch_manifest(&self, key: Bytes, id: ObjectId) -> impl Future<Output = ()>;
 
-    /// See `Peer::exchange_object_changes`. By default the collector examines all objects in every pass.
-    #[doc(hidden)]
-    fn exchange_changes(&self, _retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges> {
-        async { ObjectChanges { is_incomplete: true, ..ObjectChanges::default() } }
-    }
+    /// See `Peer::exchange_object_changes`.
+    fn exchange_changes(&self, retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges>;
 
     /// Waits for this many milliseconds.
     fn sleep(&self, ms: u64) -> impl Future<Output = ()>;

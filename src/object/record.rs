@@ -6,7 +6,7 @@
 //! ```
 //!
 //! It changes only in transactions, and its lease is an ordinary TTL. It is created before the first chunk and never again, so the
-//! chunks of an object without a record are garbage for good. A multipart upload starts in the state *assembling* instead of `Open`
+//! chunks of an object without a record are garbage for good. A multipart upload starts in the state `Assembling` instead of `Open`
 //! (`assembly.rs`).
 
 use super::Backend;
@@ -16,14 +16,13 @@ use bytes::Bytes;
 /// A lease is renewed this many times during its term, which leaves room for failed renewals and clock skew.
 pub(crate) const RENEWALS_PER_LEASE: u64 = 6;
 
-/// The first byte of the record of a multipart upload, which the object's key follows. [`Record`] is released, and cannot grow.
-pub(super) const ASSEMBLING: u8 = b'a';
-
 /// The state of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
     /// The object is being uploaded.
     Open,
+    /// The parts of a multipart upload to this key are being uploaded.
+    Assembling(Bytes),
     /// The object's manifest was written under this key.
     Published(Bytes),
     /// The object's manifest is gone, but downloads may still be running.
@@ -35,6 +34,7 @@ impl Record {
     pub fn decode(bytes: &Bytes) -> Option<Record> {
         match &bytes[..] {
             b"o" => Some(Record::Open),
+            [b'a', ..] => Some(Record::Assembling(bytes.slice(1..))),
             [b'p', _, ..] => Some(Record::Published(bytes.slice(1..))),
             b"r" => Some(Record::Retired),
             _ => None,
@@ -45,6 +45,7 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         match self {
             Record::Open => Bytes::from_static(b"o"),
+            Record::Assembling(key) => [b"a", &key[..]].concat().into(),
             Record::Published(key) => [b"p", &key[..]].concat().into(),
             Record::Retired => Bytes::from_static(b"r"),
         }

@@ -8,7 +8,7 @@ use crate::membership::{SharedOptions, Snapshot};
 use crate::message::SyncMode;
 use crate::object::Settings;
 use crate::peer::EvictionPolicy;
-use crate::ring::{Change, MemberId};
+use crate::ring::MemberId;
 use crate::transport::{FrontendTls, ServerTls};
 use crate::vclock::Generation;
 use crate::wire::Secret;
@@ -23,8 +23,8 @@ use tokio::sync::watch;
 pub(crate) const SERIAL_MEMORY_OPTION: &str = "serial-memory";
 
 /// Server configuration.
-#[derive(Clone)]
-pub struct Config {
+#[derive(Clone, Default)]
+pub(crate) struct Config {
     /// The data directory; created if missing.
     pub dir: PathBuf,
     /// Listen address, as `HOST:PORT`. Port 0 selects a free port.
@@ -57,27 +57,19 @@ pub struct Config {
     pub unload_after: Duration,
     /// Shuts down gracefully when standard input closes, so that the peer exits with its parent process.
     pub stop_at_eof: bool,
-}
-
-/// Optional settings of [`serve_with`](super::serve_with). Start from `ServeOptions::default()` and assign fields; later versions
-/// may add more.
-#[derive(Clone, Default, Debug)]
-#[non_exhaustive]
-pub struct ServeOptions {
     /// Extra `HOST:PORT` addresses to dial while a member is unreachable at its known addresses. May include this peer's own.
     pub seeds: Vec<String>,
     /// How long the chunks of a replaced object or abandoned upload outlive their last use. Defaults to `limits::OBJECT_LEASE_MS`,
     /// and is clamped to `limits::OBJECT_LEASE_MS_MIN..=limits::OBJECT_LEASE_MS_MAX`.
     pub object_lease: Option<Duration>,
     /// The time within which an S3 multipart upload must be completed, in milliseconds.
-    pub(crate) upload_lifetime_ms: Option<u64>,
+    pub upload_lifetime_ms: Option<u64>,
     /// The `HOST:PORT` to which other peers redirect HTTP clients. By default it is derived from the HTTP listener.
     pub http_advertise: Option<String>,
     /// Encrypts links and the native, HTTP and RESP listeners. Peers then need a certificate, and native clients a token, the
-    /// secret or a certificate. A custom [`Gateway`](super::Gateway) gets the plain TCP listener all the same. The files are
-    /// reloaded when they change.
+    /// secret or a certificate. The files are reloaded when they change.
     pub tls: Option<ServerTls>,
-    /// Encrypts the HTTP and RESP listeners with a certificate of their own, with or without [`ServeOptions::tls`].
+    /// Encrypts the HTTP and RESP listeners with a certificate of their own, with or without [`Config::tls`].
     pub frontend_tls: Option<FrontendTls>,
     /// The secret that [`Config::secret`] replaces. Both are accepted and offered.
     pub old_secret: Option<Secret>,
@@ -86,33 +78,34 @@ pub struct ServeOptions {
     /// A token with write rights that native clients may present.
     pub client_token: Option<Token>,
     /// Credentials with write rights that S3 clients may sign with.
-    pub(crate) s3_credentials: Option<S3Credentials>,
-    /// Threads for the built-in HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
+    pub s3_credentials: Option<S3Credentials>,
+    /// Threads for the HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
     /// default is two fewer than the cores that the process may use, up to 4 and to one per 256 MiB of memory.
     pub frontend_threads: Option<u8>,
     /// The bytes per second that a busy peer pulls from others.
-    pub(crate) repair_rate: Option<NonZeroU64>,
+    pub repair_rate: Option<NonZeroU64>,
     /// Receives the settings that change while the peer runs.
-    pub(crate) tuning: Option<watch::Receiver<Option<Tuning>>>,
-    pub(crate) shared_options: SharedOptions,
-    pub(crate) eviction: EvictionPolicy,
+    pub tuning: Option<watch::Receiver<Option<Tuning>>>,
+    /// The options that must be equal at all peers, as `henge status` compares them.
+    pub shared_options: SharedOptions,
+    /// The keys that may be evicted when memory is short.
+    pub eviction: EvictionPolicy,
     /// For experiments: how long the frames on links from other zones are held back.
-    pub(crate) zone_delay: Option<Duration>,
+    pub zone_delay: Option<Duration>,
     /// True if the process runs nothing but this peer. Only then is its resident size a reason to refuse writes.
-    pub(crate) owns_process: bool,
-    pub(crate) replace_in: Option<Snapshot>,
+    pub owns_process: bool,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
-    pub(crate) advertised: Arc<OnceLock<String>>,
+    pub advertised: Arc<OnceLock<String>>,
 }
 
-/// New values of [`Config::slow_request`] and [`ServeOptions::repair_rate`].
+/// New values of [`Config::slow_request`] and [`Config::repair_rate`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
     pub slow_request: Duration,
     pub repair_rate: Option<NonZeroU64>,
 }
 
-impl ServeOptions {
+impl Config {
     pub(super) fn requires_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(ServerTls::is_required)
     }
@@ -125,9 +118,9 @@ impl ServeOptions {
         self.client_token.is_some() || self.require_token.unwrap_or(self.frontends_require_tls())
     }
 
-    pub(super) fn frontend_threads(&self, config: &Config) -> u8 {
+    pub(super) fn frontend_threads(&self) -> u8 {
         let chosen = self.frontend_threads.map(|count| count.min(FRONTEND_THREADS_MAX));
-        chosen.unwrap_or_else(|| default_frontend_threads(available_cores(), config.memory_bytes as u64))
+        chosen.unwrap_or_else(|| default_frontend_threads(available_cores(), self.memory_bytes as u64))
     }
 
     pub(super) fn object_settings(&self) -> Settings {
@@ -135,23 +128,17 @@ impl ServeOptions {
         let upload_lifetime_ms = self.upload_lifetime_ms.unwrap_or(crate::limits::UPLOAD_LIFETIME_MS);
         Settings { lease_ms: self.object_lease.map_or(OBJECT_LEASE_MS, clamped), upload_lifetime_ms, ..Settings::default() }
     }
-
-    /// Makes [`Config::replace`] use a running peer's snapshot instead of [`Replacement::changes`], which lacks ring changes. Take
-    /// it from the reply to `AdminRequest::Exchange(None)`; the one in a report has no signing key.
-    pub fn replace_in(&mut self, snapshot: Snapshot) {
-        self.replace_in = Some(snapshot);
-    }
 }
 
 /// The member that a new data directory replaces.
 #[derive(Clone)]
-pub struct Replacement {
+pub(crate) struct Replacement {
     /// The member.
     pub member: MemberId,
     /// The replaced member's latest generation, according to a running peer.
     pub last: Generation,
-    /// The membership log from a running peer, including the cluster's secret.
-    pub changes: Vec<Change>,
+    /// The membership according to a running peer, including the cluster's signing key.
+    pub snapshot: Snapshot,
 }
 
 /// Why a server failed to start or stopped without being asked to.

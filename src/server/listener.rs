@@ -1,7 +1,7 @@
 //! Listening sockets and the accept loop.
 
 use super::clients::serve_client;
-use super::config::{Config, ServeError, ServeOptions};
+use super::config::{Config, ServeError};
 use super::driver::SharedDriver;
 use super::handshake::{self, Caller, Credentials};
 use super::links::serve_link;
@@ -36,16 +36,16 @@ impl ReservedPort {
 const BACKLOG: u32 = 1_024;
 
 /// Binds the native port. The data directory is not modified until this succeeds.
-pub(super) async fn reserve(config: &Config, options: &ServeOptions) -> Result<ReservedPort, ServeError> {
-    let (socket, local_addr) = bind(native_address(config, options).await?)?;
+pub(super) async fn reserve(config: &Config) -> Result<ReservedPort, ServeError> {
+    let (socket, local_addr) = bind(native_address(config).await?)?;
     let address = config.advertise.clone().unwrap_or_else(|| super::address::advertised(&config.listen, local_addr));
     Ok(ReservedPort { socket, local_addr, address })
 }
 
 /// Resolves and validates the native listen address.
-pub(super) async fn native_address(config: &Config, options: &ServeOptions) -> Result<SocketAddr, ServeError> {
+pub(super) async fn native_address(config: &Config) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&config.listen).await?;
-    if !listen.ip().is_loopback() && config.secret.is_none() && !options.requires_tls() {
+    if !listen.ip().is_loopback() && config.secret.is_none() && !config.requires_tls() {
         return Err(ServeError::NoSecret { listen });
     }
     if config.advertise.is_none() && listen.ip().is_unspecified() {
@@ -55,15 +55,15 @@ pub(super) async fn native_address(config: &Config, options: &ServeOptions) -> R
 }
 
 /// Binds a frontend's port.
-pub(super) async fn reserve_frontend(gateway: &Gateway, options: &ServeOptions) -> Result<ReservedPort, ServeError> {
-    let (socket, local_addr) = bind(frontend_address(gateway, options).await?)?;
+pub(super) async fn reserve_frontend(gateway: &Gateway, config: &Config) -> Result<ReservedPort, ServeError> {
+    let (socket, local_addr) = bind(frontend_address(gateway, config).await?)?;
     Ok(ReservedPort { socket, local_addr, address: local_addr.to_string() })
 }
 
 /// Resolves a frontend's listen address. A non-loopback one requires TLS and tokens, or `insecure`.
-pub(super) async fn frontend_address(gateway: &Gateway, options: &ServeOptions) -> Result<SocketAddr, ServeError> {
+pub(super) async fn frontend_address(gateway: &Gateway, config: &Config) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&gateway.listen).await?;
-    let is_protected = options.frontends_require_tls() && options.requires_token();
+    let is_protected = config.frontends_require_tls() && config.requires_token();
     if !listen.ip().is_loopback() && !is_protected && !gateway.insecure {
         return Err(ServeError::PlainDoor { door: gateway.name, listen });
     }

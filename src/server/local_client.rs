@@ -584,20 +584,13 @@ fn redis_port_of(frontend: &str) -> RedisPort {
 mod tests {
     use super::*;
     use crate::message::KeyOperation;
+    use crate::server::Config;
     use crate::server::lifecycle::Lifecycle;
-    use crate::server::{Config, ServeOptions};
     use std::task::{Context, Waker};
 
     fn client(port: &Arc<Port>, lifecycle: &Lifecycle) -> LocalClient {
-        let (dir, listen, advertise, name, zone, weight, secret, found, quarantine, replace) = Default::default();
-        let (sync, hedges, slow_request, memory_bytes, unload_after, stop_at_eof) = Default::default();
-        #[rustfmt::skip]
-        let config = Config {
-            dir, listen, advertise, name, zone, weight, secret, found, quarantine, replace,
-            sync, hedges, slow_request, memory_bytes, unload_after, stop_at_eof,
-        };
         let objects = Objects::new(port.clone(), Default::default(), 1 << 20, lifecycle.watch(), Principal::unrestricted());
-        let access = Arc::new(Access::new(&config, &ServeOptions::default(), Vec::new()));
+        let access = Arc::new(Access::new(&Config::default(), Vec::new()));
         LocalClient::new(port.clone(), lifecycle.watch(), objects, access, Arc::new([]), 1 << 20)
     }
 

@@ -61,9 +61,10 @@ pub use address::{check_dial_address, check_http_address};
 pub(crate) use backlog::Backlog;
 pub(crate) use browser::Browser;
 pub(crate) use config::SERIAL_MEMORY_OPTION;
+pub use config::ServeError;
 #[cfg(feature = "cli")]
 pub(crate) use config::Tuning;
-pub use config::{Config, Replacement, ServeError, ServeOptions};
+pub(crate) use config::{Config, Replacement};
 pub(crate) use driver::ClientRouting;
 pub(crate) use local_client::SERIAL_FRONTEND;
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
@@ -72,11 +73,11 @@ pub(crate) use monitor::{Caller, KeyList, Monitor, SLOW_LOG_ENTRIES_MAX, UNAUTHE
 pub(crate) use objects::PeerBackend;
 pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
 pub(crate) use port::ReadGate;
-pub use preflight::{check, check_with};
+pub(crate) use preflight::check;
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
 pub(crate) use readiness::{Ability, Obstacle, Readiness};
 pub(crate) use requester::{on_behalf_of, spawn_for_requester};
-pub use run::{serve, serve_with};
+pub(crate) use run::serve;
 pub(crate) use succession::MasterScope;
 pub(crate) use survey::Survey;
 pub(crate) use task::spawn_boxed;

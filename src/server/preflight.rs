@@ -1,6 +1,6 @@
 //! The checks that `serve` and `config check` share.
 
-use super::config::{Config, ServeError, ServeOptions};
+use super::config::{Config, ServeError};
 use super::data_dir;
 use super::listener::{frontend_address, native_address};
 use super::local_client::Gateway;
@@ -12,15 +12,10 @@ use tokio::net::TcpSocket;
 ///
 /// # Errors
 /// An address is invalid, not local, given twice or not allowed with these options; or the directory cannot be used.
-pub async fn check(config: &Config, gateways: &[Gateway]) -> Result<(), ServeError> {
-    check_with(config, &ServeOptions::default(), gateways).await
-}
-
-/// Like [`check`], for [`serve_with`](super::serve_with).
-pub async fn check_with(config: &Config, options: &ServeOptions, gateways: &[Gateway]) -> Result<(), ServeError> {
-    let mut addresses = vec![native_address(config, options).await?];
+pub(crate) async fn check(config: &Config, gateways: &[Gateway]) -> Result<(), ServeError> {
+    let mut addresses = vec![native_address(config).await?];
     for gateway in gateways {
-        let listen = frontend_address(gateway, options).await?;
+        let listen = frontend_address(gateway, config).await?;
         if addresses.iter().any(|other| overlap(listen, *other)) {
             return Err(ServeError::Listen { listen, reason: format!("--{} shares its port with another listener", gateway.name) });
         }

@@ -3,7 +3,7 @@
 use super::access::{Access, NATIVE_FLAG, RenewalWatch, TokenReplica, expire_tokens, store_tokens};
 use super::address::{advertised_http, is_local};
 use super::clock::Clock;
-use super::config::{Config, Replacement, ServeError, ServeOptions, Tuning};
+use super::config::{Config, Replacement, ServeError, Tuning};
 use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
 use super::fd_limit::connection_limits;
@@ -23,13 +23,13 @@ use super::seeds::spawn_seed_dialers;
 use super::survey::serve_surveys;
 use super::task::spawn_boxed;
 use super::workers::Threads;
-use super::{check_with, data_dir, refusal};
+use super::{check, data_dir, refusal};
 use crate::limits;
 use crate::message::{Form, PlainRequest};
 use crate::peer::{Call, Event, Origin, Peer, PeerConfig};
 use crate::ring::{Change, ClusterId, MemberInfo};
 use crate::storage::{
-    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace, replace_in,
+    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace_in,
 };
 use crate::system::wall_ms;
 use crate::transport::host_of;
@@ -51,51 +51,36 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// # Errors
 /// Fails if startup fails, if the peer halts to protect data, or if it needs a restart in a new process
 /// ([`ServeError::StartAnew`]).
-pub async fn serve(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
-    serve_with(config, ServeOptions::default(), gateways, ready).await
+pub(crate) async fn serve(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
+    LocalSet::new().run_until(serve_local(config, gateways, ready)).await
 }
 
-/// Like [`serve`], with optional settings.
-pub async fn serve_with(
-    config: Config,
-    options: ServeOptions,
-    gateways: Vec<Gateway>,
-    ready: impl FnOnce(),
-) -> Result<(), ServeError> {
-    LocalSet::new().run_until(serve_local(config, options, gateways, ready)).await
-}
-
-async fn serve_local(
-    config: Config,
-    options: ServeOptions,
-    gateways: Vec<Gateway>,
-    ready: impl FnOnce(),
-) -> Result<(), ServeError> {
+async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
     let mut shutdown = ShutdownSignals::listen(&config);
-    check_with(&config, &options, &gateways).await?;
+    check(&config, &gateways).await?;
 
     let connections = connection_limits(gateways.len());
-    let reserved = reserve(&config, &options).await?;
+    let reserved = reserve(&config).await?;
     let mut reserved_frontends = Vec::new();
     for gateway in gateways {
-        reserved_frontends.push((reserve_frontend(&gateway, &options).await?, gateway));
+        reserved_frontends.push((reserve_frontend(&gateway, &config).await?, gateway));
     }
     let address = reserved.address.clone();
-    options.advertised.get_or_init(|| address.clone());
+    config.advertised.get_or_init(|| address.clone());
 
-    let (peer, disk, clock) = open_peer(&config, &options, address.clone())?;
+    let (peer, disk, clock) = open_peer(&config, address.clone())?;
     let pauses = clock.pause_detector(peer.interruptions());
     let _pause_watch = pauses.clone().start_thread().map_err(|error| ServeError::Threads { reason: error.to_string() })?;
 
     let http = reserved_frontends.iter().find(|(_, gateway)| gateway.name == "http");
     let http_address = http.and_then(|(port, gateway)| {
         let derived = || advertised_http(&gateway.listen, port.local_addr, &address, is_local(&config, reserved.local_addr));
-        options.http_advertise.clone().or_else(derived)
+        config.http_advertise.clone().or_else(derived)
     });
 
     let own_addresses = [Some(&address), http_address.as_ref(), http.map(|(_, gateway)| &gateway.listen)];
     let own_hosts = own_addresses.into_iter().flatten().map(|address| host_of(address).to_string()).collect();
-    let access = Arc::new(Access::new(&config, &options, own_hosts));
+    let access = Arc::new(Access::new(&config, own_hosts));
     warn_if_uncertified(&access, http_address.as_deref());
     let _renewal = RenewalWatch::start(&access).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let tokens = TokenReplica::open(&disk, access.clone())?;
@@ -109,15 +94,10 @@ async fn serve_local(
 
     let lifecycle = Lifecycle::new(pauses);
     let port = Arc::new(Port::default());
-    let objects = Objects::new(
-        port.clone(),
-        options.object_settings(),
-        config.memory_bytes,
-        lifecycle.watch(),
-        access.unrestricted().clone(),
-    );
+    let objects =
+        Objects::new(port.clone(), config.object_settings(), config.memory_bytes, lifecycle.watch(), access.unrestricted().clone());
 
-    let frontend_threads = options.frontend_threads(&config);
+    let frontend_threads = config.frontend_threads();
     let (_threads, workers) =
         Threads::start(frontend_threads, &port).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     spawn_local(port.clone().relay());
@@ -127,14 +107,14 @@ async fn serve_local(
     let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
-    driver.borrow_mut().shared_options = options.shared_options.clone();
+    driver.borrow_mut().shared_options = config.shared_options.clone();
     driver.borrow_mut().data_dir = config.dir.clone();
     driver.borrow_mut().last_backup = LastBackup::load(&config.dir);
-    if options.owns_process {
+    if config.owns_process {
         driver.borrow_mut().guard_resident_size();
     }
-    driver.borrow_mut().zone_delay = options.zone_delay;
-    if let Some(delay) = options.zone_delay {
+    driver.borrow_mut().zone_delay = config.zone_delay;
+    if let Some(delay) = config.zone_delay {
         tracing::warn!(?delay, "--zone-delay slows all messages from other zones; use it only for experiments");
     }
 
@@ -143,7 +123,7 @@ async fn serve_local(
     spawn_boxed(expire_tokens(driver.clone()));
     spawn_local(forward_disk_results(driver.clone(), results));
     spawn_local(run_flusher(driver.clone()));
-    if let Some(tuning) = options.tuning.clone() {
+    if let Some(tuning) = config.tuning.clone() {
         spawn_boxed(follow_tuning(driver.clone(), tuning));
     }
     if config.found {
@@ -152,7 +132,7 @@ async fn serve_local(
 
     spawn_boxed(serve_surveys(driver.clone(), credentials.clone()));
     spawn_boxed(serve_watches(driver.clone()));
-    spawn_seed_dialers(&driver, &credentials, &options.seeds);
+    spawn_seed_dialers(&driver, &credentials, &config.seeds);
     spawn_boxed(maintain_links(driver.clone(), credentials.clone()));
     let accepting = spawn_boxed(accept_loop(driver.clone(), listener, credentials, connections.native));
     serve_ports(&driver);
@@ -276,7 +256,7 @@ async fn wait_for_first_links(driver: &SharedDriver, client: &LocalClient) {
 }
 
 /// Opens the data directory. Blocking is fine, because nothing is served yet.
-fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result<(Peer, Arc<FileDisk>, Clock), ServeError> {
+fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, Clock), ServeError> {
     let disk = Arc::new(FileDisk::open(&config.dir).map_err(|error| match error {
         FileDiskError::Io { error, .. } if is_full(&error) => disk_full(&error),
         error => ServeError::Store { reason: error.to_string() },
@@ -285,11 +265,8 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
     refusal::discard_if_stale(&disk).map_err(OpenError::from).map_err(open_error)?;
 
     let log = OpenOptions { quarantine: config.quarantine, ..OpenOptions::new(wall_ms(), rand::random()) };
-    if let Some(Replacement { member, last, changes }) = &config.replace {
-        match &options.replace_in {
-            Some(snapshot) => replace_in(&*disk, &log, (*member, *last), snapshot).map_err(open_error)?,
-            None => replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?,
-        }
+    if let Some(Replacement { member, last, snapshot }) = &config.replace {
+        replace_in(&*disk, &log, (*member, *last), snapshot).map_err(open_error)?;
     }
 
     let store_options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
@@ -312,8 +289,8 @@ fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result
     let weight = config.weight;
     let clock = Clock::start();
     let mut peer = Peer::new(store, PeerConfig { name, address, zone, weight, hedges: config.hedges }, rand::random(), clock.now());
-    peer.set_repair_rate(options.repair_rate);
-    peer.set_eviction_policy(options.eviction.clone());
+    peer.set_repair_rate(config.repair_rate);
+    peer.set_eviction_policy(config.eviction.clone());
 
     if peer.is_removed() {
         let reason = format!(

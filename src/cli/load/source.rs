@@ -105,7 +105,7 @@ impl Source {
             let mut input = Watched { input: progress.wrap_read(input), has_failed: false };
             let reader = Reader::new(&mut input, &options);
             batch.summary.error = reader.and_then(|reader| read_all(reader, &mut batch, &sender, &progress)).err();
-            if options.key.is_some() && batch.summary.repeated.count > 0 {
+            if !options.key.is_empty() && batch.summary.repeated.count > 0 {
                 batch.summary.notes.push("keys are repeated; if several fields identify a record, give --key for each".into());
             }
             batch.summary.has_io_error = input.has_failed;

@@ -3,7 +3,6 @@
 use super::super::load_lines::check_key;
 use super::Options;
 use bytes::Bytes;
-use clap::{ArgMatches, Command};
 
 const SEPARATOR_DEFAULT: char = ':';
 const ESCAPE: char = '\\';
@@ -16,16 +15,11 @@ pub(super) struct KeyFields {
     separator: char,
 }
 
-/// The values of `--key` after the first, which is in the released [`Options::key`].
-#[derive(Clone, Debug, Default)]
-pub(super) struct FurtherKeys(Vec<String>);
-
 impl KeyFields {
     /// `None` without `--key`.
     pub(super) fn of(options: &Options) -> Option<KeyFields> {
-        let first = options.key.as_ref()?;
-        Some(KeyFields {
-            names: std::iter::once(first).chain(&options.further_keys.0).cloned().collect(),
+        (!options.key.is_empty()).then(|| KeyFields {
+            names: options.key.clone(),
             prefix: options.key_prefix.clone().unwrap_or_default(),
             separator: options.key_separator.unwrap_or(SEPARATOR_DEFAULT),
         })
@@ -64,29 +58,5 @@ pub(super) fn parse_separator(text: &str) -> Result<char, String> {
     match text.parse() {
         Ok(separator) if separator != ESCAPE => Ok(separator),
         _ => Err("expected one character other than a backslash".into()),
-    }
-}
-
-impl clap::FromArgMatches for FurtherKeys {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<FurtherKeys, clap::Error> {
-        Ok(FurtherKeys(matches.get_many("key").into_iter().flatten().skip(1).cloned().collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        if matches.contains_id("key") {
-            *self = FurtherKeys::from_arg_matches(matches)?;
-        }
-        Ok(())
-    }
-}
-
-/// [`Options::key`] declares the flag.
-impl clap::Args for FurtherKeys {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
     }
 }

@@ -60,25 +60,16 @@ pub(super) const REFUSALS: Refusals = Refusals {
         this port requires TLS: use https://\n",
 };
 
-/// Options of the HTTP frontend.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// A bearer token with write rights, accepted besides the cluster's tokens. If it is set, every client needs a token.
-    pub token: Option<Token>,
-}
-
 /// Creates an HTTP frontend for the address `listen`.
-pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
-    gateway_with_hosts(listen, insecure, options, Vec::new())
-}
-
-/// Like [`gateway`], with the host names to accept besides `localhost` and IP addresses. Other names get status 421.
 ///
+/// `token` is a bearer token with write rights, accepted besides the cluster's tokens. If it is set, every client needs a token.
+///
+/// `allowed_hosts` are the host names to accept besides `localhost` and IP addresses. Other names get status 421.
 /// A non-empty list is always enforced. With an empty one, names are checked only on a loopback address without a token.
-pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allowed_hosts: Vec<AllowedHost>) -> Gateway {
+pub(crate) fn gateway(listen: String, insecure: bool, token: Option<Token>, allowed_hosts: Vec<AllowedHost>) -> Gateway {
     let serve = move |listener, client: LocalClient, connections_max| {
         client.declare_needed_ability(Ability::ServeMostKeys);
-        let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts, connections_max);
+        let app = App::new(Authenticator::new(&listener, client.clone(), token), allowed_hosts, connections_max);
         let start_thread = move |client| {
             let app = Rc::new(app.with_client(client));
             move |socket, address| serve_socket(app.clone(), socket, address, connections_max)

@@ -52,41 +52,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// Options of the RESP frontend.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// A token with write rights for `AUTH` or `HELLO`, accepted besides the cluster's tokens. If it is set, every client needs a
-    /// token.
-    pub token: Option<Token>,
-}
-
-/// Creates a RESP frontend for the address `listen`.
-pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
-    gateway_allowing(listen, insecure, options, Vec::new())
-}
-
-/// Like [`gateway`], with some of the features that are off by default.
-pub fn gateway_allowing(listen: String, insecure: bool, options: Options, allowed: Vec<Feature>) -> Gateway {
-    gateway_with_policy(listen, insecure, options, Policy { allowed, ..Policy::default() }, Discovery::default())
-}
-
-/// Like [`gateway`], with all settings of the commands.
-pub(crate) fn gateway_with_policy(
-    listen: String,
-    insecure: bool,
-    options: Options,
-    policy: Policy,
-    discovery: Discovery,
-) -> Gateway {
-    let serve = server(&listen, options, policy, discovery, None);
+/// Creates the sharded port for the address `listen`.
+///
+/// `token` has write rights, and is accepted by `AUTH` or `HELLO` besides the cluster's tokens. If it is set, every client needs a
+/// token.
+pub(crate) fn gateway(listen: String, insecure: bool, token: Option<Token>, policy: Policy, discovery: Discovery) -> Gateway {
+    let serve = server(&listen, token, policy, discovery, None);
     Gateway { name: "resp", listen, insecure, serve }
 }
 
-/// The port of the serial databases.
+/// Like [`gateway`], for the port of the serial databases.
 pub(crate) fn serial_gateway(
     listen: String,
     insecure: bool,
-    options: Options,
+    token: Option<Token>,
     discovery: Discovery,
     mut settings: SerialSettings,
     allowance: Allowance,
@@ -95,11 +74,17 @@ pub(crate) fn serial_gateway(
     settings.hold_timeout = settings.hold_timeout.max(2 * allowance.time);
 
     let databases = SerialDatabases::new(settings);
-    let serve = server(&listen, options, Policy { allowance, ..Policy::serial() }, discovery, Some(databases));
+    let serve = server(&listen, token, Policy { allowance, ..Policy::serial() }, discovery, Some(databases));
     Gateway { name: SERIAL_FRONTEND, listen, insecure, serve }
 }
 
-fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, databases: Option<Arc<SerialDatabases>>) -> Serve {
+fn server(
+    listen: &str,
+    token: Option<Token>,
+    policy: Policy,
+    discovery: Discovery,
+    databases: Option<Arc<SerialDatabases>>,
+) -> Serve {
     const REFUSALS: Refusals = Refusals {
         busy: b"-ERR max number of clients reached\r\n",
         plaintext: b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n",
@@ -109,7 +94,7 @@ fn server(listen: &str, options: Options, policy: Policy, discovery: Discovery, 
     let sentinel = Sentinel::new(discovery, listen, ability);
     Box::new(move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
-        let authenticator = Authenticator::new(&listener, client.clone(), options.token);
+        let authenticator = Authenticator::new(&listener, client.clone(), token);
         let public_address = listener.local_addr().ok().and_then(|bound| sentinel.public_address(bound, &client));
         if let Some(databases) = &databases {
             databases.address.get_or_init(|| public_address.as_ref().unwrap_or(&address).clone());

@@ -8,11 +8,11 @@ use super::{Collector, Listed, PASSES_PER_LEASE, UsedChunks};
 use crate::broken::mutant;
 use crate::message::key_group::KeyGroup;
 use crate::message::{
-    Condition, Expiry, Found, InternalKey, KeyOperation, Manifest, Mutation, ObjectId, Quorum, Remove, Reply, Request, Transaction,
-    Value, is_chunk_key,
+    Condition, Expiry, InternalKey, KeyOperation, Manifest, Mutation, ObjectId, Quorum, Remove, Reply, Request, Transaction,
+    is_chunk_key,
 };
 use crate::object::backend::get;
-use crate::object::record::{ASSEMBLING, Record};
+use crate::object::record::Record;
 use crate::object::{Backend, Settings};
 use bytes::Bytes;
 use std::ops::Range;
@@ -38,13 +38,15 @@ impl<B: Backend> Collector<B> {
             _ => return Finding { state: State::Unsure, bytes },
         };
 
-        let state = match Record::of(&found) {
+        let record = Record::of(&found);
+        let is_assembling = matches!(record, Some(Record::Assembling(_)));
+        let state = match record {
             Some(Record::Published(key)) => return self.examine_published(group, key, data, watches).await,
             Some(Record::Retired) => State::Retired,
-            Some(Record::Open) | None => State::Uploading,
+            Some(Record::Open | Record::Assembling(_)) | None => State::Uploading,
         };
         if is_home {
-            self.cap_lease(id, is_assembling(&found)).await;
+            self.cap_lease(id, is_assembling).await;
         }
         Finding { state, bytes }
     }
@@ -153,10 +155,6 @@ impl<B: Backend> Collector<B> {
         self.reads.update(|reads| reads + 1);
         self.backend.call(get(key, Quorum::Exactly(1)))
     }
-}
-
-fn is_assembling(record: &Found) -> bool {
-    matches!(&record.value, Some(Value::Bytes(bytes)) if bytes.first() == Some(&ASSEMBLING))
 }
 
 fn chunk_bytes(data: &[Listed]) -> u64 {

@@ -76,7 +76,6 @@ impl Code {
     }
 }
 
-/// The object layer has a released interface.
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         RequestError::from(failure).into()

@@ -12,7 +12,7 @@ pub(super) use replica::{TokenReplica, expire_tokens, store_tokens};
 pub(super) use requests::serve_access_request;
 pub(crate) use s3_credentials::S3Credentials;
 
-use super::{Config, ServeOptions};
+use super::Config;
 use crate::auth::{Grant, Rights, S3Secret, SecurityReport, Token, TokenHash, TokenTable};
 use crate::transport::{FrontendCertificate, FrontendTls, ServerTls};
 use crate::wire::{Refused, Secret};
@@ -79,18 +79,18 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Access {
-    pub(super) fn new(config: &Config, options: &ServeOptions, own_hosts: Vec<String>) -> Access {
+    pub(super) fn new(config: &Config, own_hosts: Vec<String>) -> Access {
         let failures = Arc::<Failures>::default();
         let principal = |name, authority| Principal::new(name, authority, failures.clone());
         Access {
-            tls: options.tls.clone(),
-            frontend_tls: options.frontend_tls.clone(),
-            frontends_require_tls: options.frontends_require_tls(),
+            tls: config.tls.clone(),
+            frontend_tls: config.frontend_tls.clone(),
+            frontends_require_tls: config.frontends_require_tls(),
             own_hosts,
-            secrets: config.secret.iter().flat_map(|secret| std::iter::once(secret).chain(&options.old_secret)).cloned().collect(),
-            requires_token: options.requires_token(),
-            client_token: options.client_token.clone(),
-            s3_credentials: options.s3_credentials.clone(),
+            secrets: config.secret.iter().flat_map(|secret| std::iter::once(secret).chain(&config.old_secret)).cloned().collect(),
+            requires_token: config.requires_token(),
+            client_token: config.client_token.clone(),
+            s3_credentials: config.s3_credentials.clone(),
             peer: principal("(peer)", Authority::Peer),
             secret_holder: principal("(cluster secret)", Authority::Granted(Grant::of(Rights::Admin))),
             client_token_holder: principal("(client token file)", Authority::Granted(Grant::of(Rights::Write))),
