@@ -29,6 +29,7 @@ async fn the_fixture_opens_with_its_objects_and_the_collector_keeps_them() {
     assert!(report.findings.is_empty() && report.holds.as_ref().is_some_and(|holds| holds.has_images), "{report:?}");
     let mut peer = S3::peer(&folder, "peer-1", &["--object-lease", "1s"]);
     peer.start().await;
+    peer.upgraded().await;
     until("a pass of the collector", async || {
         henge(&["--peer", &peer.address, "status"]).await.stdout.contains("Objects: 2 ").then_some(())
     })

@@ -37,6 +37,7 @@ async fn the_fixture_opens_with_its_values_and_their_changed_expiries() {
     let mut peer = Peer::new(folder.path(), "peer-1");
     peer.serve(&[Frontend::Resp]);
     peer.start().await;
+    peer.upgraded().await;
     for prefix in PREFIXES {
         let sizes = send(&peer, prefix, "STRLEN #string; SCARD #set; INCR #plain; INCR #count; INCR #timed; EXISTS #ended").await;
         assert_eq!(sizes, [":3", ":402", ":3", ":4", ":3", ":0"]);

@@ -50,6 +50,7 @@ async fn a_backup_and_a_peer_find_the_entries_that_only_a_register_has() {
 
         peer.serve(&[Frontend::Serial]);
         peer.start().await;
+        peer.upgraded().await;
         let read = async || {
             let mut redis = Redis::connect(peer.address_of(Frontend::Serial)).await;
             redis.send(b"MGET a b c\r\n").await;

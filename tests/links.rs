@@ -3,6 +3,7 @@
 use crate::harness::process::run;
 use crate::harness::{Cluster, TIMEOUT, connect, free_address, free_ports, read_all, tools, until, write};
 use henge::client::{Connection, Options};
+use henge::membership::PROTOCOL;
 use henge::ring::{Change, ClusterId, Founder};
 use std::process::Command;
 use tokio::net::TcpListener;
@@ -15,7 +16,7 @@ async fn form_with(cluster: &mut Cluster, recorded: &[String]) {
     for (peer, address) in cluster.peers.iter().zip(recorded) {
         founders.push(Founder { address: address.clone(), ..client.describe_at(&peer.address).await.unwrap().founder });
     }
-    let cluster_id = ClusterId(rand::random());
+    let cluster_id = ClusterId::with_protocol(rand::random(), PROTOCOL);
     let change = Change::Formed { cluster: cluster_id, secret: [1; 16], partitions: 4, replicas: 3, placement_rule: 1, founders };
     for peer in &cluster.peers {
         client.form_at(&peer.address, change.clone()).await.unwrap();

@@ -1,6 +1,7 @@
 //! Ring changes through the command line.
 
 mod replicas;
+mod upgrade;
 
 use crate::harness::process::CommandOutput;
 use crate::harness::{
@@ -255,16 +256,4 @@ async fn bad_requests_and_dry_runs_change_nothing() {
     assert_eq!(membership(&at[0]).await["epoch"], 0);
 
     assert_eq!(membership(&at[0]).await["protocol"], henge::membership::PROTOCOL);
-}
-
-#[tokio::test]
-async fn a_cluster_from_an_earlier_release_is_upgraded_on_request() {
-    let cluster = Cluster::new("membership-upgrade", 2).form_at_protocol_1().await;
-    let at = cluster.addresses();
-    assert_contains(&run(&at[0], "cluster status", 0).await.stdout, &["minimum protocol 1", "Every member is upgraded"]);
-    assert_contains(&run(&at[0], "cluster set --replicas 2 --dry-run", 0).await.stdout, &["protocol 5"]);
-
-    run(&at[0], "cluster upgrade -y", 0).await;
-    assert_eq!(membership(&at[0]).await["protocol"], henge::membership::PROTOCOL);
-    assert_contains(&run(&at[0], "cluster upgrade", 0).await.stdout, &["nothing to do"]);
 }

@@ -11,4 +11,3 @@ mod refusals;
 mod space;
 #[cfg(target_os = "linux")]
 mod unfinished;
-mod upgrade;

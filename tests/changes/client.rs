@@ -1,7 +1,7 @@
 //! `Db::changes`.
 
 use super::{delete_unlogged, start};
-use crate::harness::{Cluster, TIMEOUT, assert_contains, henge};
+use crate::harness::{TIMEOUT, assert_contains};
 use henge::{Bytes, ChangeEvent, ChangePage, Changes, Db};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -127,12 +127,8 @@ async fn next_event(changes: &mut Changes) -> ChangeEvent {
 }
 
 #[tokio::test]
-async fn the_feed_begins_with_the_upgrade_and_announces_a_reset() {
-    let mut cluster = Cluster::new("changes-upgrade", 1).form_at_protocol(8).await;
-    let db = Db::from(cluster.client().await);
-    assert_contains(&db.changes("").next().await.unwrap_err().to_string(), &["henge cluster upgrade"]);
-    assert_eq!(henge(&["cluster", "upgrade", "--yes", "--peer", &cluster.peers[0].address]).await.code, Some(0));
-
+async fn the_feed_announces_a_reset() {
+    let (mut cluster, db) = start("changes-reset", 1).await;
     for key in ["a", "b"] {
         db.put(key, "1").await.unwrap();
     }

@@ -58,17 +58,8 @@ impl Cluster {
         self
     }
 
-    /// Forms the cluster as earlier releases do, so that their peers could be members.
-    pub async fn form_at_protocol_1(self) -> Cluster {
-        self.form_with_id(ClusterId(1)).await
-    }
-
-    /// Forms the cluster as a release from 0.4.0 on does whose newest protocol is this one.
-    pub async fn form_at_protocol(self, protocol: u16) -> Cluster {
-        self.form_with_id(ClusterId::with_protocol(1, protocol)).await
-    }
-
-    async fn form_with_id(mut self, cluster: ClusterId) -> Cluster {
+    /// Forms the cluster as release 0.1.0 does, with protocol 1. The peer at index `absent` is stopped before it could link.
+    pub async fn form_old_without(mut self, absent: usize) -> Cluster {
         self.start().await;
 
         let client = Client::connect(&self.addresses(), Options::default()).await.unwrap();
@@ -76,9 +67,13 @@ impl Cluster {
         for address in self.addresses() {
             founders.push(client.describe_at(&address).await.unwrap().founder);
         }
+        let cluster = ClusterId(1);
         let change = Change::Formed { cluster, secret: [1; 16], partitions: 16, replicas: 3, placement_rule: 1, founders };
-        for address in self.addresses() {
-            client.form_at(&address, change.clone()).await.unwrap();
+
+        client.form_at(&self.peers[absent].address, change.clone()).await.unwrap();
+        assert!(self.peers[absent].stop().await.success());
+        for peer in self.peers.iter().filter(|peer| peer.name != self.peers[absent].name) {
+            client.form_at(&peer.address, change.clone()).await.unwrap();
         }
 
         self.linked().await;

@@ -3,7 +3,8 @@
 use super::http::Endpoint;
 use super::process::Process;
 use super::{free_address, until};
-use henge::client::{Client, Options};
+use henge::client::{Admin, Client, Options};
+use henge::membership::{AdminReply, AdminRequest, PROTOCOL_MIN};
 use henge::message::Status;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
@@ -113,6 +114,16 @@ impl Peer {
         until(&format!("a response from {name}"), async || {
             assert!(process.exit_status().is_none(), "{name} exited: {}", process.stderr());
             Client::connect(std::slice::from_ref(&address), Options::default()).await.ok()
+        })
+        .await;
+    }
+
+    /// Waits until the peer's cluster has raised an old protocol, which it must before it takes writes.
+    pub async fn upgraded(&self) {
+        until("the upgrade of the cluster", async || {
+            let admin = Admin::connect(&self.address, &Options::default()).await.ok()?;
+            let AdminReply::Report(report) = admin.request(AdminRequest::Inspect).await.ok()? else { return None };
+            (report.ring?.config.protocol >= PROTOCOL_MIN).then_some(())
         })
         .await;
     }

@@ -2,11 +2,9 @@
 
 use super::{DOCUMENTS, check_documents, json_lines, membership, run, start};
 use crate::harness::values::{document, key};
-use crate::harness::{Cluster, Process, assert_contains, connect, get, json, put, read_all, until};
-use crate::negotiation::{admin, call, client, frame, inspect};
+use crate::harness::{Cluster, Process, assert_contains, connect, json, put, read_all, until};
+use crate::negotiation::{admin, inspect};
 use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal};
-use henge::message::{Reply, Request};
-use henge::wire;
 use std::cell::Cell;
 
 /// Runs a command while a client adds documents to the `count` existing ones, and reads each back. Returns its output.
@@ -116,24 +114,4 @@ async fn a_stalled_change_of_n_is_shown_survives_a_restart_and_can_be_cancelled(
     assert_eq!(waiter.wait().await.code(), Some(4));
     assert_eq!(membership(&at[0]).await["replicas"], 3);
     check_documents(&at[0]).await;
-}
-
-#[tokio::test]
-async fn an_older_client_gets_data_and_owners_but_no_configuration_with_another_n() {
-    let (cluster, at) = start("replicas-old-client", 3, 0).await;
-    let (mut old, _) = client(&cluster.peers[0], 4).await;
-    for replicas in [2, 3] {
-        run(&at[0], &format!("cluster set --replicas {replicas} --yes --wait"), 0).await;
-        until("the end of the change", async || membership(&at[0]).await["ring_change"].is_null().then_some(())).await;
-        let ring = call(&mut old, &frame(|out| wire::encode_request(1, &Request::Ring, out))).await;
-        assert!(matches!(ring, Reply::Ring(ring) if ring.owners.iter().all(|owners| owners.len() == replicas)));
-        let found = call(&mut old, &frame(|out| wire::encode_request(2, &Request::Get(get(&key(0))), out))).await;
-        assert!(matches!(found, Reply::Found(_)), "{found:?}");
-        old.send(&frame(|out| wire::encode_admin_request(3, &AdminRequest::Inspect, out))).await;
-        match (replicas, wire::decode_admin_reply(&old.frame().await.unwrap()).unwrap()) {
-            (2, AdminReply::Refused(reason)) => assert_contains(&reason, &["upgrade the client"]),
-            (3, AdminReply::Report(report)) => assert_eq!(report.ring.unwrap().config.replicas, None),
-            unexpected => panic!("{unexpected:?}"),
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use super::serial::{connect, run, start};
 use super::valkey::Valkey;
 use super::{assert_replies, last_reply};
-use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
+use crate::harness::{Cluster, Frontend, assert_contains, until};
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::join_all;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -203,7 +203,7 @@ async fn one_library_may_take_the_room_of_all() {
 }
 
 #[tokio::test]
-async fn a_large_library_waits_for_the_upgrade_on_every_way_in() {
+async fn a_large_library_arrives_on_every_way_in() {
     let source = start("functions-large-source", 1, &["--sync", "never"]).await;
     let from = source.peers[0].address_of(Frontend::Serial);
     let large = large_library(147_000);
@@ -212,23 +212,11 @@ async fn a_large_library_waits_for_the_upgrade_on_every_way_in() {
     assert_eq!(load(&mut redis, &library("small", "f", "return 7")).await, "small");
     run(&source, "backup $/backup", 0).await;
 
-    let target = Cluster::new("functions-large-target", 1).serving(&[Frontend::Serial]).form_at_protocol(8).await;
+    let target = Cluster::new("functions-large-target", 1).serving(&[Frontend::Serial]).form().await;
     let to = target.peers[0].address_of(Frontend::Serial);
     let mut redis = connect(&target, 0).await;
     let commands = [format!("restore {}/backup", source.folder.path().display()), format!("load redis://{from} --serial")];
 
-    for refusal in [load(&mut redis, &large).await, copy_libraries(from, to, "FLUSH").await] {
-        assert_contains(&refusal, &["-ERR", "henge cluster upgrade"]);
-    }
-    for command in &commands {
-        assert_eq!(redis.call("FUNCTION FLUSH").await, "+OK");
-        let refused = henge(&Vec::from_iter(["--peer", &target.peers[0].address].into_iter().chain(command.split(' ')))).await;
-        assert_eq!(refused.code, Some(4), "{refused:?}");
-        assert_contains(&refused.stderr, &["function library large", "henge cluster upgrade"]);
-        assert_replies(&mut redis, &[("FCALL f 0", ":7"), ("FCALL job_0 0", "-ERR Function not found")]).await;
-    }
-
-    run(&target, "cluster upgrade --yes", 0).await;
     assert_eq!(copy_libraries(from, to, "FLUSH").await, "+OK");
     assert_eq!(redis.call("FCALL job_0 0").await, ":0");
     for command in &commands {

@@ -2,11 +2,9 @@
 
 use super::{assert_replies, info_number, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, get, henge, machine, until};
-use crate::negotiation;
 use crate::resp_client::{Redis, encoded};
 use henge::limits::DOCUMENT_BYTES_MAX;
-use henge::message::{Get, INTERNAL_PREFIX, KeyOperation, Mutation, Request};
-use henge::wire::encode_request;
+use henge::message::{INTERNAL_PREFIX, KeyOperation, Mutation};
 use std::collections::BTreeSet;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -373,22 +371,6 @@ async fn a_large_key_is_restored_beside_a_busy_writer() {
         _ = run(&cluster, "restore $/jobs", 0) => assert_eq!(redis.call("LLEN jobs").await, ":50000"),
         () = write => unreachable!("it never ends"),
     }
-}
-
-#[tokio::test]
-async fn an_older_backup_is_refused_even_by_a_peer_without_a_copy() {
-    let mut cluster = start("serial-older-backup", 1, &[]).await;
-    let read_as_backup = async |cluster: &Cluster| {
-        let get = Request::Get(Get { path: "\\snapshot:9999".into(), ..get("missing") });
-        let (mut raw, _) = negotiation::client(&cluster.peers[0], 6).await;
-        format!("{:?}", negotiation::call(&mut raw, &negotiation::frame(|out| encode_request(1, &get, out))).await)
-    };
-    assert_contains(&read_as_backup(&cluster).await, &["Missing"]);
-
-    assert_eq!(last_reply(&mut connect(&cluster, 0).await, "SELECT 9; RPUSH jobs a").await, ":1");
-    cluster.peers[0].stop().await;
-    cluster.peers[0].start().await;
-    assert_contains(&read_as_backup(&cluster).await, &["serial databases, which this client cannot back up"]);
 }
 
 #[tokio::test]

@@ -2,11 +2,9 @@
 
 use super::contents;
 use crate::harness::s3::{Request, S3, pattern};
-use crate::harness::{Cluster, Frontend, assert_contains, bytes, get, henge, put, until};
-use crate::negotiation;
+use crate::harness::{Cluster, Frontend, assert_contains, bytes, henge, put, until};
 use henge::backup::{Reader, Record};
-use henge::message::{Get, Manifest, Put, Reply, Typed, Value};
-use henge::wire;
+use henge::message::Put;
 use serde_json::Value as Json;
 use tokio::io::AsyncReadExt;
 
@@ -78,32 +76,10 @@ async fn values_of_other_frontends_are_objects() {
 }
 
 #[tokio::test]
-async fn a_client_of_protocol_4_sees_no_attributes_and_cannot_back_them_up() {
-    let cluster = Cluster::new("s3-older-client", 1).serving(&[Frontend::S3]).form().await;
-    let clients = S3::clients(&cluster).await;
-    contents::write(&clients[0]);
-    let (mut raw, _) = negotiation::client(&cluster.peers[0], 4).await;
-    let mut read = async |get: Get| {
-        negotiation::call(&mut raw, &negotiation::frame(|out| wire::encode_request(1, &henge::message::Request::Get(get), out)))
-            .await
-    };
-    let Reply::Found(inline) = read(get("kept/inline")).await else { panic!("not found") };
-    assert_eq!(inline.value, Some(Value::Typed(Typed::new("text/csv", b"123456789").unwrap())));
-    let Reply::Found(parts) = read(get("kept/parts")).await else { panic!("not found") };
-    let Some(value @ Value::Typed(typed)) = &parts.value else { panic!("{parts:?}") };
-    // An array of the six fields that 0.2.0 knows.
-    assert_eq!((Manifest::of(value).is_some(), typed.as_packed()[0] < 0x80, typed.bytes()[0]), (true, true, 0x96));
-    let refused = read(Get { path: "\\snapshot:9999".into(), ..get("kept/parts") }).await;
-    assert_contains(&format!("{refused:?}"), &["cannot back up"]);
-}
-
-#[tokio::test]
 async fn online_and_offline_backups_keep_objects_with_their_metadata() {
-    let mut source = Cluster::new("s3-backup-source", 1).serving(&[Frontend::S3]).form_at_protocol_1().await;
+    let mut source = Cluster::new("s3-backup-source", 1).serving(&[Frontend::S3]).form().await;
     let clients = S3::clients(&source).await;
     let [online, offline] = ["online", "offline"].map(|name| source.folder.path().join(name).display().to_string());
-    assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 1);
-    std::fs::remove_file(&online).unwrap();
     contents::write(&clients[0]);
     let listing = clients[0].call("GET /kept").body;
     assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 2);

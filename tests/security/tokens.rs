@@ -3,7 +3,7 @@
 use super::connection::{Connection, Identity, Message, Refusal};
 use super::{Site, fails, json_lines, succeeds};
 use crate::harness::http::{JSON, Request};
-use crate::harness::{Cluster, Folder, Frontend, Peer, Process, assert_contains, henge, until};
+use crate::harness::{Folder, Frontend, Peer, Process, assert_contains, henge, until};
 use serde_json::{Value, json};
 
 async fn wait_for_code(site: &Site, token: &str, index: usize, code: i32) {
@@ -165,16 +165,6 @@ async fn a_token_expires_at_every_peer_and_frontend_and_on_open_connections() {
     assert_contains(&succeeds(site.as_token("admin", 0, "token list").await).stdout, &["expired"]);
     assert_contains(&site.peers[1].stderr(), &["token expired token=brief"]);
     succeeds(site.as_token("admin", 0, "token revoke brief").await);
-}
-
-#[tokio::test]
-async fn no_token_expires_while_an_older_peer_could_accept_it() {
-    let cluster = Cluster::new("security-expiry-upgrade", 1).form_at_protocol_1().await;
-    let run = async |command: &str| henge(&Vec::from_iter(command.split(' ').chain(["--peer", &cluster.peers[0].address]))).await;
-    fails(&run("token create brief --rights read --ttl 1h").await, 4, "henge cluster upgrade");
-
-    succeeds(run("cluster upgrade --yes").await);
-    assert_contains(&succeeds(run("token create brief --rights read --ttl 1h").await).stderr, &["expires in 1 h"]);
 }
 
 /// Its token cannot read the key that says whether `acme` is a bucket.
