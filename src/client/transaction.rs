@@ -4,13 +4,9 @@ use super::channel::CallError;
 use super::handle::{AttemptResult, Client, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
 use super::routing::{Destination, Routed, Target};
-use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::message::journal_key::JournalKey;
-use crate::message::{
-    Failure, FailureKind, PROTOCOL_ATTRIBUTES, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction,
-    TransactionOutcome, TransactionReply,
-};
+use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionReply};
 use tokio::time::Instant;
 
 impl Client {
@@ -49,18 +45,6 @@ impl Routed for Transaction {
         let Target { endpoint, channel, .. } = target;
         let address = endpoint.address();
         let is_write = !self.is_read_only();
-        if channel.protocol() < PROTOCOL_COLLECTION_TRANSACTIONS && self.uses_collections() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade for transactions on sets and hashes"));
-        }
-        if channel.protocol() < PROTOCOL_TRANSACTIONS {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade for conditional writes and linearizable reads"));
-        }
-        if channel.protocol() < PROTOCOL_SNAPSHOTS && self.uses_snapshots() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade to restore backups"));
-        }
-        if channel.protocol() < PROTOCOL_ATTRIBUTES && self.uses_attributes() {
-            return AttemptResult::FailOver(format!("{address} needs an upgrade to store S3 objects"));
-        }
 
         let started = Instant::now();
         // The peer must give up before the client does, also after a failover.
@@ -96,7 +80,7 @@ impl Routed for Transaction {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::testing::{Action, MockPeer, failed, three_peers_of};
+    use crate::client::testing::{Action, MockPeer, failed, three_peers};
     use crate::client::tests::{connect, key};
     use crate::message::{KeyOperation, Mutation};
 
@@ -119,22 +103,10 @@ mod tests {
             (Transaction::new([KeyOperation::new(key())]), Action::Disconnect, None, [1, 1, 0]),
             (append(TRANSACTION_BYTES_MAX), Action::Disconnect, Some(FailureKind::TooLarge), [0, 0, 0]),
         ] {
-            let peers = three_peers_of([3; 3]).await;
+            let peers = three_peers().await;
             peers[0].script([action]);
             assert_eq!(connect(&peers).await.transact(transaction).await.err().map(|failure| failure.kind), error);
             assert_eq!(received(&peers), attempts);
         }
-    }
-
-    #[tokio::test]
-    async fn older_peers_are_skipped_and_named() {
-        let peers = three_peers_of([2, 3, 3]).await;
-        connect(&peers).await.transact(append(1)).await.unwrap();
-        assert_eq!(received(&peers), [0, 1, 0]);
-
-        let peers = three_peers_of([1, 2, 2]).await;
-        let failure = connect(&peers).await.transact(append(1)).await.unwrap_err();
-        assert_eq!(failure.kind, FailureKind::Unavailable);
-        assert!(failure.message.contains(&format!("{} needs an upgrade", peers[0].founder.address)), "{failure}");
     }
 }

@@ -12,7 +12,7 @@
 
 use super::Backend;
 use super::backend::striping_for;
-use super::record::{ASSEMBLING, Record};
+use super::record::Record;
 use super::retry::Retry;
 use super::writer::ChunkWriter;
 use crate::base::msgpack;
@@ -20,7 +20,7 @@ use crate::broken::mutant;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::message::operation::{Edit, Operation};
 use crate::message::{
-    Body, Change, Condition, Expiry, Extent, Failure, FailureKind, KeyResult, KeyStep, Manifest, ObjectId, TransactionRequest,
+    Body, Change, Expiry, Extent, Failure, FailureKind, KeyResult, KeyStep, Manifest, ObjectId, TransactionRequest,
     Typed, Value,
 };
 use bytes::Bytes;
@@ -54,12 +54,12 @@ impl<B: Backend> Assembly<B> {
     pub async fn begin(backend: B, key: Bytes, attributes: &[u8]) -> Result<Assembly<B>, Failure> {
         let settings = backend.settings();
         let mut retry = Retry::default();
-        let sizes = msgpack::encode(&(settings.chunk_bytes, striping_for(&backend, &key).await));
+        let sizes = msgpack::encode(&(settings.chunk_bytes, striping_for(&backend, &key)));
         let header = Typed::new("application/msgpack", &sizes).expect("the type is valid").with_attributes(attributes);
         loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
             let assembly = Assembly { id: ObjectId::new(&key, backend.random()), backend: backend.clone(), key: key.clone() };
-            let record = Edit::put(Body::Bytes(assembly.record()), Expiry::After(settings.upload_lifetime_ms));
+            let record = assembly.record().write(Expiry::After(settings.upload_lifetime_ms));
             let transaction = TransactionRequest::new([
                 KeyStep::new(assembly.id.record_key()).then(record),
                 assembly.page(HEADER_PAGE).then(Edit::put(Body::Typed(header.clone()), Expiry::Never)),
@@ -170,12 +170,12 @@ impl<B: Backend> Assembly<B> {
         }
     }
 
-    fn record(&self) -> Bytes {
-        [&[ASSEMBLING], &self.key[..]].concat().into()
+    fn record(&self) -> Record {
+        Record::Assembling(self.key.clone())
     }
 
     fn expect(&self) -> KeyStep {
-        KeyStep::new(self.id.record_key()).when(Condition::Equals(self.record()))
+        self.record().expect(self.id)
     }
 
     fn page(&self, page: u8) -> KeyStep {

@@ -1,6 +1,8 @@
 //! Peers wired together in one process: messages arrive at once and in order, unless a test holds them back.
 
+use super::NodeIdentity;
 pub(super) use super::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig, PeerMessage, Response};
+use crate::membership::PROTOCOL;
 use crate::message::writes::ReplicatedWrite;
 pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
@@ -44,12 +46,14 @@ pub(super) struct TestCluster {
     pub sent_log: Option<Vec<(usize, Message)>>,
     /// If `Some`, the size of all messages sent, as debug text: more than their encoded size, and proportional to it.
     pub sent_bytes: Option<u64>,
+    /// A peer that gets no heartbeats.
+    pub without_heartbeats: Option<usize>,
+    /// If true, control messages wait in [`Machine::ring_effects`].
+    pub holds_control: bool,
     pub requests: u64,
     /// Peers that have asked for a restart. `None` makes such a request fail the test.
     pub restarts: Option<Vec<usize>>,
     pub options: StoreOptions,
-    /// The protocol version of new links.
-    pub protocol: u16,
     pub transaction_reply: Option<TransactionResult>,
 }
 
@@ -59,15 +63,6 @@ impl TestCluster {
     }
 
     pub fn with_sync(peers: usize, sync: SyncMode) -> TestCluster {
-        TestCluster::formed(peers, sync, ClusterId(7))
-    }
-
-    /// A cluster that requires the current protocol.
-    pub fn upgraded(peers: usize) -> TestCluster {
-        TestCluster::formed(peers, SyncMode::Always, ClusterId::with_protocol(7, crate::membership::PROTOCOL))
-    }
-
-    fn formed(peers: usize, sync: SyncMode, id: ClusterId) -> TestCluster {
         let log = OpenOptions { segment_bytes_min: 1 << 16, segment_bytes_max: 1 << 20, ..OpenOptions::new(1_700_000_000_000, 0) };
         let options = StoreOptions { sync, cache_bytes: 1 << 20, log };
         let mut cluster = TestCluster {
@@ -81,14 +76,16 @@ impl TestCluster {
             filter: Box::new(|_, _| true),
             sent_log: None,
             sent_bytes: None,
+            without_heartbeats: None,
+            holds_control: false,
             requests: 0,
             restarts: None,
-            protocol: id.initial_protocol(),
             transaction_reply: None,
             options,
         };
         (0..peers).for_each(|node| cluster.start(node));
         let founders = (0..peers).map(|node| cluster.founder(node)).collect();
+        let id = ClusterId::with_protocol(7, PROTOCOL);
         let change = Change::Formed { cluster: id, secret: [9; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
         for node in 0..peers {
             assert_eq!(cluster.request(node, Request::Form(Form { change: change.clone() })), Reply::Formed);
@@ -150,9 +147,8 @@ impl TestCluster {
             if self.machines[other].peer.is_some() {
                 let (a, b) = (self.peer(node).identity(), self.peer(other).identity());
                 assert_eq!(self.peer(node).check_identity(&b), Ok(()));
-                let protocol = self.protocol;
-                self.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol });
-                self.step(other, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol });
+                self.step(node, linked(&b));
+                self.step(other, linked(&a));
             }
         }
         self.run();
@@ -231,9 +227,15 @@ impl TestCluster {
                             | PeerMessage::Heartbeat(_)),
                         ..
                     } => self.machines[node].extensions.push((to, message)),
-                    Effect::Send { message: PeerMessage::Control(_), .. }
-                    | Effect::Respond { response: Response::Admin(_), .. }
-                    | Effect::Removed => self.machines[node].ring_effects.push(effect),
+                    Effect::Send { message: PeerMessage::Control(_), .. } if self.holds_control => {
+                        self.machines[node].ring_effects.push(effect)
+                    }
+                    Effect::Send { to, message: message @ PeerMessage::Control(_), .. } => {
+                        self.machines[node].extensions.push((to, message))
+                    }
+                    Effect::Respond { response: Response::Admin(_), .. } | Effect::Removed => {
+                        self.machines[node].ring_effects.push(effect)
+                    }
                     Effect::Disk(job) => jobs.push(job),
                     Effect::MembersChanged | Effect::DisconnectAll => {}
                     Effect::Restart { reason } => self.restarts.as_mut().expect(&reason).push(node),
@@ -286,7 +288,8 @@ impl TestCluster {
         let extensions = std::mem::take(&mut self.machines[node].extensions);
         for (to, message) in &extensions {
             for other in 0..self.machines.len() {
-                if self.machines[other].peer.is_some() && to.contains(&self.id(other)) {
+                let is_lost = self.without_heartbeats == Some(other) && matches!(message, PeerMessage::Heartbeat(_));
+                if self.machines[other].peer.is_some() && to.contains(&self.id(other)) && !is_lost {
                     self.count(message);
                     self.step(other, Event::Message { from, generation, message: as_decoded(message.clone()) });
                 }
@@ -388,6 +391,10 @@ fn as_decoded(message: PeerMessage) -> PeerMessage {
 pub(super) fn step(peer: &mut Peer, now: Now, mut event: Event, outbox: &mut Vec<Effect>) {
     peer.handle_event(now, &mut event, &mut LookupHints::default(), outbox);
     peer.finish_batch(now, outbox);
+}
+
+pub(super) fn linked(other: &NodeIdentity) -> Event {
+    Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL }
 }
 
 pub(super) fn received(from: MemberId, generation: Generation, message: Message) -> Event {

@@ -5,13 +5,16 @@ use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::link_input::LinkInput;
+use super::names::DisplayNames;
 use super::snapshots;
 use crate::limits;
 use crate::link::{DecodeError, Decoded, Decoder};
 use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{ExtensionError, ExtensionKind, RefusalCode, WireError, decode_frontend_addresses, decode_token_sync};
+use crate::wire::{
+    ExtensionError, ExtensionKind, PeerTooOld, RefusalCode, WireError, decode_frontend_addresses, decode_token_sync,
+};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +26,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let Established { reader, connection, protocol } = established;
     let member = other.member;
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
-    let link = Link { member, generation: other.start, link_id, protocol };
+    let link = Link { member, generation: other.start, link_id };
     connection.keep_buffer_between_bursts();
 
     let mut decoder = Decoder::new(protocol);
@@ -54,8 +57,6 @@ struct Link {
     member: MemberId,
     generation: Generation,
     link_id: u64,
-    /// The negotiated protocol version.
-    protocol: u16,
 }
 
 /// Why this peer closes a link.
@@ -81,7 +82,7 @@ fn submit_frames(
     connection: &Connection,
     link: Link,
 ) -> Result<bool, LinkError> {
-    let Link { member, generation, link_id, protocol } = link;
+    let Link { member, generation, link_id } = link;
     let mut driver = driver.borrow_mut();
     let mut messages = 0;
     while messages < limits::FRAMES_PER_BATCH_MAX {
@@ -104,9 +105,9 @@ fn submit_frames(
         }
 
         // Addresses and tokens are the state of the driver, and never reach the peer.
-        if ExtensionKind::HttpAddress.matches(&frame, protocol) {
+        if frame.kind() == ExtensionKind::HttpAddress as u8 {
             driver.on_addresses(member, decode_frontend_addresses(&frame)?);
-        } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
+        } else if frame.kind() == ExtensionKind::TokenSync as u8 {
             driver.on_token_sync(member, &decode_token_sync(&frame)?);
         } else {
             match decoder.decode(&frame)? {
@@ -289,6 +290,10 @@ impl Dialer {
                     if driver.borrow().wants_link(self.member) {
                         self.log_failure(index, &candidate, reason.to_string());
                     }
+                }
+                Err(DialError::TooOld) => {
+                    let name = DisplayNames::new(driver.borrow().peer.members()).name_of(self.member);
+                    self.log_failure(index, &candidate, PeerTooOld(&name).to_string());
                 }
                 Err(DialError::Failed(reason)) => self.log_failure(index, &candidate, reason.to_string()),
             }

@@ -140,11 +140,9 @@ struct ClientState {
     connection: Rc<Connection>,
     in_flight: usize,
     large_reads: Reservations,
-    /// The negotiated protocol version.
-    protocol: u16,
     principal: Principal,
     wants_slow_notices: bool,
-    /// Makes the connection's task dismiss the client. `None` once used, or if its protocol has no dismissal.
+    /// Makes the connection's task dismiss the client. `None` once used.
     dismiss: Option<oneshot::Sender<()>>,
 }
 
@@ -261,7 +259,7 @@ impl Driver {
         for port in self.frontends.completions.ports() {
             port.set_hybrid_ms(self.peer.hybrid_ms());
             port.set_checked_clock(checked_clock);
-            port.set_cluster_protocol(self.peer.cluster_protocol());
+            port.set_has_cluster(self.peer.topology().is_some());
             port.set_forwards_reads(self.peer.forwards_reads());
         }
         self.frontends.completions.flush();
@@ -303,9 +301,8 @@ impl Driver {
     pub(super) fn add_client(
         &mut self,
         connection: Rc<Connection>,
-        protocol: u16,
         principal: Principal,
-        dismiss: Option<oneshot::Sender<()>>,
+        dismiss: oneshot::Sender<()>,
     ) -> Option<u64> {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             return None;
@@ -313,7 +310,7 @@ impl Driver {
 
         let large_reads = Reservations::new(self.unsent.clone());
         let mut state =
-            ClientState { connection, in_flight: 0, large_reads, protocol, principal, wants_slow_notices: false, dismiss };
+            ClientState { connection, in_flight: 0, large_reads, principal, wants_slow_notices: false, dismiss: Some(dismiss) };
         state.dismiss_if_drained(self.phase);
         Some(self.clients.insert(state).data().as_ffi())
     }
@@ -357,7 +354,7 @@ impl Driver {
             disk_free_bytes: free_bytes(&self.data_dir),
             last_backup_seconds: self.last_backup.unix_seconds,
             serial: self.frontends.serial_usage().map(AsRef::as_ref),
-            is_serial_memory_shared: self.frontends.is_serial_memory_shared(self.peer.cluster_protocol()),
+            is_serial_memory_shared: self.frontends.is_serial_memory_shared(),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
 

@@ -1,7 +1,7 @@
 //! Combines the state of the peer and of its frontends, for the judgement of its readiness.
 
 use super::Driver;
-use crate::membership::{AdminReply, Impairments, PROTOCOL_IMPAIRMENTS};
+use crate::membership::{AdminReply, Impairments};
 use crate::server::Readiness;
 
 /// A member that is silent for this long counts as unreachable. When packets are dropped, its link stays up, and the gossip of a
@@ -16,15 +16,14 @@ impl Driver {
         let silent_for = |duration_ms: u64| self.peer.members_silent_since(now.monotonic_ms.saturating_sub(duration_ms));
         Readiness::new(&self.peer.status(now), self.impairments(), self.peer.topology())
             .without(&silent_for(UNREACHABLE_AFTER_MS))
+            .with_awaited_upgrade(self.peer.awaited_upgrade())
             .with_faltering(silent_for(FALTERING_AFTER_MS))
             .with_slow(self.peer.slow_members())
     }
 
-    /// Adds the impairments to a report for a client of this protocol version.
-    pub(super) fn complete_report(&self, reply: &mut AdminReply, protocol: u16) {
-        if let AdminReply::Report(report) = reply
-            && protocol >= PROTOCOL_IMPAIRMENTS
-        {
+    /// Adds the impairments to a report.
+    pub(super) fn complete_report(&self, reply: &mut AdminReply) {
+        if let AdminReply::Report(report) = reply {
             report.reported_impairments = Some(self.impairments());
         }
     }
