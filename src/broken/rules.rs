@@ -356,8 +356,6 @@ rules! {
     WriteAwaitsProposer("write_awaits_proposer", "peer", Gate),
     /// A refused retry is reported as not written.
     RefusalHidesAttempt("refusal_hides_attempt", "peer", Gate),
-    /// An operation that a proposer may have run is run again as a block, because the next proposer is older.
-    RetriedOperationFallsBack("retried_operation_falls_back", "peer", Gate),
     /// The receipts of a burst stay until their sender writes again.
     IdleSenderKeepsReceipts("idle_sender_keeps_receipts", "peer", Gate),
     /// Every attempt of a transaction runs.
@@ -380,8 +378,6 @@ rules! {
     ScanAsksStuckOwner("scan_asks_stuck_owner", "peer", Gate),
     /// A scan with a larger R resolves a key on which the owners differ by reading only a majority.
     ScanReadsMajority("scan_reads_majority", "peer", Gate),
-    /// A reverse scan begins before `cluster upgrade`.
-    ReverseScanUngated("reverse_scan_ungated", "peer", Gate),
     /// A chunk with a majority waits for an owner that is silent or stalled.
     ChunkWaitsForStuckOwner("chunk_waits_for_stuck_owner", "peer", Gate),
     /// A forwarded write fails if the first owner has no space.
@@ -404,8 +400,6 @@ rules! {
     UnsyncedAnswerSent("unsynced_answer_sent", "peer", Gate),
     /// A batch of reads is served from a copy of the local replica that is not synced.
     UnsyncedCopyServed("unsynced_copy_served", "peer", Gate),
-    /// Attributes are written while a member may run an older release.
-    AttributesUngated("attributes_ungated", "peer", Gate),
     /// Every member counts as equally near.
     DistanceIgnored("distance_ignored", "peer", Gate),
     /// A scan asks far owners although near ones would do.
@@ -683,8 +677,6 @@ rules! {
     StaleTypeRefuses("stale_type_refuses", "peer", Gate),
     /// An increment of a plain integer replaces a counter that is its losing sibling.
     SumReplacesCounter("sum_replaces_counter", "coordinator", Gate),
-    /// A transaction adds to a JSON integer before `cluster upgrade`.
-    JsonAdditionsUngated("json_additions_ungated", "peer", Gate),
     /// A transaction that adds to a missing field replaces the value above it.
     SumReplacesParent("sum_replaces_parent", "evaluate", Gate),
     /// A filter sees only the part of a document that has no siblings.
@@ -731,8 +723,6 @@ rules! {
     NewsUnlimited("news_unlimited", "peer", Gate),
     /// A folder is left out of a listing if a stale replica lists a deleted key for it.
     DeletedKeyHidesFolder("deleted_key_hides_folder", "coordinator", Gate),
-    /// Chunks are spread while a member may run an older release.
-    SpreadUngated("spread_ungated", "peer", Gate),
     /// The collector does not learn that a manifest was replaced.
     ManifestUnwatched("manifest_unwatched", "storage", Gate),
     /// The owners of an object's other stripes do not learn that it was retired.
@@ -783,8 +773,6 @@ rules! {
     LifecyclePassOrphaned("lifecycle_pass_orphaned", "ops", Gate),
     /// Only requests start lifecycle passes, so an idle bucket keeps its objects.
     LifecycleRunsOnce("lifecycle_runs_once", "ops", Gate),
-    /// Keys are written to numbered databases while an older peer may run.
-    DatabasesUngated("databases_ungated", "peer", Gate),
     /// A pop removes the members that it has read with a plain write.
     PopUnconditional("pop_unconditional", "ops", Gate),
     /// A subscription is confirmed before the other members know of it.
@@ -975,10 +963,6 @@ rules! {
     CatchUpPeeks("catch_up_peeks", "ops", Gate),
     /// A sender that has lost its votes takes a tentative reply.
     NonVoterLearns("non_voter_learns", "peer", Gate),
-    /// Batches have heads while an older peer may run.
-    HeadsUngated("heads_ungated", "peer", Gate),
-    /// Peeks are sent while an older peer may run.
-    PeeksUngated("peeks_ungated", "peer", Gate),
     /// An idle peer deletes expired keys at once, and so races with the last writer.
     IdlePeerRunsUpkeep("idle_peer_runs_upkeep", "ops", Gate),
     /// A peek ends with its first response.
@@ -1069,8 +1053,6 @@ rules! {
     InheritedLoadStepsBack("inherited_load_steps_back", "peer", Gate),
     /// A moment of lag just after a partner has stepped back excuses a peer for a minute.
     StrayLagExcused("stray_lag_excused", "peer", Gate),
-    /// A peer steps back before the cluster is upgraded.
-    StepBackUngated("step_back_ungated", "peer", Gate),
     /// One of two owners steps back, although every majority needs it.
     NeededOwnerStepsBack("needed_owner_steps_back", "peer", Gate),
     /// A peer steps back while another owner is down.
@@ -1129,8 +1111,6 @@ rules! {
     UnreadKeyDropped("unread_key_dropped", "coordinator", Gate),
     /// A delivered key settles ahead of the listing.
     UnlistedKeySettles("unlisted_key_settles", "coordinator", Gate),
-    /// The feed runs in a cluster that an older release may still belong to.
-    FeedUngated("feed_ungated", "peer", Gate),
     /// The feed asks only the owners that serve reads during a ring change.
     FutureOwnersUnasked("future_owners_unasked", "peer", Gate),
     /// A request for changes waits although a notice has arrived during its comparison.

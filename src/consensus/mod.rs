@@ -33,14 +33,8 @@ use bytes::BytesMut;
 
 /// The protocol version that introduced transactions.
 pub const PROTOCOL_TRANSACTIONS: u16 = 3;
-/// The protocol that a cluster must require before its transactions have tickets. An older proposer would drop the receipts.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_RECEIPTS: u16 = 6;
 /// From this version, the messages of several rounds share a frame.
 pub(crate) const PROTOCOL_ROUNDS: u16 = 7;
-/// The protocol that a cluster must require before its batches have heads. An older proposer would drop them.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_APPENDS: u16 = 8;
 
 /// The usual size of an encoded register or its receipts, apart from its byte strings.
 const FIELDS_BYTES: usize = 160;

@@ -173,7 +173,7 @@ pub(crate) fn has_written(reply: &TransactionResult) -> bool {
 }
 
 fn encode_whole(reply: &TransactionResult) -> Option<Bytes> {
-    // Receipts are stored, and older peers read them.
+    // Receipts are stored, and their format has the three fields of a `Failure`.
     let reply = reply.as_ref().map_err(|error| Failure::from(error.clone()));
 
     let mut buffer = ReplyBuffer(Vec::with_capacity(TYPICAL_RECEIPT_BYTES));

@@ -35,7 +35,7 @@ pub struct Batch {
     /// Encoded, since only proposers look at them. They stay when the batch is settled.
     #[serde(default)]
     pub(crate) receipts: Bytes,
-    /// These stay too. They need protocol 8 and storage format 8.
+    /// These stay too. They need storage format 8.
     #[serde(default)]
     pub(crate) heads: Heads,
 }
@@ -107,7 +107,7 @@ impl Batch {
         }
     }
 
-    /// Empty fields at the end are left out, so that an older release can read the batch.
+    /// Empty fields at the end are left out.
     fn encoded_fields(&self) -> usize {
         3 + usize::from(self.encodes_receipts()) + usize::from(!self.heads.is_empty())
     }

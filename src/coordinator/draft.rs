@@ -334,11 +334,6 @@ impl Draft {
         }
     }
 
-    /// True if the new values continue or name a life.
-    pub(crate) fn has_life(&self) -> bool {
-        self.life != Life::OWN
-    }
-
     /// Number of dots needed: one per leaf.
     pub fn dots(&self) -> u32 {
         self.leaves.len() as u32

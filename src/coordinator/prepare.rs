@@ -44,7 +44,7 @@ pub(crate) enum PrepareError {
     CounterChanged,
     #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
     Overflow { sum: i128, amount: i64 },
-    #[error("a TTL must be at most 8,000 years, or 100 until `henge cluster upgrade`; omit it for a value that never expires")]
+    #[error("a TTL must be at most 8,000 years; omit it for a value that never expires")]
     TtlTooLong,
 }
 

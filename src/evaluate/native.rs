@@ -1,6 +1,6 @@
 //! The additions of native transactions, which accept more types than those of Redis commands.
 //!
-//! A frontend of protocol 6 sends INCR and HINCRBY as these too. Its steps see only winners, and keep the rules of Redis.
+//! A step that sees only winners keeps the rules of Redis.
 
 use super::condition::Current;
 use super::evaluation::Evaluation;

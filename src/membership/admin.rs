@@ -1,4 +1,4 @@
-//! Requests that inspect and change the membership, and their replies. They need protocol 2.
+//! Requests that inspect and change the membership, and their replies.
 
 use super::paxos::Ballot;
 use super::{Command, Consent, PROTOCOL_REPLICAS, Progress, RingConfig};
@@ -19,24 +19,24 @@ pub enum AdminRequest {
     /// Offers the sender's snapshot, if any, and returns the recipient's. Peers do this when a link is refused, which is how a
     /// joiner learns of its cluster and a removed peer of its removal.
     Exchange(Option<Snapshot>),
-    /// Returns [`AdminReply::RoundTrips`]. Needs protocol 5.
+    /// Returns [`AdminReply::RoundTrips`].
     RoundTrips,
-    /// Returns [`AdminReply::Options`]. Needs protocol 7.
+    /// Returns [`AdminReply::Options`].
     Options,
-    /// Reports that a backup of all keys has just been completed. Returns [`AdminReply::Recorded`]. Needs protocol 7.
+    /// Reports that a backup of all keys has just been completed. Returns [`AdminReply::Recorded`].
     BackupCompleted,
     /// Returns [`AdminReply::Activity`] for this many milliseconds back. The peer samples requests only for a few seconds after such
-    /// a request, so the first report is empty. Needs protocol 7.
+    /// a request, so the first report is empty.
     Activity(u64),
-    /// Returns [`AdminReply::Counters`]. Needs protocol 7.
+    /// Returns [`AdminReply::Counters`].
     Counters,
-    /// Returns [`AdminReply::Time`]. Needs protocol 8.
+    /// Returns [`AdminReply::Time`].
     #[doc(hidden)]
     Time,
-    /// Returns [`AdminReply::Warnings`]. Needs protocol 8.
+    /// Returns [`AdminReply::Warnings`].
     #[doc(hidden)]
     Warnings,
-    /// Returns [`AdminReply::JournalTail`] for the serial database with this number. Needs protocol 8.
+    /// Returns [`AdminReply::JournalTail`] for the serial database with this number.
     #[doc(hidden)]
     JournalTail(u8),
 }

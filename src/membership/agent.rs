@@ -8,7 +8,7 @@
 //! them.
 
 use super::paxos::{Acceptor, Ballot, Round, Step};
-use super::{PROTOCOL_RING_CHANGES, Phase, RingConfig};
+use super::{Phase, RingConfig};
 use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::ring::MemberId;
@@ -37,11 +37,6 @@ impl RingState {
     /// The newest known configuration.
     pub fn config(&self) -> &RingConfig {
         &self.config
-    }
-
-    /// True if releases before protocol 5 must not open this state. They could not decode a vote for another N either.
-    pub(crate) fn needs_format_6(&self) -> bool {
-        self.config.allows_attributes() || self.votes.value().is_some_and(RingConfig::overrides_replicas)
     }
 
     /// The stored form.
@@ -117,7 +112,6 @@ pub struct Progress {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Link {
     actor: Actor,
-    protocol: u16,
     /// The member's most advanced report over this link.
     status: Option<Status>,
 }
@@ -194,11 +188,9 @@ impl Agent {
         self.state.finished_by == Some(self.actor)
     }
 
-    /// Registers a link and its negotiated protocol version.
-    pub fn on_link_up(&mut self, member: MemberId, actor: Actor, protocol: u16) {
-        self.links.insert(member, Link { actor, protocol, status: None });
-        // No change can have passed a barrier without this member.
-        self.is_current |= protocol < PROTOCOL_RING_CHANGES;
+    /// Registers a link.
+    pub fn on_link_up(&mut self, member: MemberId, actor: Actor) {
+        self.links.insert(member, Link { actor, status: None });
         self.send_status(member, Control::Probe);
     }
 
@@ -294,7 +286,7 @@ impl Agent {
         let round = self.rounds_seen().saturating_add(1);
         let ballot = Ballot { round, actor: self.actor };
         // A recovery may evict live joiners, and they may be the only peers that know what the lost majority chose.
-        let joiners = self.others().filter(|member| self.config().is_joining(*member) && self.link(*member).is_some());
+        let joiners = self.others().filter(|member| self.config().is_joining(*member) && self.links.contains_key(member));
         let survivors = config.participants().chain(joiners).collect();
         self.survivors = is_forced.then_some(survivors);
         self.round = Some(Round::new(ballot, config));
@@ -326,7 +318,7 @@ impl Agent {
     /// The linked participants whose reports are missing or expected to change.
     fn unsettled(&self) -> impl Iterator<Item = MemberId> {
         let is_settled = |status: &Status| status.can_vote && (status.is_finished || self.config().phase().is_none());
-        self.others().filter(move |member| self.link(*member).is_some() && !self.report(*member).is_some_and(is_settled))
+        self.others().filter(move |member| self.links.contains_key(member) && !self.report(*member).is_some_and(is_settled))
     }
 
     fn on_status(&mut self, from: MemberId, status: Status) {
@@ -348,7 +340,7 @@ impl Agent {
     /// True if most other members confirm this peer's configuration. One confirmation is not enough: it may come from a member
     /// that has missed its own eviction, and every phase since.
     fn is_confirmed(&self) -> bool {
-        let reports = self.others().filter_map(|member| self.link(member)?.status.as_ref());
+        let reports = self.others().filter_map(|member| self.links.get(&member)?.status.as_ref());
         reports.filter(|status| status.is_current && status.epoch <= self.config().epoch).count() > self.others().count() / 2
     }
 
@@ -400,13 +392,8 @@ impl Agent {
         self.config().participants().filter(|member| *member != self.me)
     }
 
-    /// A member's link, if it can carry control messages.
-    fn link(&self, member: MemberId) -> Option<&Link> {
-        self.links.get(&member).filter(|link| link.protocol >= PROTOCOL_RING_CHANGES)
-    }
-
     fn report(&self, member: MemberId) -> Option<&Status> {
-        self.link(member)?.status.as_ref().filter(|status| status.epoch == self.config().epoch)
+        self.links.get(&member)?.status.as_ref().filter(|status| status.epoch == self.config().epoch)
     }
 
     fn status(&self, recipient: Actor) -> Status {
@@ -422,13 +409,13 @@ impl Agent {
     }
 
     fn send(&mut self, to: MemberId, message: Control) {
-        if self.link(to).is_some() {
+        if self.links.contains_key(&to) {
             self.outbox.push((to, message));
         }
     }
 
     fn send_status(&mut self, to: MemberId, wrap: fn(Status) -> Control) {
-        if let Some(link) = self.link(to) {
+        if let Some(link) = self.links.get(&to) {
             self.outbox.push((to, wrap(self.status(link.actor))));
         }
     }

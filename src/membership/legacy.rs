@@ -5,7 +5,7 @@
 
 use super::{Agent, PROTOCOL_MIN, RingConfig};
 use crate::broken::mutant;
-use crate::vclock::{PROTOCOL_ATTRIBUTES, PROTOCOL_LIVES};
+use crate::vclock::PROTOCOL_ATTRIBUTES;
 
 /// The lowest protocol of a configuration after epoch 0.
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
@@ -22,11 +22,6 @@ impl RingConfig {
     /// True if the members' data may have attributes.
     pub(crate) fn allows_attributes(&self) -> bool {
         self.protocol >= PROTOCOL_ATTRIBUTES
-    }
-
-    /// True if all members write lives and deadlines, instead of expiry marks.
-    pub(crate) fn has_lives(&self) -> bool {
-        self.protocol >= PROTOCOL_LIVES
     }
 
     /// True if a layout has another N than the formation.

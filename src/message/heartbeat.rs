@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// The first protocol version with heartbeats.
 pub(crate) const PROTOCOL_HEARTBEATS: u16 = 5;
-/// The first in which they report stages.
-pub(crate) const PROTOCOL_STAGES: u16 = 6;
 /// Once the cluster requires this one, members compare their pace, and a slow one steps back.
 pub(crate) const PROTOCOL_PACE: u16 = 9;
 
@@ -20,10 +18,9 @@ pub struct Heartbeat {
     pub echo_ms: Option<u64>,
     /// The sender's faults.
     pub faults: Faults,
-    /// Present on links of protocol 6.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stages: Option<StageReport>,
-    /// True if the sender has no recent request or response on this link. Requires `stages`.
+    /// The sender's stage, and what it has acknowledged of the recipient's.
+    pub stages: StageReport,
+    /// True if the sender has no recent request or response on this link.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_idle: bool,
     /// The sender's pace. The frame has it only if it is not the default.

@@ -9,8 +9,6 @@ use smallvec::SmallVec;
 
 /// The first protocol version with locks.
 pub(crate) const PROTOCOL_LOCKS: u16 = 5;
-/// The first with [`LockMessage::digest_queries`].
-pub(crate) const PROTOCOL_DIGEST_QUERIES: u16 = 7;
 
 /// Identifies a [`LockRequest`] within one process. Ids should be close to consecutive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

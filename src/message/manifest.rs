@@ -245,17 +245,12 @@ impl Manifest {
         if let Value::Typed(typed) = value { Manifest::of_typed(typed) } else { None }
     }
 
-    /// The manifest that a stored version is, if any.
-    pub fn of_version(version: &crate::vclock::Version) -> Option<Manifest> {
-        Manifest::stored_in(&version.to_stored())
-    }
-
     /// The size of all objects that these versions hold.
     pub(crate) fn total_length(versions: &[Version]) -> u64 {
         versions.iter().filter_map(Manifest::stored_in).map(|manifest| manifest.length).sum()
     }
 
-    pub(crate) fn stored_in(version: &Version) -> Option<Manifest> {
+    pub fn stored_in(version: &Version) -> Option<Manifest> {
         Manifest::of_typed(&Typed::stored_in(version)?)
     }
 

@@ -11,9 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// From this version, peers exchange transactions in their typed form, whose steps can be any [`Operation`].
 pub(crate) const PROTOCOL_OPERATIONS: u16 = 7;
-/// The first protocol version with [`Operation::AddToJson`].
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_JSON_ADDITIONS: u16 = 9;
 
 /// A command's change to one key. Unless it names an expiry, it keeps that of the key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -234,7 +234,7 @@ pub const PROTOCOL_PARTIAL_READS: u16 = 4;
 /// be applied to a replica. `fetch.hash` is the digest of the selected versions.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PartialFetch {
-    /// The request, which is also what a peer of an older protocol is sent instead.
+    /// The key, and how much of each selected version to return.
     pub fetch: Fetch,
     /// The versions needed.
     pub selection: Arc<Selection>,

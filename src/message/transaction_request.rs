@@ -43,8 +43,6 @@ pub enum Detail {
     Full,
     /// The results lack receipts and contexts. Their only tags are those that conditions have tested.
     Values,
-    /// Like `Values`, but the results also lack values, except for that of a step with a false condition.
-    FailedValue,
     /// Like `Values`, but each has the outcome or the error of its operation. Protocol 7.
     Outcome,
 }

@@ -10,8 +10,6 @@ use bytes::Bytes;
 
 /// The first protocol version with [`ValueMessage`].
 pub(crate) const PROTOCOL_VALUES: u16 = 5;
-/// The first protocol version with [`QueryResult::Omitted`].
-pub(crate) const PROTOCOL_LATER_ANSWERS: u16 = 7;
 
 /// A reply without the versions and expiry, for a caller that needs at most the value.
 #[derive(Clone, PartialEq, Debug)]

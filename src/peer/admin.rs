@@ -88,13 +88,8 @@ impl Peer {
             return Err(FormError::Outdated { name: self.env.cluster.config().name.clone(), protocol: config.protocol });
         }
 
-        // The record of the ring state keeps older releases from opening the directory.
         let store = self.replica.store_mut();
-        let lsn = if config.has_lives() {
-            store.join_cluster(&change, &RingState::new(config, Some(store.actor())))
-        } else {
-            store.append_membership(&change)
-        };
+        let lsn = store.join_cluster(&change, &RingState::new(config, Some(store.actor())));
         self.start_ring(now, lsn, outbox);
         self.ring.announce_members();
         Ok(lsn)

@@ -1,6 +1,5 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
-use super::databases::check_databases;
 use super::env::Cx;
 use super::feed::{Feeds, Services};
 use super::lock::choose_coordinator;
@@ -77,8 +76,7 @@ impl Peer {
             return Err(abandoned());
         }
 
-        check_access(&self.env.cluster, from, call)?;
-        check_databases(&self.env.cluster, call)
+        check_access(from, call)
     }
 
     /// Lends the updates the components that run their steps.

@@ -111,14 +111,13 @@ impl Peer {
         }
 
         self.env.cluster.add_link(member, link);
-        let protocol = self.env.cluster.protocol_of(member).unwrap_or_default();
-        self.env.cluster.heartbeats.on_link_up(member, protocol, now.monotonic_ms);
-        self.env.cluster.stages.on_link_up(member, link.generation, protocol);
+        self.env.cluster.heartbeats.on_link_up(member, now.monotonic_ms);
+        self.env.cluster.stages.on_link_up(member, link.generation);
 
-        self.channels.on_link_up(now, &self.env.cluster, member, link.generation);
+        self.channels.on_link_up(now, member, link.generation);
         self.locks.on_link_change(&self.env.cluster, member);
         if let Some(agent) = self.ring.agent_mut(now) {
-            agent.on_link_up(member, link.actor, protocol);
+            agent.on_link_up(member, link.actor);
         }
         self.gossip_link_up(now, member, link, outbox);
 
@@ -161,9 +160,8 @@ impl Peer {
     }
 
     pub(super) fn on_heartbeat(&mut self, now: Now, from: MemberId, heartbeat: Heartbeat, outbox: &mut Vec<Effect>) {
-        if let Some(mut report) = heartbeat.stages
-            && self.env.cluster.stages.on_report(from, report)
-        {
+        let mut report = heartbeat.stages;
+        if self.env.cluster.stages.on_report(from, report) {
             // The next server must not be behind the timestamps of earlier holders.
             mutant!(StageWithoutClock, report.time = Default::default());
             self.env.clock.observe(report.time, now.wall_ms, CLOCK_AHEAD_MS_MAX);

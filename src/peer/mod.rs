@@ -18,7 +18,6 @@ mod admin;
 mod bulk;
 mod channels;
 mod cluster;
-mod databases;
 mod dispatch;
 mod env;
 mod evict;

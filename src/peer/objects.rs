@@ -1,15 +1,13 @@
-//! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, keeps clients from them, and
-//! keeps older releases from values that they would misread.
+//! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, and keeps clients from
+//! them.
 
-use super::cluster::Cluster;
 use super::cluster::health::Criterion;
 use super::{Call, Effect, Origin, Peer, PeerMessage};
 use crate::broken::mutant;
-use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::journal_key::{JournalKey, PROTOCOL_SERIAL};
-use crate::message::key_group::{KeyGroup, ObjectChanges, PROTOCOL_RETIRED, Retirements};
-use crate::message::library_key::{self, PROTOCOL_LIBRARIES, is_library_key};
+use crate::message::journal_key::JournalKey;
+use crate::message::key_group::{KeyGroup, ObjectChanges, Retirements};
+use crate::message::library_key::is_library_key;
 use crate::message::{
     FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError, StepWrite, Why, check_no_manifest,
     check_unreserved, is_reserved_name,
@@ -98,25 +96,23 @@ impl Peer {
     pub(super) fn announce_retirements(&self, mut retirements: Retirements, outbox: &mut Vec<Effect>) {
         let cluster = &self.env.cluster;
         retirements.pending_bytes = self.eviction.pending_chunks.reported_by(cluster.me());
-        let to = cluster.links().keys().copied().filter(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_RETIRED));
+        let to = cluster.links().keys().copied();
         outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(retirements), after: Lsn(0) });
     }
 
     /// True if every member finds the chunks of an object whose first stripe is not with its key. It may change in any release.
     #[doc(hidden)]
     pub fn may_spread_chunks(&self) -> bool {
-        mutant!(SpreadUngated, return true);
         self.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_SPREAD)
     }
 }
 
 /// Keeps clients from internal keys and from forging manifests.
 #[inline]
-pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Result<(), RequestError> {
+pub(super) fn check_access(from: Origin, call: &Call) -> Result<(), RequestError> {
     match call {
-        Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if matches!(from.client, Origin::OBJECTS_CLIENT | Origin::EVICTION_CLIENT) => Ok(()),
-        _ if let Some(transaction) = call.transaction() => transaction.steps.iter().try_for_each(|step| check_step(cluster, step)),
+        _ if let Some(transaction) = call.transaction() => transaction.steps.iter().try_for_each(check_step),
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
         Call::Updates(call) => call.updates.iter().try_for_each(|update| check_unreserved(&update.key, None)),
         _ => call.request().map_or(Ok(()), check_request),
@@ -137,10 +133,10 @@ fn check_request(request: &PlainRequest) -> Result<(), RequestError> {
 }
 
 fn check_reserved_read(key: &[u8]) -> Result<(), RequestError> {
-    if JournalKey::database(key).is_some() || is_library_key(key) { Ok(()) } else { check_unreserved(key, None) }
+    if is_open_to_clients(key) { Ok(()) } else { check_unreserved(key, None) }
 }
 
-fn check_step(cluster: &Cluster, step: &KeyStep) -> Result<(), RequestError> {
+fn check_step(step: &KeyStep) -> Result<(), RequestError> {
     match &step.write {
         Some(StepWrite::Evict) => {
             return Err(RequestError::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
@@ -149,23 +145,11 @@ fn check_step(cluster: &Cluster, step: &KeyStep) -> Result<(), RequestError> {
         _ => {}
     }
 
-    let is_open = is_reserved_name(&step.key) && is_open_to_clients(cluster, &step.key)?;
+    let is_open = is_reserved_name(&step.key) && is_open_to_clients(&step.key);
     check_unreserved(if is_open { &[] } else { &step.key }, step.body())
 }
 
 /// The frontend of the serial databases, a backup and a restore reach journals and libraries as clients, with the rights of a token.
-fn is_open_to_clients(cluster: &Cluster, key: &[u8]) -> Result<bool, RequestError> {
-    let requires = |protocol| cluster.topology().is_none_or(|topology| topology.config().protocol >= protocol);
-    if is_library_key(key) {
-        return if requires(PROTOCOL_LIBRARIES) { Ok(true) } else { Err(library_key::needs_upgrade()) };
-    }
-    Ok(JournalKey::database(key).is_some() && requires(PROTOCOL_SERIAL))
-}
-
-/// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.
-fn check_links_support_objects(cluster: &Cluster) -> Result<(), RequestError> {
-    let is_older = |member: &&MemberId| cluster.protocol_of(**member) < Some(PROTOCOL_TRANSACTIONS);
-    let Some(older) = cluster.links().keys().find(is_older) else { return Ok(()) };
-    let message = format!("{} runs a version without large values: upgrade every peer first", cluster.name_of(*older));
-    Err(RequestError::new(FailureKind::Unavailable, message))
+fn is_open_to_clients(key: &[u8]) -> bool {
+    JournalKey::database(key).is_some() || is_library_key(key)
 }

@@ -40,7 +40,6 @@ impl Listing {
         let Some(mut cursor) = self.cursor.take() else { return };
         let has_more = page.more && !page.items.is_empty();
 
-        // An older member lists all keys of a folder.
         for item in page.items {
             if range.direction.is_ahead(&item.key, &cursor) && item.key.starts_with(&range.prefix) {
                 cursor = if is_visible(&item, wall_ms) { range.cursor_behind(&item.key) } else { item.key.clone() };

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use listing::{Candidate, Listing, merge, share_of};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After this many further rounds a page ends short. An older member may need one for each folder.
+/// After this many further rounds a page ends short.
 const REFILLS_MAX: u8 = 8;
 
 /// An in-flight scan.

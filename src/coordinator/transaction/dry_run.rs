@@ -7,7 +7,6 @@ use crate::coordinator::selection::select_step;
 use crate::coordinator::{Cutoff, PrepareError};
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::operation::{Action, Operation, OperationError};
 use crate::message::{Attempt, Found, PlainReply, RequestError, TransactionRequest, TransactionResult};
 use crate::ring::MemberId;
@@ -131,7 +130,6 @@ impl DryRun {
     fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let environment = Environment {
             time: Cutoff::unchecked(self.wall_ms),
-            expiry_limit: ExpiryLimit::Millennia,
             first_dot: self.take_dots(0),
             clock: &mut self.clock,
             signing_keys: SigningKeys { newest: SigningKey { number: 0, secret: [0; 16] }, previous: None },

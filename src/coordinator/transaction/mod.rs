@@ -11,7 +11,6 @@ use crate::broken::mutant;
 use crate::consensus::Delta;
 use crate::coordinator::Cutoff;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
-use crate::message::expiry_limit::ExpiryLimit;
 use crate::message::writes::{MergeResult, MergedWrite};
 use crate::message::{
     Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
@@ -28,7 +27,6 @@ const TOKENS_PER_MS: u64 = 1_000;
 /// The proposer's inputs to an evaluation.
 pub(crate) struct Environment<'a> {
     pub time: Cutoff,
-    pub expiry_limit: ExpiryLimit,
     pub clock: &'a mut HybridClock,
     pub signing_keys: SigningKeys,
     pub coordinator: Attempt,

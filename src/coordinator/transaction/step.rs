@@ -6,7 +6,7 @@ use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
-use crate::message::expiry_limit::ExpiryLimit;
+use crate::limits::LONG_TTL_MS_MAX;
 use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
     Acks, Change, Detail, Expiry, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RequestError,
@@ -38,20 +38,15 @@ struct Write {
 
 impl Write {
     /// `current` is the expiry of the key, if it exists.
-    fn of(
-        Edit { change, expiry }: Edit,
-        current: Option<ExpiresAt>,
-        limit: ExpiryLimit,
-        wall_ms: u64,
-    ) -> Result<Write, PrepareError> {
+    fn of(Edit { change, expiry }: Edit, current: Option<ExpiresAt>, wall_ms: u64) -> Result<Write, PrepareError> {
         let expires_at = expiry.resolve(current, wall_ms);
-        if expiry != Expiry::Keep && expires_at.exceeds_ttl(limit.ttl_ms_max(), wall_ms) {
+        if expiry != Expiry::Keep && expires_at.exceeds_ttl(LONG_TTL_MS_MAX, wall_ms) {
             return Err(PrepareError::TtlTooLong);
         }
 
         let intent = match change {
             Change::Expire if expires_at.has_passed(wall_ms) => {
-                return Write::of(Edit::DELETE_KEY, current, limit, wall_ms);
+                return Write::of(Edit::DELETE_KEY, current, wall_ms);
             }
             Change::Expire => Intent::Expire { never: expires_at.is_never() },
             change => Intent::of(change, WriteExpiry::Unset)?,
@@ -97,7 +92,7 @@ impl Evaluator<'_> {
         let failed = self.test(step, entry, &mut result)?;
         let Some(write) = step.write.as_ref().filter(|_| failed.is_none()) else {
             result.etag = result.previous_etag;
-            result.previous = self.previous_value(step, entry, failed.is_some(), changes)?;
+            result.previous = self.previous_value(step, entry, changes)?;
             return Ok((result, failed));
         };
 
@@ -114,8 +109,7 @@ impl Evaluator<'_> {
             StepWrite::Operation(operation) => match evaluate(operation, &key) {
                 Ok(Evaluation { edit, outcome }) => {
                     self.report(outcome, &mut result);
-                    // The frontend of release 0.5.0 leaves it to the proposer to shorten the time of `SET … NX EXAT`.
-                    edit.map(|edit| Edit { expiry: self.env.expiry_limit.shorten(edit.expiry, wall_ms), ..edit })
+                    edit
                 }
                 Err(error) if self.detail == Detail::Outcome && !matches!(error, OperationError::Failed(_)) => {
                     return Ok((KeyResult { outcome: Some(Err(error)), ..result }, Some(0)));
@@ -123,7 +117,7 @@ impl Evaluator<'_> {
                 Err(error) => return Err(error.into()),
             },
             StepWrite::Restore(packed, mode) => {
-                result.previous = self.previous_value(step, entry, false, changes)?;
+                result.previous = self.previous_value(step, entry, changes)?;
                 result.number = Some(self.restore(&step.key, entry, packed, *mode, changes)? as i64);
                 return Ok((result, None));
             }
@@ -132,13 +126,13 @@ impl Evaluator<'_> {
             }
         };
 
-        result.previous = self.previous_value(step, entry, false, changes)?;
+        result.previous = self.previous_value(step, entry, changes)?;
         // An operation that writes nothing counts as a false condition.
         let Some(edit) = edit else { return Ok((result, Some(0))) };
         let kept = if edit.expiry == Expiry::Keep { key.expires_at() } else { None };
         // Native and HTTP clients, which get the full detail, can still read the losers.
         let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
-        let write = Write::of(edit, kept, self.env.expiry_limit, wall_ms)?;
+        let write = Write::of(edit, kept, wall_ms)?;
         let write = Write { signed, last_writer_wins, needs_type_check: !lww, ..write };
         let written = self.write(&step.key, entry, write, changes)?;
 
@@ -183,14 +177,8 @@ impl Evaluator<'_> {
     }
 
     /// The value to return, if the step wants one.
-    fn previous_value(
-        &self,
-        step: &KeyStep,
-        entry: &Entry,
-        has_failed: bool,
-        changes: &mut Changes,
-    ) -> Result<Option<Found>, RequestError> {
-        if !step.wants_value || (self.detail == Detail::FailedValue && !has_failed) {
+    fn previous_value(&self, step: &KeyStep, entry: &Entry, changes: &mut Changes) -> Result<Option<Found>, RequestError> {
+        if !step.wants_value {
             return Ok(None);
         }
 
@@ -300,7 +288,7 @@ impl Evaluator<'_> {
         let wall_ms = self.env.time.unix_ms();
         let first_dot = self.dot_at(changes.dots);
         let stamp = Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms };
-        let (restored, delta) = restore(entry, packed, mode, stamp, self.env.expiry_limit)?;
+        let (restored, delta) = restore(entry, packed, mode, stamp)?;
 
         if let Some(delta) = delta {
             changes.dots += delta.live().len() as u32;

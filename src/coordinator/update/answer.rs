@@ -28,9 +28,8 @@ pub(crate) struct Observed {
 }
 
 impl Answer {
-    /// Decodes a value that has been rendered by another coordinator or in a transaction.
-    pub fn of_found(found: Option<Found>) -> Answer {
-        let Some(Found { value, hidden, dots, expiry_ms, context, stood_in, .. }) = found else { return Answer::Missing };
+    /// Decodes a value that has been rendered by another coordinator.
+    fn of_found(Found { value, hidden, dots, expiry_ms, context, stood_in, .. }: Found) -> Answer {
         let Some(contents) = value.as_ref().and_then(Contents::parse) else { return malformed().into() };
         Answer::Found(Box::new(Observed {
             outline: Outline { contents, hidden, dots, expires_at: ExpiresAt::from_stored(expiry_ms) },
@@ -70,7 +69,7 @@ impl From<PlainReply> for Answer {
     #[inline]
     fn from(reply: PlainReply) -> Answer {
         match reply {
-            PlainReply::Found(found) => Answer::of_found(Some(found)),
+            PlainReply::Found(found) => Answer::of_found(found),
             PlainReply::Missing(_) => Answer::Missing,
             PlainReply::Written(receipt) => Answer::of_write(&receipt.covered, &receipt.stood_in),
             PlainReply::Failed(failure) => failure.into(),

@@ -12,7 +12,6 @@ pub(crate) use answer::{Answer, Observed};
 use crate::broken::mutant;
 use crate::evaluate::KeyView;
 use crate::message::operation::{Operation, OperationError, Outcome};
-use crate::message::released::add_to_string;
 use crate::message::update::{KeyUpdate, UpdateReply};
 use crate::message::{Change, Expiry, Part, PlainRead, PlainWrite, Quorum, RequestError, TransactionRequest, WriteExpiry};
 use bytes::Bytes;
@@ -56,8 +55,6 @@ enum State {
     ReadingAllMembers,
     /// An increment has found a string of digits, and leaves it to the key's proposer.
     Proposing,
-    /// Like `Proposing`, if the key's proposer has protocol 6.
-    ProposingAmount(i64),
     /// The outcome is reported once the write succeeds.
     Writing {
         change: Change,
@@ -111,7 +108,6 @@ impl UpdateMachine {
             State::ReadingOneReplica(_) => Step::Read(PlainRead { r: Quorum::Exactly(1), ..self.read(self.part()) }),
             State::ReadingAllMembers => Step::Read(self.read(Part::Whole)),
             State::Proposing => Step::Transact(TransactionRequest::of_operation(self.key.clone(), self.operation.clone())),
-            State::ProposingAmount(amount) => Step::Transact(add_to_string(self.key.clone(), *amount)),
             State::Writing { change, expiry, context, .. } => Step::Write(PlainWrite {
                 key: self.key.clone(),
                 change: change.clone(),

@@ -21,7 +21,7 @@ impl UpdateMachine {
                 _ => Err(OperationError::Failed(failure)),
             },
             State::ReadingAllMembers => self.after_reading_members(answer),
-            State::Proposing | State::ProposingAmount(_) => self.after_transaction(answer, wall_ms),
+            State::Proposing => after_transaction(answer),
         }
     }
 
@@ -125,19 +125,6 @@ impl UpdateMachine {
         }
     }
 
-    fn after_transaction(&mut self, answer: Answer, wall_ms: u64) -> Transition {
-        let Answer::Transacted(mut outcome) = answer else { return Err(answer.into_failure().into()) };
-        let result = outcome.results.pop().ok_or_else(malformed)?;
-
-        match (result.outcome, &self.operation) {
-            (Some(Err(OperationError::OlderProposer)), Operation::Add(amount)) => Ok(Continue(State::ProposingAmount(*amount))),
-            (Some(result), _) => result.map(Break),
-            (None, _) if outcome.succeeded() => Ok(Break(Outcome::Number(result.number.ok_or_else(malformed)?.into()))),
-            // An older proposer reports that the string was deleted or replaced after the read.
-            (None, _) => self.after_read(Answer::of_found(result.previous), wall_ms),
-        }
-    }
-
     fn after_reading_members(&mut self, answer: Answer) -> Transition {
         let outcome = Outcome::Flag(false);
         let Some(whole) = self.observe(answer)? else { return Ok(Break(outcome)) };
@@ -149,6 +136,11 @@ impl UpdateMachine {
         }
         Ok(Continue(State::Writing { change: Change::Expire, expiry: WriteExpiry::Clear, context: Bytes::new(), outcome }))
     }
+}
+
+fn after_transaction(answer: Answer) -> Transition {
+    let Answer::Transacted(mut outcome) = answer else { return Err(answer.into_failure().into()) };
+    outcome.results.pop().and_then(|result| result.outcome).ok_or_else(malformed)?.map(Break)
 }
 
 /// True if a delete can take the versions from this read, and save the round trip in which it would collect them. A key with a

@@ -14,4 +14,3 @@ mod ttl;
 pub(crate) use failure::PROTOCOL_DISMISSAL;
 pub(crate) use forwarding::Announcements;
 pub(super) use request::patch_of;
-pub(crate) use transaction::add_to_string;

@@ -6,7 +6,6 @@ use crate::message::{
     Change, Condition, Detail, Expiry, KeyOperation, KeyStep, Mutation, Part, StepWrite, Transaction, TransactionRequest,
 };
 use crate::vclock::{Path, element_text};
-use bytes::Bytes;
 
 impl From<Transaction> for TransactionRequest {
     fn from(Transaction { operations, deadline_ms }: Transaction) -> TransactionRequest {
@@ -111,18 +110,12 @@ impl Operation {
     }
 }
 
-/// INCR of a string, for a proposer of protocol 6. If the key holds something else by now, it returns that instead.
-pub(crate) fn add_to_string(key: Bytes, amount: i64) -> TransactionRequest {
-    let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
-    let step = KeyStep { conditions, ..KeyStep::on(key, Part::Whole) };
-    TransactionRequest::new([step.then(Operation::Add(amount)).returning_value()]).with_detail(Detail::FailedValue)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::message::{Body, RestoreMode};
     use crate::vclock::Selection;
+    use bytes::Bytes;
 
     #[test]
     fn a_native_transaction_survives_its_translation() {

@@ -19,9 +19,7 @@ use super::request::admit::not_formed;
 use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::broken::mutant;
 use crate::message::Lsn;
-use crate::message::channel::{
-    ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, Delivery, Missed, PROTOCOL_CHANNELS, SubscriberId, Topic,
-};
+use crate::message::channel::{ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, Delivery, Missed, SubscriberId, Topic};
 use crate::message::reserved_channels::keyspace_prefixes;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
@@ -187,7 +185,7 @@ impl Channels {
         self.unconfirmed.clear();
     }
 
-    pub fn on_link_up(&mut self, now: Now, cluster: &Cluster, id: MemberId, generation: Generation) {
+    pub fn on_link_up(&mut self, now: Now, id: MemberId, generation: Generation) {
         self.wake_ms = Some(now.monotonic_ms);
         if let Some(member) = self.members.get_mut(&id).filter(|member| member.generation == generation) {
             member.announcer.on_link_up();
@@ -198,23 +196,21 @@ impl Channels {
         }
 
         self.forget(id);
-        if cluster.protocol_of(id) >= Some(PROTOCOL_CHANNELS) {
-            let mut announcer = Announcer::default();
-            let mut first_version = self.version;
-            mutant!(RestartedPeerUninformed, first_version = 0);
-            if first_version > 0 {
-                announcer.reset(&self.topics);
-            }
-            let member = Member {
-                generation,
-                announcer,
-                first_version,
-                announced: 0,
-                outbound: Outbound::default(),
-                inbound: Inbound::default(),
-            };
-            self.members.insert(id, member);
+        let mut announcer = Announcer::default();
+        let mut first_version = self.version;
+        mutant!(RestartedPeerUninformed, first_version = 0);
+        if first_version > 0 {
+            announcer.reset(&self.topics);
         }
+        let member = Member {
+            generation,
+            announcer,
+            first_version,
+            announced: 0,
+            outbound: Outbound::default(),
+            inbound: Inbound::default(),
+        };
+        self.members.insert(id, member);
     }
 
     /// True while a new process has yet to receive the subscriptions that are older than its link.

@@ -11,9 +11,6 @@ use crate::message::heartbeat::{Faults, Stage};
 use crate::ring::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first protocol version with bridges. An older peer would compete with them.
-const PROTOCOL_BRIDGES: u16 = 8;
-
 /// The number of links that each member lacks, by the reports of either end.
 #[derive(Default, Debug)]
 pub(super) struct MissingLinks {
@@ -89,7 +86,7 @@ impl Health<'_> {
     pub fn bridge(self, owners: &[MemberId]) -> Option<MemberId> {
         let cluster = self.cluster;
         let missing = &cluster.heartbeats.missing_links;
-        if missing.counts.is_empty() || cluster.topology()?.config().protocol < PROTOCOL_BRIDGES {
+        if missing.counts.is_empty() {
             return None;
         }
 

@@ -63,7 +63,7 @@ impl RoundTrip {
 }
 
 impl Cluster {
-    /// The round trip to a member, without queueing (milliseconds). `None` without a link, or if it predates heartbeats.
+    /// The round trip to a member, without queueing (milliseconds). `None` until its link has measured one.
     pub fn round_trip_ms(&self, member: MemberId) -> Option<u64> {
         self.distances.round_trips.get(&member).map(|round_trip| round_trip.ms())
     }

@@ -12,7 +12,7 @@ use super::stages::Stages;
 use crate::broken::mutant;
 use crate::limits::{HEARTBEAT_INTERVAL_MS, PROBE_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS, SLOW_DISK_MS};
 use crate::message::Lsn;
-use crate::message::heartbeat::{Faults, Heartbeat, PROTOCOL_HEARTBEATS, Pace};
+use crate::message::heartbeat::{Faults, Heartbeat, Pace};
 use crate::peer::{Effect, PeerMessage};
 use crate::ring::MemberId;
 use smallvec::smallvec;
@@ -30,7 +30,7 @@ const BURST_MS: u64 = 2_000;
 /// Times are monotonic milliseconds.
 #[derive(Default, Debug)]
 pub(in crate::peer) struct Heartbeats {
-    /// The links to members that send heartbeats.
+    /// The links that are up.
     pulses: BTreeMap<MemberId, Pulse>,
     /// False if no request needs a heartbeat before it.
     has_idle_link: bool,
@@ -85,14 +85,12 @@ impl Heartbeats {
         took_ms
     }
 
-    pub fn on_link_up(&mut self, member: MemberId, protocol: u16, now_ms: u64) {
+    pub fn on_link_up(&mut self, member: MemberId, now_ms: u64) {
         self.on_link_down(member, now_ms);
-        if protocol >= PROTOCOL_HEARTBEATS {
-            if self.pulses.is_empty() {
-                self.tick_ms = now_ms;
-            }
-            self.pulses.insert(member, Pulse::new(now_ms));
+        if self.pulses.is_empty() {
+            self.tick_ms = now_ms;
         }
+        self.pulses.insert(member, Pulse::new(now_ms));
     }
 
     pub fn on_link_down(&mut self, member: MemberId, now_ms: u64) {
@@ -102,7 +100,7 @@ impl Heartbeats {
         self.silent.remove(&member);
         self.late.remove(&member);
         self.probed.remove(&member);
-        // Without a link that has heartbeats, nothing would update this peer's own entry.
+        // Without a link, nothing would update this peer's own entry.
         self.faults.retain(|other, _| *other != member && !self.pulses.is_empty());
         self.missing_links.is_outdated = true;
 
@@ -129,7 +127,7 @@ impl Heartbeats {
     }
 
     /// How much longer than on a healthy link a message that arrives now may have been in transit, because this peer was paused
-    /// or the link has stalled. 0 if the sender predates heartbeats.
+    /// or the link has stalled.
     #[inline]
     pub fn delay_ms(&self, from: MemberId, now_ms: u64) -> u64 {
         mutant!(LateForwardRuns, return 0);
@@ -280,7 +278,7 @@ impl Cluster {
     /// may only be paused, and until the deadline it would run the write after those that the client sends next.
     pub fn may_run_forwards(&self, member: MemberId) -> bool {
         mutant!(ForwardAbandonedEarly, return false);
-        self.heartbeats.pulses.contains_key(&member)
+        self.has_link(member)
     }
 
     /// Returns true if the sender's condition has changed.

@@ -25,7 +25,7 @@ impl Cluster {
     #[cold]
     pub fn describe_upgrade(&self) -> String {
         let members = self.members.iter().map(|known| known.member);
-        let unlinked = members.filter(|member| *member != self.me && !self.links.contains_key(member));
+        let unlinked = members.filter(|member| *member != self.me && !self.has_link(*member));
         let names = Vec::from_iter(unlinked.map(|member| self.name_of(member))).join(", ");
 
         let state = format!("{} takes no writes or transactions until its cluster is upgraded", self.config.name);

@@ -171,7 +171,12 @@ impl Cluster {
         if member == self.me {
             return Some(crate::membership::PROTOCOL);
         }
-        self.links.contains_key(&member).then(|| self.last_protocol(member).unwrap_or(1))
+        self.last_protocol(member).filter(|_| self.has_link(member))
+    }
+
+    #[inline]
+    pub fn has_link(&self, member: MemberId) -> bool {
+        self.links.contains_key(&member)
     }
 
     /// False if the member is linked with a newer generation, or is no longer a member.

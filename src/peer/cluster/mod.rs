@@ -20,7 +20,6 @@ mod tests;
 
 use super::{Now, PeerConfig};
 use crate::membership::{Phase, Topology};
-use crate::message::expiry_limit::ExpiryLimit;
 use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
@@ -119,11 +118,6 @@ impl Cluster {
     #[inline]
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
-    }
-
-    #[inline]
-    pub fn expiry_limit(&self) -> ExpiryLimit {
-        ExpiryLimit::of_protocol(self.topology().map(|topology| topology.config().protocol))
     }
 
     pub fn phase(&self) -> Option<Phase> {

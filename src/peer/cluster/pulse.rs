@@ -96,10 +96,9 @@ impl Pulse {
         self.on_message(now_ms);
     }
 
-    /// A link without `stages` predates idleness.
-    pub fn next_heartbeat(&mut self, faults: Faults, stages: Option<StageReport>, pace: Pace, now_ms: u64) -> Heartbeat {
+    pub fn next_heartbeat(&mut self, faults: Faults, stages: StageReport, pace: Pace, now_ms: u64) -> Heartbeat {
         let was_idle = self.is_idle();
-        self.is_idle_here = now_ms >= self.busy_until_ms && stages.is_some();
+        self.is_idle_here = now_ms >= self.busy_until_ms;
         mutant!(LinksNeverIdle, self.is_idle_here = false);
         match (was_idle, self.is_idle()) {
             (false, true) => self.silent_ms += IDLE_HEARTBEAT_INTERVAL_MS,

@@ -7,7 +7,7 @@
 
 use super::health::{Criterion, Health};
 use crate::broken::mutant;
-use crate::message::heartbeat::{Cycles, PROTOCOL_STAGES, Stage, StageReport};
+use crate::message::heartbeat::{Cycles, Stage, StageReport};
 use crate::ring::MemberId;
 use crate::vclock::{Generation, Timestamp};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(in crate::peer) struct Stages {
     me: MemberId,
-    /// This member, and those whose last link has reported stages.
+    /// This member, and those that have had a link.
     members: BTreeMap<MemberId, Progress>,
     /// Counts the changes of any member's stage.
     version: u64,
@@ -53,7 +53,7 @@ impl Stages {
             are_all_serving: false,
             time: Timestamp::default(),
         };
-        stages.on_link_up(me, generation, PROTOCOL_STAGES);
+        stages.on_link_up(me, generation);
         stages
     }
 
@@ -85,20 +85,15 @@ impl Stages {
     }
 
     /// Locking at both servers is safe in every stage, so that is assumed until the member reports.
-    pub fn on_link_up(&mut self, member: MemberId, generation: Generation, protocol: u16) {
-        if protocol >= PROTOCOL_STAGES {
-            // A process that is exiting may link once more, and would then count as crashed.
-            let is_exiting = self
-                .members
-                .get(&member)
-                .is_some_and(|known| known.generation == generation && known.position.stage == Stage::Relieved);
-            let stage = if is_exiting { Stage::Relieved } else { Stage::Starting };
-            self.members
-                .insert(member, Progress { generation, position: Position { cycle: 0, stage }, sent: None, received: None });
-            self.on_change(member);
-        } else {
-            self.retain(|other| other != member);
-        }
+    pub fn on_link_up(&mut self, member: MemberId, generation: Generation) {
+        // A process that is exiting may link once more, and would then count as crashed.
+        let is_exiting = self
+            .members
+            .get(&member)
+            .is_some_and(|known| known.generation == generation && known.position.stage == Stage::Relieved);
+        let stage = if is_exiting { Stage::Relieved } else { Stage::Starting };
+        self.members.insert(member, Progress { generation, position: Position { cycle: 0, stage }, sent: None, received: None });
+        self.on_change(member);
     }
 
     pub fn retain(&mut self, is_kept: impl Fn(MemberId) -> bool) {
@@ -143,11 +138,11 @@ impl Stages {
         has_news
     }
 
-    pub fn report_to(&self, member: MemberId) -> Option<StageReport> {
+    pub fn report_to(&self, member: MemberId) -> StageReport {
         let own = self.own_position();
-        let sent = self.members.get(&member)?.sent;
+        let sent = self.members.get(&member).and_then(|progress| progress.sent);
         let cycles = Cycles { own: own.cycle, acknowledged: sent.map_or(0, |sent| sent.cycle) };
-        Some(StageReport { own: own.stage, acknowledged: sent.map(|sent| sent.stage), time: self.time, cycles })
+        StageReport { own: own.stage, acknowledged: sent.map(|sent| sent.stage), time: self.time, cycles }
     }
 
     /// True if this peer has nothing to acknowledge, and waits for no acknowledgement.
@@ -210,7 +205,7 @@ impl Health<'_> {
                 mutant!(StepBackUnacknowledged, is_acknowledged = true);
                 (is_acknowledged && self.are_partners_serving()).then_some(Stage::SteppedBack)
             }
-            Stage::Stopping if !self.has_older_link() && self.is_stage_acknowledged() => Some(Stage::Relieved),
+            Stage::Stopping if self.is_stage_acknowledged() => Some(Stage::Relieved),
             _ => None,
         }
     }
@@ -226,7 +221,7 @@ impl Health<'_> {
     /// True if a stopping peer has done all that it can for its locks.
     pub fn has_handed_over(self) -> bool {
         mutant!(StopsBeforeRelieved, return true);
-        self.has_older_link() || (self.cluster.stages.own() == Stage::Relieved && self.is_stage_acknowledged())
+        self.cluster.stages.own() == Stage::Relieved && self.is_stage_acknowledged()
     }
 
     /// True if a member has no link to this peer, but no other member has reported that it cannot reach it either.
@@ -234,11 +229,6 @@ impl Health<'_> {
         let cluster = self.cluster;
         let misses_it = |other: &MemberId| cluster.heartbeats.is_unreachable_from(*other, member);
         member != cluster.me() && !cluster.links().contains_key(&member) && !cluster.links().keys().any(misses_it)
-    }
-
-    /// An older peer asks the first owner for as long as that responds.
-    fn has_older_link(self) -> bool {
-        self.cluster.links().keys().any(|member| !self.cluster.stages.members.contains_key(member))
     }
 
     /// An unresponsive member loses its locks anyway.
@@ -255,11 +245,11 @@ mod tests {
     fn a_member_stays_relieved_until_its_next_process_links() {
         let other = MemberId(2);
         let mut stages = Stages::new(MemberId(1), Generation(1));
-        stages.on_link_up(other, Generation(1), PROTOCOL_STAGES);
+        stages.on_link_up(other, Generation(1));
         stages.advance(other, Position { cycle: 0, stage: Stage::Relieved });
 
-        for (generation, protocol, expected) in [(1, 6, Stage::Relieved), (2, 6, Stage::Starting), (3, 5, Stage::Serving)] {
-            stages.on_link_up(other, Generation(generation), protocol);
+        for (generation, expected) in [(1, Stage::Relieved), (2, Stage::Starting)] {
+            stages.on_link_up(other, Generation(generation));
             assert_eq!(stages.of(other), expected);
         }
     }

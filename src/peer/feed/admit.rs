@@ -1,17 +1,15 @@
 //! Validates a request for changes, and opens its cursor.
 
-use crate::broken::mutant;
 use crate::coordinator::feed::{Cursor, CursorKey};
 use crate::limits::{CHANGES_KEY_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS_MAX, CURSOR_BYTES_MAX, KEY_BYTES_MAX};
-use crate::message::changes::{ChangesRequest, PROTOCOL_CHANGES, Subject};
+use crate::message::changes::{ChangesRequest, Subject};
 use crate::message::{FailureKind, RequestError, is_reserved_name, key_name};
 use crate::peer::cluster::Cluster;
 use crate::ring::routing_key;
 use bytes::Bytes;
 use std::ops::Range;
 
-pub(super) fn check_request(cluster: &Cluster, request: &ChangesRequest) -> Result<(), RequestError> {
-    check_protocol(cluster)?;
+pub(super) fn check_request(request: &ChangesRequest) -> Result<(), RequestError> {
     check_subject(&request.subject)?;
     if !(1..=CHANGES_PAGE_KEYS_MAX).contains(&(request.limit as usize)) {
         return Err(bad_request(format!("the limit must be 1 to {CHANGES_PAGE_KEYS_MAX} events, got {}", request.limit)));
@@ -34,17 +32,6 @@ pub(super) fn check_request(cluster: &Cluster, request: &ChangesRequest) -> Resu
         return Err(bad_request("a key to refresh is not one of those that the request follows"));
     }
     Ok(())
-}
-
-/// An older owner would not answer.
-fn check_protocol(cluster: &Cluster) -> Result<(), RequestError> {
-    mutant!(FeedUngated, return Ok(()));
-    if cluster.topology().is_none_or(|topology| topology.config().protocol >= PROTOCOL_CHANGES) {
-        return Ok(());
-    }
-    Err(bad_request(format!(
-        "following changes needs a cluster of protocol {PROTOCOL_CHANGES}: upgrade every peer, and run `henge cluster upgrade`"
-    )))
 }
 
 fn check_subject(subject: &Subject) -> Result<(), RequestError> {

@@ -61,7 +61,7 @@ impl Feeds {
     pub fn on_call(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>, from: Origin, request: ChangesRequest) {
         self.last_id.0 += 1;
         let call = Box::new(FeedCall::new(self.last_id, from, request, cx.now.monotonic_ms));
-        match admit::check_request(cx.cluster, &call.request).and_then(|()| self.make_room(cx, services)) {
+        match admit::check_request(&call.request).and_then(|()| self.make_room(cx, services)) {
             Ok(()) => {
                 self.by_subject.insert((call.request.subject.clone(), call.id));
                 self.insert(call);

@@ -5,7 +5,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
 use crate::message::PlainRequest;
 use crate::message::heartbeat::Stage;
-use crate::message::lock::{LockMode, LockName, PROTOCOL_LOCKS};
+use crate::message::lock::{LockMode, LockName};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Health};
@@ -226,9 +226,7 @@ pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec
             return [cluster.me()].into_iter().collect();
         }
     );
-    let can_serve = |owner: &MemberId| {
-        is_worth_waiting_for(health, *owner, Criterion::Responsive) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
-    };
+    let can_serve = |owner: &MemberId| is_worth_waiting_for(health, *owner, Criterion::Responsive);
 
     let mut servers = SmallVec::new();
     for owner in owners.iter().copied().filter(can_serve) {

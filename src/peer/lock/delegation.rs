@@ -5,8 +5,7 @@
 //! before each request, and sends its own clock before each receipt, so that the release carries the write's timestamp.
 
 use super::claim::servers_among;
-use crate::message::heartbeat::{PROTOCOL_STAGES, Stage};
-use crate::message::lock::PROTOCOL_LOCKS;
+use crate::message::heartbeat::Stage;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::request::locked::Coordinator;
@@ -21,10 +20,7 @@ pub(in crate::peer) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -
 
     let owners = cx.cluster.owners_of(partition);
     let server = *servers_among(cx.health(), owners).first()?;
-    let is_nearer = |owner: &MemberId| {
-        cx.cluster.distance(server).takes_longer_than(cx.cluster.distance(*owner))
-            && cx.cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS)
-    };
+    let is_nearer = |owner: &MemberId| cx.cluster.distance(server).takes_longer_than(cx.cluster.distance(*owner));
 
     let best = |purpose| cx.health().best_owner(partition, purpose, |_| true);
     let nearest = if cx.cluster.is_one_site() { None } else { best(Purpose::Write) };
@@ -33,7 +29,7 @@ pub(in crate::peer) fn choose_coordinator(cx: &Cx<'_>, partition: PartitionId) -
         None => match best(Purpose::Locked)? {
             owner if owner == server && cx.cluster.stages.of(owners[0]) == Stage::Serving => Some(Coordinator::Server(server)),
             // The next holder may have another server.
-            owner => (cx.cluster.protocol_of(owner) >= Some(PROTOCOL_STAGES)).then_some(Coordinator::Delegate(owner)),
+            owner => Some(Coordinator::Delegate(owner)),
         },
     }
 }

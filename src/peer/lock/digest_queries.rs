@@ -5,22 +5,19 @@
 use super::Locks;
 use crate::broken::mutant;
 use crate::message::OperationId;
-use crate::message::lock::{LockId, PROTOCOL_DIGEST_QUERIES};
+use crate::message::lock::LockId;
 use crate::peer::cluster::Cluster;
 use crate::ring::MemberId;
-use smallvec::SmallVec;
 
 impl Locks {
     /// `pinged` are the servers for which the cohort of this batch waits.
     pub(super) fn query_digests(&mut self, cluster: &Cluster, pinged: &[MemberId]) {
-        let can_answer = |member: &MemberId| cluster.protocol_of(*member) >= Some(PROTOCOL_DIGEST_QUERIES);
-        let candidates: SmallVec<[MemberId; 2]> = pinged.iter().copied().filter(can_answer).collect();
-
         for id in self.granted_in_cohort() {
             if let Some(claim) = self.claims.get_mut(&OperationId(id.0))
                 && claim.servers[..] == [cluster.me()]
                 && let Some(key) = claim.key_to_confirm(cluster)
-                && let Some(owner) = cluster.owners_of(claim.partition).iter().find(|owner| candidates.contains(owner))
+                && let Some(owner) =
+                    cluster.owners_of(claim.partition).iter().find(|owner| pinged.contains(owner) && cluster.has_link(**owner))
             {
                 self.unsent.message_to(*owner).digest_queries.push((id, key.clone()));
                 claim.has_queried = true;

@@ -31,7 +31,7 @@ use super::request::operation::send_uncounted;
 use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
-use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest, PROTOCOL_LOCKS};
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest};
 use crate::message::released::Announcements;
 use crate::message::{FailureKind, Lsn, OperationId, PlainReply, RequestError, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
@@ -337,7 +337,7 @@ impl Locks {
     /// A member that takes over as server must not be behind the timestamps of earlier holders.
     fn send_clock(&mut self, cluster: &Cluster, member: MemberId) {
         mutant!(LockServerClockStale, return);
-        if self.is_used && cluster.protocol_of(member) >= Some(PROTOCOL_LOCKS) {
+        if self.is_used && cluster.has_link(member) {
             self.unsent.message_to(member);
         }
     }

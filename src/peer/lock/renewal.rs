@@ -5,7 +5,6 @@
 
 use super::Locks;
 use crate::broken::mutant;
-use crate::consensus::PROTOCOL_RECEIPTS;
 use crate::limits::LOCK_TICK_MS;
 use crate::message::OperationId;
 use crate::message::lock::{Acquire, LockId};
@@ -17,8 +16,7 @@ impl Locks {
     pub(super) fn renew_working_holders(&mut self, health: Health<'_>, is_proposing: impl Fn(PartitionId) -> bool) {
         mutant!(WorkingHolderPassedOver, return);
         let cluster = health.cluster;
-        // Without receipts, a commit at a frozen proposer waits for its deadline.
-        if cluster.topology().is_none_or(|topology| topology.config().protocol < PROTOCOL_RECEIPTS) {
+        if cluster.topology().is_none() {
             return;
         }
 

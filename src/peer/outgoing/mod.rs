@@ -16,14 +16,14 @@ pub(super) use requesters::{Requesters, abandoned};
 use super::cluster::Cluster;
 use super::cluster::latency::LatencyTracker;
 use super::{Effect, PeerMessage};
-use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
+use crate::consensus::ConsensusMessage;
 use crate::coordinator::Effects;
 use crate::coordinator::update::Answer;
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardMessage;
 use crate::message::lock::LockId;
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, PlainRequest, Recipients};
+use crate::message::{Lsn, Message, OperationId, PlainRequest, Recipients};
 use crate::ring::MemberId;
 use acks::PendingAcks;
 use sends::Queued;
@@ -142,7 +142,7 @@ impl Outgoing {
         }
     }
 
-    /// Queues a consensus message until [`Outgoing::flush`]. Members that lack transactions are skipped.
+    /// Queues a consensus message until [`Outgoing::flush`]. Members without a link are skipped.
     ///
     /// Messages keep their order only if they have the same recipients. That suffices: Paxos needs none, and a transaction is
     /// forwarded to one member.
@@ -154,7 +154,7 @@ impl Outgoing {
             self.send_consensus_locally(message.clone());
         }
 
-        to.retain(|member| *member != cluster.me() && cluster.protocol_of(*member) >= Some(PROTOCOL_TRANSACTIONS));
+        to.retain(|member| cluster.has_link(*member));
         to.sort_unstable();
         match self.consensus.iter_mut().rfind(|(recipients, _)| *recipients == to) {
             Some((_, messages)) if messages.len() < INPUTS_PER_BATCH_MAX => messages.push(message),
@@ -200,18 +200,12 @@ impl Outgoing {
         }
     }
 
-    /// A member that predates partial fetches is asked for the whole key.
     fn flush_partial_fetches(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
         for (to, partial) in self.messages.partial_fetches.drain(..) {
-            let message = match cluster.protocol_of(to) {
-                None => continue,
-                Some(PROTOCOL_PARTIAL_READS..) => PeerMessage::PartialFetch(partial),
-                Some(_) => PeerMessage::Data(Message::Fetch(partial.fetch)),
-            };
-
+            let message = PeerMessage::PartialFetch(partial);
             if to == cluster.me() {
                 self.loopback.push_back(message);
-            } else {
+            } else if cluster.has_link(to) {
                 latency.on_read_sent(to, now_ms);
                 outbox.push(Effect::Send { to: smallvec![to], message, after: Lsn(0) });
             }

@@ -2,7 +2,7 @@
 
 use super::Outgoing;
 use crate::limits::INPUTS_PER_BATCH_MAX;
-use crate::message::writes::{PROTOCOL_WRITES, ReplicatedWrite};
+use crate::message::writes::ReplicatedWrite;
 use crate::message::{Apply, DotReport, Fetch, Lsn, Message, OperationId, Recipients, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::latency::LatencyTracker;
@@ -93,13 +93,7 @@ impl Outgoing {
                     outbox.push(send(to, PeerMessage::Data(message)));
                 }
                 Queued::Writes(_) if to.is_empty() => {}
-                Queued::Writes(writes) if to.iter().all(|member| cluster.protocol_of(*member) >= Some(PROTOCOL_WRITES)) => {
-                    outbox.push(send(to, PeerMessage::Writes(writes)));
-                }
-                Queued::Writes(writes) => {
-                    let messages = ReplicatedWrite::into_released(writes).into_iter();
-                    outbox.extend(messages.map(|message| send(to.clone(), PeerMessage::Data(message))));
-                }
+                Queued::Writes(writes) => outbox.push(send(to, PeerMessage::Writes(writes))),
             }
         }
     }

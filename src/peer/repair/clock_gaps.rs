@@ -11,7 +11,6 @@
 use super::AntiEntropy;
 use crate::anti_entropy::{ClockGap, find_open_gaps};
 use crate::broken::mutant;
-use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Lsn, Message};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -220,14 +219,7 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
     }
 
     let lsn = replica.store_mut().raise_fence(actor, member, below);
-    let mut hinted = hinted_partitions(replica, actor, below);
-    if cx.cluster.protocol_of(from) < Some(PROTOCOL_TRANSACTIONS) {
-        // An older release would overlook the dots in registers, so it must leave these partitions to another owner.
-        hinted.extend(cx.cluster.partitions().filter(|id| replica.store().register(*id).promised().is_some()).map(|id| id.0));
-        hinted.sort_unstable();
-        hinted.dedup();
-    }
-
+    let hinted = hinted_partitions(replica, actor, below);
     let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
     replica.respond(cx, from, promise, lsn);
 }

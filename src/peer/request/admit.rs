@@ -412,7 +412,7 @@ fn expiry_time(cx: &Cx<'_>, expiry: WriteExpiry, intent: &Intent) -> Result<Expi
 fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> WriteExpiry {
     match (expiry, expiry.without_read(is_increment)) {
         (WriteExpiry::AsRead(_), WriteExpiry::At(at_ms) | WriteExpiry::Inherited(at_ms)) => {
-            WriteExpiry::At(at_ms.min(cx.now.wall_ms.saturating_add(cx.cluster.expiry_limit().ttl_ms_max())))
+            WriteExpiry::At(at_ms.min(cx.now.wall_ms.saturating_add(LONG_TTL_MS_MAX)))
         }
         (_, requested) => requested,
     }
@@ -432,8 +432,7 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Request
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
     // not get a new expiry.
     check_clock(cx, "set an expiry")?;
-    let ttl_ms_max = cx.cluster.expiry_limit().ttl_ms_max();
-    if expires_at.exceeds_ttl(ttl_ms_max, cx.now.wall_ms) { Err(PrepareError::TtlTooLong.into()) } else { Ok(expires_at) }
+    if expires_at.exceeds_ttl(LONG_TTL_MS_MAX, cx.now.wall_ms) { Err(PrepareError::TtlTooLong.into()) } else { Ok(expires_at) }
 }
 
 pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), RequestError> {

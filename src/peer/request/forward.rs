@@ -13,7 +13,6 @@ use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::SILENCE_MS;
 use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
-use crate::message::operation::PROTOCOL_OPERATIONS;
 use crate::message::{
     Attempt, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest,
 };
@@ -136,7 +135,7 @@ impl Requests {
         id
     }
 
-    /// Sends a transaction to its proposer. Requires: the protocol of that link can express it.
+    /// Sends a transaction to its proposer.
     pub fn forward_transaction(&mut self, cx: &mut Cx<'_>, target: MemberId, call: PendingCall) {
         // The proposer times out first, because it can tell whether the transaction may still take effect.
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
@@ -149,13 +148,7 @@ impl Requests {
         let id = self.begin_forward(cx, ReplyTo::Nowhere, target, deadline_ms, call);
         self.forwarded_transactions += 1;
 
-        let proposal = Proposal { id, transaction, ticket, lock };
-        let message = if cx.cluster.protocol_of(target) >= Some(PROTOCOL_OPERATIONS) {
-            ConsensusMessage::Propose(proposal)
-        } else {
-            proposal.into_released().expect("the router has checked the protocol")
-        };
-        cx.send_consensus([target], message);
+        cx.send_consensus([target], ConsensusMessage::Propose(Proposal { id, transaction, ticket, lock }));
     }
 
     pub(super) fn forwarded_transaction(&self, id: OperationId) -> Option<&PendingCall> {

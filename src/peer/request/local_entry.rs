@@ -12,9 +12,6 @@ use crate::ring::PartitionId;
 use crate::storage::{LookupHint, Store, StoreError};
 use crate::vclock::{Dot, Entry, Newest, Selection, Size};
 
-/// The first protocol whose replicas compare the digest in the deadline of a string.
-const PROTOCOL_STRING_DEADLINES: u16 = 7;
-
 /// As much of a key's local state as a write needs.
 pub(super) struct LocalEntry {
     pub entry: Entry,
@@ -111,9 +108,8 @@ impl PendingWrite {
         let (value, others) = entry.live().split_first()?;
         let is_string = value.is_plain() && others.iter().all(|other| other.is_key_expiry() && other.is_deadline());
 
-        // An older owner would decline the deadline, and so would the fallback node of an owner that is down.
-        let is_accepted = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_STRING_DEADLINES)
-            && cluster.preference_list(self.partition).down.is_empty();
+        // The fallback node of an owner that is down would decline the deadline.
+        let is_accepted = cluster.preference_list(self.partition).down.is_empty();
         if !is_string || !is_accepted || is_internal_key(&self.key) {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use super::operation::ReplyTo;
 use crate::broken::mutant;
-use crate::consensus::{PROTOCOL_TRANSACTIONS, Ticket};
+use crate::consensus::Ticket;
 use crate::message::lock::{LockId, LockNeed};
 use crate::message::{OperationId, Recipients, TransactionRequest};
 use crate::peer::Origin;
@@ -40,7 +40,7 @@ pub(in crate::peer) struct PendingCall {
     /// The owners that this peer has asked to propose it, ending with the current one.
     pub tried: Recipients,
     pub lock: CallLock,
-    /// Present for a write once the cluster has receipts.
+    /// Present for a write. A member that has yet to learn of its cluster's upgrade may forward one without.
     pub ticket: Option<Ticket>,
 }
 
@@ -66,13 +66,8 @@ impl PendingCall {
         let cluster = health.cluster;
         let partition = self.partition(cluster);
         let is_impaired = |owner: &MemberId| !health.meets(*owner, Criterion::CanCoordinate(partition));
-        let is_better = |owner: &MemberId| !self.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
+        let is_better = |owner: &MemberId| !self.tried.contains(owner) && cluster.is_live(*owner) && !is_impaired(owner);
 
         self.is_repeatable() && self.tried.last().is_some_and(is_impaired) && cluster.owners_of(partition).iter().any(is_better)
     }
-}
-
-/// True if a member is live and supports transactions.
-pub(in crate::peer) fn can_take_part(cluster: &Cluster, member: MemberId) -> bool {
-    cluster.is_live(member) && cluster.protocol_of(member) >= Some(PROTOCOL_TRANSACTIONS)
 }

@@ -8,7 +8,7 @@ use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{Outcome, Scan, ScanStep};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::folders::{Direction, PROTOCOL_FOLDERS, PROTOCOL_REVERSE};
+use crate::message::folders::Direction;
 use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, PlainReply, RequestError, ScanPage, key_name};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
@@ -42,7 +42,6 @@ impl Requests {
             check_clock(cx, "tell which keys have expired")?;
         }
 
-        check_direction(cx, direction)?;
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
             return Err(RequestError::new(FailureKind::BadRequest, message));
@@ -175,26 +174,10 @@ impl Requests {
     }
 }
 
-/// An older owner would ignore the direction, and the page would lack its keys.
-fn check_direction(cx: &Cx<'_>, direction: Direction) -> Result<(), RequestError> {
-    mutant!(ReverseScanUngated, return Ok(()));
-    if direction == Direction::Forward
-        || cx.cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_REVERSE)
-    {
-        return Ok(());
-    }
-
-    let message = format!(
-        "a reverse scan needs a cluster of protocol {PROTOCOL_REVERSE}: upgrade every peer, and run `henge cluster upgrade`"
-    );
-    Err(RequestError::new(FailureKind::BadRequest, message))
-}
-
-/// Sends a scan's outstanding requests. A member that predates folders lists all keys.
+/// Sends a scan's outstanding requests.
 pub(super) fn send_scan(cx: &mut Cx<'_>, id: OperationId, scan: &Scan) {
     for (member, request) in scan.requests(id) {
-        let is_simple = request.delimiter.is_empty() && request.direction == Direction::Forward;
-        if is_simple || (request.direction == Direction::Forward && cx.cluster.protocol_of(member) < Some(PROTOCOL_FOLDERS)) {
+        if request.delimiter.is_empty() && request.direction == Direction::Forward {
             cx.outgoing.messages().send(member, Message::ScanAsk(request.scan));
         } else if member == cx.cluster.me() {
             cx.outgoing.loopback.push_back(PeerMessage::Folders(Box::new(request)));

@@ -1,7 +1,7 @@
 //! Decides when to propose: for an operator's command, and to end a phase.
 
 use super::RingControl;
-use crate::membership::{AdminReply, Agent, Command, Consent, PROTOCOL_RING_CHANGES, PlanError, Proposal, RingConfig};
+use crate::membership::{AdminReply, Agent, Command, Consent, PlanError, Proposal, RingConfig};
 use crate::peer::cluster::Cluster;
 use crate::peer::{Now, Origin};
 use crate::ring::Change;
@@ -178,7 +178,7 @@ fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &Rin
         if !is_live && needs_all && !is_upgraded && next.is_participant(member) {
             return Err(Obstacle::MemberDown { name });
         }
-        if is_live && cluster.protocol_of(member) < Some(next.protocol.max(PROTOCOL_RING_CHANGES)) {
+        if is_live && cluster.protocol_of(member) < Some(next.protocol) {
             return Err(Obstacle::MemberOutdated { name, protocol: next.protocol });
         }
     }

@@ -1,17 +1,13 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
 use super::in_flight::InFlight;
-use crate::broken::mutant;
-use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::operation::{Operation, PROTOCOL_JSON_ADDITIONS};
-use crate::message::{FailureKind, KeyStep, RequestError, StepWrite, TransactionRequest, is_record_key};
+use crate::message::{FailureKind, KeyStep, RequestError, TransactionRequest, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::unconfirmed;
-use crate::peer::request::pending_transaction::can_take_part;
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
 
@@ -23,7 +19,6 @@ pub(super) fn validate(
     in_flight: &InFlight,
     transaction: &TransactionRequest,
 ) -> Result<PartitionId, RequestError> {
-    check_json_additions(cluster, transaction)?;
     let count = transaction.steps.len();
     let bytes = transaction.bytes();
     let Some((first, others)) = transaction.steps.split_first() else {
@@ -62,22 +57,6 @@ pub(super) fn validate(
     Ok(partition)
 }
 
-/// An older proposer could not decode this operation.
-fn check_json_additions(cluster: &Cluster, transaction: &TransactionRequest) -> Result<(), RequestError> {
-    mutant!(JsonAdditionsUngated, return Ok(()));
-    let adds_to_json = |step: &KeyStep| matches!(step.write, Some(StepWrite::Operation(Operation::AddToJson(..))));
-    let is_upgraded = cluster.topology().is_none_or(|topology| topology.config().protocol >= PROTOCOL_JSON_ADDITIONS);
-    if is_upgraded || !transaction.steps.iter().any(adds_to_json) {
-        return Ok(());
-    }
-
-    let message = format!(
-        "an increment in a transaction needs a cluster of protocol {PROTOCOL_JSON_ADDITIONS}: upgrade every peer, and run \
-         `henge cluster upgrade`"
-    );
-    Err(RequestError::new(FailureKind::BadRequest, message))
-}
-
 /// Checks that this peer can propose a valid transaction. If not, another owner may.
 pub(super) fn check_proposer(
     cx: &Cx<'_>,
@@ -114,13 +93,12 @@ pub(super) fn check_proposer(
 /// True if enough replicas are reachable for a round.
 pub(super) fn has_quorum(cluster: &Cluster, partition: PartitionId) -> bool {
     // Each round asks at every input.
-    if cluster.are_all_live() && cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_TRANSACTIONS) {
+    if cluster.are_all_live() {
         return true;
     }
 
     let route = cluster.route(partition);
-    let has_majority =
-        |owners: &[MemberId]| owners.iter().filter(|owner| can_take_part(cluster, **owner)).nth(owners.len() / 2).is_some();
+    let has_majority = |owners: &[MemberId]| owners.iter().filter(|owner| cluster.is_live(**owner)).nth(owners.len() / 2).is_some();
     has_majority(route.owners()) && route.joint_owners().is_none_or(has_majority)
 }
 
@@ -130,10 +108,8 @@ pub(super) fn no_quorum(cluster: &Cluster, partition: PartitionId) -> RequestErr
 
 /// Names the replicas that cannot take part in a round.
 pub(super) fn describe_missing(cluster: &Cluster, partition: PartitionId) -> String {
-    let describe = |member: MemberId| {
-        format!("{} {}", cluster.name_of(member), if cluster.is_live(member) { "needs an upgrade" } else { "is down" })
-    };
+    let describe = |member: MemberId| format!("{} is down", cluster.name_of(member));
     let missing: Vec<String> =
-        cluster.route(partition).writers().filter(|member| !can_take_part(cluster, *member)).map(describe).collect();
+        cluster.route(partition).writers().filter(|member| !cluster.is_live(*member)).map(describe).collect();
     format!("a conditional operation needs a majority of the key's owners, and {}", missing.join(", "))
 }

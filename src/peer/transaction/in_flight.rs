@@ -2,7 +2,7 @@
 
 use super::TransactionStats;
 use super::tickets::Tickets;
-use crate::consensus::{ConsensusMessage, FailedProposal, PROTOCOL_ROUNDS};
+use crate::consensus::{ConsensusMessage, FailedProposal};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::heartbeat::Stage;
 use crate::message::lock::LockMessage;
@@ -117,8 +117,7 @@ impl InFlight {
 }
 
 fn send_failure(cx: &mut Cx<'_>, to: MemberId, failed: FailedProposal) {
-    let is_current = cx.cluster.protocol_of(to) >= Some(PROTOCOL_ROUNDS);
-    cx.send_consensus([to], if is_current { ConsensusMessage::Failed(failed) } else { failed.into_released() });
+    cx.send_consensus([to], ConsensusMessage::Failed(failed));
 }
 
 pub(super) fn unknown_outcome(reason: &str) -> RequestError {

@@ -35,7 +35,7 @@ use super::request::forward::arrived_late;
 use super::request::pending_transaction::{CallLock, Caller, PendingCall};
 use super::request::{Diverted, Requests};
 use crate::broken::mutant;
-use crate::consensus::{ConsensusMessage, FailedProposal, PROTOCOL_RECEIPTS, Proposal, ReadResponse};
+use crate::consensus::{ConsensusMessage, FailedProposal, Proposal, ReadResponse};
 use crate::membership::Phase;
 use crate::message::lock::LockNeed;
 use crate::message::{Applied, FailureKind, Lsn, OperationId, TransactionRequest};
@@ -153,8 +153,7 @@ impl Transactions {
                 }
             }
             Ok(partition) => {
-                let has_receipts = cx.cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_RECEIPTS);
-                if has_receipts && !call.transaction.is_read_only() {
+                if !call.transaction.is_read_only() {
                     call.ticket = Some(self.in_flight.tickets.issue(replica.store(), partition));
                 }
                 self.route(cx, replica, requests, call, None);

@@ -8,7 +8,7 @@
 use super::acceptor::is_voter;
 use super::in_flight::InFlight;
 use crate::broken::mutant;
-use crate::consensus::{ConsensusMessage, PROTOCOL_APPENDS, PeekRequest, PeekResponse, Votes};
+use crate::consensus::{ConsensusMessage, PeekRequest, PeekResponse, Votes};
 use crate::coordinator::Responsiveness;
 use crate::membership::paxos::Ballot;
 use crate::message::{Found, KeyResult, OperationId, Recipients, TransactionOutcome, Value};
@@ -55,10 +55,7 @@ impl Peeks {
     /// Asks the owners. Returns the call if it must run as a transaction instead.
     pub fn start(&mut self, cx: &mut Cx<'_>, partition: PartitionId, call: PendingCall) -> Option<PendingCall> {
         let cluster = cx.cluster;
-        let config = cluster.topology().map(|topology| topology.config());
-        let mut protocol_min = PROTOCOL_APPENDS;
-        mutant!(PeeksUngated, protocol_min = 0);
-        let Some(config) = config.filter(|config| config.protocol >= protocol_min) else { return Some(call) };
+        let Some(epoch) = cluster.epoch() else { return Some(call) };
 
         let mut outstanding = live_owners(cx, partition);
         let is_quorum =
@@ -73,7 +70,7 @@ impl Peeks {
         let spare = Recipients::from_iter(outstanding.drain(needed..));
 
         let id = cx.next_operation_id();
-        let request = PeekRequest { partition: partition.0, epoch: config.epoch, id, key: call.transaction.steps[0].key.clone() };
+        let request = PeekRequest { partition: partition.0, epoch, id, key: call.transaction.steps[0].key.clone() };
         cx.send_consensus(outstanding.iter().copied(), ConsensusMessage::Peek(request.clone()));
 
         let now_ms = cx.now.monotonic_ms;

@@ -3,9 +3,9 @@
 use super::in_flight::InFlight;
 use super::router::is_abandoned;
 use super::tickets::Idleness;
+use crate::consensus::ConsensusMessage;
 use crate::consensus::receipts::{Receipts, has_written};
 use crate::consensus::ticket::{Closed, Sender, Ticket};
-use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS};
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Acks, OperationId, TransactionOutcome, TransactionRequest, TransactionResult};
@@ -160,7 +160,8 @@ impl CallQueue {
     pub fn pass_on(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) {
         for mut call in std::mem::take(&mut self.reading).into_iter().chain(std::mem::take(&mut self.waiting)) {
             match call.caller {
-                Caller::Peer(to, _) if cx.cluster.protocol_of(to) < Some(PROTOCOL_RECEIPTS) => self.waiting.push_back(call),
+                // Its sender could not be told.
+                Caller::Peer(to, _) if !cx.cluster.has_link(to) => self.waiting.push_back(call),
                 Caller::Peer(to, id) => {
                     in_flight.close_call(cx, call);
                     cx.send_consensus([to], ConsensusMessage::Moved { id });

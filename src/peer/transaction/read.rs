@@ -10,20 +10,18 @@ use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, MergedKeys, select_step};
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
-use crate::message::{Lsn, Manifest, OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_internal_key, may_use_reserve};
+use crate::message::{Lsn, Manifest, OperationId, is_internal_key, may_use_reserve};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Refusal, Replica, Task};
-use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
+use crate::peer::request::pending_transaction::PendingCall;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Part, Store};
 use crate::vclock::{DotSet, Entry, Kind, Selection, Size, packed_bytes_min, unpack};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first protocol whose incomplete owners refuse a committed deadline without its values.
-const PROTOCOL_BARE_DEADLINES: u16 = 7;
 /// The wait for all owners should cost no more than sending and logging the values. It is 1 ms for this multiple of the smallest
 /// collection, which makes 16 KiB.
 const COLLECTIONS_PER_WAIT_MS: usize = 4;
@@ -172,17 +170,12 @@ impl QuorumRead {
 
     /// Sends the request to the replicas that have yet to respond.
     pub fn send(&self, cx: &mut Cx<'_>) {
-        let cluster = cx.cluster;
-        let to: Recipients = self.outstanding(cluster).collect();
-
-        // An older peer returns whole keys, which then count as different.
-        let is_older = |member: &MemberId| cluster.protocol_of(*member) < Some(PROTOCOL_PARTIAL_READS);
-        let request = if self.selections.is_empty() || to.iter().any(is_older) {
+        let request = if self.selections.is_empty() {
             ConsensusMessage::Read(self.request.clone())
         } else {
             ConsensusMessage::ReadParts(self.request.clone(), self.selections.clone())
         };
-        cx.send_consensus(to, request);
+        cx.send_consensus(self.outstanding(cx.cluster), request);
     }
 
     pub fn on_response(&mut self, from: MemberId, response: ReadResponse) {
@@ -260,9 +253,7 @@ impl QuorumRead {
 
     /// During a ring change, the batch also goes to future owners, which are not read.
     fn may_omit_values(&self, cluster: &Cluster) -> bool {
-        !self.expiring.is_empty()
-            && cluster.phase().is_none()
-            && cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_BARE_DEADLINES)
+        !self.expiring.is_empty() && cluster.phase().is_none()
     }
 
     fn has_all_owners(&self, cluster: &Cluster) -> bool {
@@ -354,9 +345,7 @@ impl QuorumRead {
 
     fn outstanding(&self, cluster: &Cluster) -> impl Iterator<Item = MemberId> {
         let owners = cluster.owners_of(PartitionId(self.request.partition)).iter().copied();
-        owners.filter(move |owner| {
-            can_take_part(cluster, *owner) && !self.votes.contains(*owner) && !self.refusals.contains_key(owner)
-        })
+        owners.filter(move |owner| cluster.is_live(*owner) && !self.votes.contains(*owner) && !self.refusals.contains_key(owner))
     }
 }
 

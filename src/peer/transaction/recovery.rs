@@ -17,7 +17,6 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::repair::AntiEntropy;
 use crate::peer::replica::Replica;
-use crate::peer::request::pending_transaction::can_take_part;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,11 +180,9 @@ impl Recovery {
             return None;
         }
 
-        // An older release has never voted: it cannot open a directory that holds a register.
-        let missing = others().filter(|member| can_take_part(cluster, *member)).collect();
         let survey = self.surveys.entry(partition).or_insert_with(|| Survey {
             id: cx.next_operation_id(),
-            missing,
+            missing: others().collect(),
             votes: Acceptor::NEW,
             send_ms: 0,
         });

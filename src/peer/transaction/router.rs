@@ -6,20 +6,15 @@ use super::Transactions;
 use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
 use super::in_flight::unknown_outcome;
 use crate::broken::mutant;
-use crate::message::operation::{OperationError, PROTOCOL_OPERATIONS};
-use crate::message::{
-    Detail, FailureKind, KeyResult, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, RequestError,
-    TransactionOutcome, TransactionRequest,
-};
-use crate::peer::cluster::Cluster;
+use crate::message::{FailureKind, OperationId, RequestError};
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::operation::ReplyTo;
-use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall, can_take_part};
-use crate::ring::{MemberId, PartitionId};
+use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall};
+use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
 
@@ -47,15 +42,8 @@ impl Transactions {
             return;
         }
 
-        if falls_back(cluster, partition, &call) {
-            self.in_flight.reply(cx, call, Ok(older_proposer()));
-            return;
-        }
-
         while cx.now.monotonic_ms < call.deadline_ms
-            && let Some(owner) = cx
-                .health()
-                .best_owner(partition, Purpose::Transaction, |owner| can_take_part(cluster, owner) && !call.tried.contains(&owner))
+            && let Some(owner) = cx.health().best_owner(partition, Purpose::Transaction, |owner| !call.tried.contains(&owner))
         {
             if let CallLock::Needed(need) = call.lock
                 && (owner == cluster.me() || call.ticket.is_none())
@@ -66,9 +54,7 @@ impl Transactions {
 
             call.tried.push(owner);
 
-            if let Err(failure) = check_protocol(cluster, owner, &call.transaction) {
-                refusal.get_or_insert(failure);
-            } else if owner != cluster.me() {
+            if owner != cluster.me() {
                 requests.forward_transaction(cx, owner, call);
                 return;
             } else if let Err(failure) = check_proposer(cx, replica, partition, &call.transaction) {
@@ -133,37 +119,6 @@ pub(super) fn must_return(cx: &Cx<'_>, sender: MemberId, call: &PendingCall) -> 
         && cx.interruptions.is_recent()
         && cx.cluster.heartbeats.delay_ms(sender, cx.now.monotonic_ms) > 0
         && cx.cluster.owners_of(call.partition(cx.cluster)).len() == 1
-}
-
-/// True if the frontend must run an operation itself, because an owner could not take over as its proposer. One that may have run
-/// already must instead go on to an owner that can find its receipt.
-fn falls_back(cluster: &Cluster, partition: PartitionId, call: &PendingCall) -> bool {
-    let is_older = |owner| cluster.protocol_of(owner).is_some_and(|protocol| protocol < PROTOCOL_OPERATIONS);
-    let has_older_owner = call.transaction.detail == Detail::Outcome && cluster.route(partition).writers().any(is_older);
-    mutant!(RetriedOperationFallsBack, return has_older_owner);
-    has_older_owner && !call.is_retry()
-}
-
-fn older_proposer() -> TransactionOutcome {
-    let result = KeyResult { outcome: Some(Err(OperationError::OlderProposer)), ..KeyResult::default() };
-    TransactionOutcome { results: vec![result], failed_condition: Some(0), fencing_token: 0, is_abridged: false }
-}
-
-/// An older owner would close the link on a message that it cannot decode.
-fn check_protocol(cluster: &Cluster, owner: MemberId, transaction: &TransactionRequest) -> Result<(), RequestError> {
-    let protocol = cluster.protocol_of(owner);
-    if protocol >= Some(PROTOCOL_OPERATIONS) {
-        return Ok(());
-    }
-
-    let purpose = match transaction.to_released() {
-        Some(released) if protocol < Some(PROTOCOL_SNAPSHOTS) && released.uses_snapshots() => "to restore backups",
-        Some(released) if protocol >= Some(PROTOCOL_COLLECTION_TRANSACTIONS) || !released.uses_collections() => return Ok(()),
-        _ => "for this transaction",
-    };
-
-    let message = format!("{} needs an upgrade {purpose}; nothing was written", cluster.name_of(owner));
-    Err(RequestError::new(FailureKind::Unavailable, message))
 }
 
 /// Recognizes a forwarded transaction that arrives twice.

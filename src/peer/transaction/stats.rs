@@ -1,6 +1,5 @@
 //! Metrics of transactions.
 
-use crate::message::operation::OperationError;
 use crate::message::{FailureKind, TransactionResult};
 
 /// Counters since startup, and two gauges. Outcomes are counted by the peer that the client contacted.
@@ -34,8 +33,6 @@ impl TransactionStats {
         match reply {
             Ok(outcome) if outcome.succeeded() => self.succeeded += 1,
             Ok(outcome) => match outcome.results.last().and_then(|result| result.outcome.as_ref()) {
-                // It is sent again in another form.
-                Some(Err(OperationError::OlderProposer)) => {}
                 Some(Err(_)) => self.failed += 1,
                 _ => self.condition_failed += 1,
             },

@@ -66,12 +66,9 @@ fn results_have_only_the_requested_detail() {
     let proposer = cluster.owners("k")[0];
     run(cluster, proposer, on("k").then(write("0")));
 
-    for (detail, condition, has_value, has_receipt) in [
-        (Detail::Full, Condition::Present, true, true),
-        (Detail::Values, Condition::Present, true, false),
-        (Detail::FailedValue, Condition::Present, false, false),
-        (Detail::FailedValue, Condition::Absent, true, false),
-    ] {
+    for (detail, condition, has_value, has_receipt) in
+        [(Detail::Full, Condition::Present, true, true), (Detail::Values, Condition::Present, true, false)]
+    {
         let operation = on("k").when(condition).then(Mutation::Add(1)).returning_value();
         let outcome =
             cluster.transact(proposer, TransactionRequest::from(Transaction::new([operation])).with_detail(detail)).unwrap();

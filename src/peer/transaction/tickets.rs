@@ -1,9 +1,9 @@
 //! Numbers the transactions of this peer's clients, and ages the receipts of other senders.
 
 use crate::broken::mutant;
+use crate::consensus::ConsensusMessage;
 use crate::consensus::receipts::Receipts;
 use crate::consensus::ticket::{Closed, Sender, Ticket};
-use crate::consensus::{ConsensusMessage, PROTOCOL_RECEIPTS};
 use crate::limits::RECEIPT_RETENTION_MS;
 use crate::peer::CHECK_MS;
 use crate::peer::cluster::health::Purpose;
@@ -72,8 +72,7 @@ impl Tickets {
         for (series, partition) in self.series.iter_mut().zip((0..).map(PartitionId)).filter(|(series, _)| series.is_unreported) {
             series.is_unreported = false;
             let ticket = series.next_ticket(store);
-            let has_receipts = |owner| cx.cluster.protocol_of(owner) >= Some(PROTOCOL_RECEIPTS);
-            let proposer = cx.health().best_owner(partition, Purpose::Transaction, has_receipts);
+            let proposer = cx.health().best_owner(partition, Purpose::Transaction, |_| true);
             cx.send_consensus(proposer, ConsensusMessage::Idle { partition: partition.0, ticket });
         }
     }

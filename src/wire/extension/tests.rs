@@ -259,7 +259,7 @@ fn a_heartbeat_matches_the_golden_file() {
     let none = Pace::default();
     let pace = Pace { sync_us: Some(6), lag_us: None, wants_probes: true };
 
-    let samples = [(None, false, none), (Some(report), false, none), (Some(report), true, none), (Some(returning), false, pace)];
+    let samples = [(report, false, none), (report, true, none), (returning, false, pace)];
     let samples = samples.map(|(stages, is_idle, pace)| Heartbeat {
         time_ms: 1,
         echo_ms: Some(2),

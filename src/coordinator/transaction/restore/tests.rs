@@ -23,7 +23,7 @@ impl Key {
         // Later writes get lower dots, as they may from another proposer.
         let first_dot = Dot { actor: Actor(1_000 - self.writes), counter: 1 };
         let stamp = Stamp { first_dot, time, wall_ms };
-        let (restored, delta) = restore(&self.entry, &snapshot.encode(), mode, stamp, ExpiryLimit::Millennia)?;
+        let (restored, delta) = restore(&self.entry, &snapshot.encode(), mode, stamp)?;
         assert_eq!(delta.is_some(), matches!(restored, Restored::Created | Restored::Replaced));
         self.entry.merge(delta.unwrap_or_default());
         Ok(restored)

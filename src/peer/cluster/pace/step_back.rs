@@ -4,7 +4,7 @@ use super::Circumstances;
 use crate::broken::mutant;
 use crate::limits::{PARTNER_FAILS_AFTER_MS, PARTNERS_STEADY_MS, RELAPSE_WITHIN_MS, RETURN_AFTER_MS_MAX, RETURN_AFTER_MS_MIN};
 use crate::membership::{Route, Slowness};
-use crate::message::heartbeat::{PROTOCOL_PACE, Stage};
+use crate::message::heartbeat::Stage;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Health};
 use std::cmp::Reverse;
@@ -19,7 +19,7 @@ pub(in crate::peer) struct StepBacks {
     pub count: u64,
     /// The latest cause, which outlasts the slow readings until the peer returns.
     cause: Option<Slowness>,
-    /// True if the cluster's protocol and its number of replicas allow stepping back.
+    /// True if the number of replicas allows stepping back.
     is_possible: bool,
     /// The last time at which a partner had failed, or was in another stage than Serving.
     unsteady_ms: u64,
@@ -55,13 +55,10 @@ impl Cluster {
         self.step_backs.cause.filter(|_| self.stages.own().is_slow())
     }
 
-    /// Finds the partners in a new configuration. Until the cluster is upgraded, a peer has none and reports no pace.
+    /// Finds the partners in a new configuration.
     pub(in crate::peer::cluster) fn update_partners(&mut self) {
         let Some(topology) = &self.topology else { return };
-        let mut is_upgraded = topology.config().protocol >= PROTOCOL_PACE;
-        mutant!(StepBackUngated, is_upgraded = true);
-
-        let routes = topology.routes().iter().map(Route::owners).filter(|owners| is_upgraded && owners.contains(&self.me));
+        let routes = topology.routes().iter().map(Route::owners).filter(|owners| owners.contains(&self.me));
         let mut has_spare_owners = routes.clone().all(|owners| owners.len() >= OWNERS_MIN);
         mutant!(NeededOwnerStepsBack, has_spare_owners = true);
 

@@ -3,7 +3,7 @@
 use super::PartitionHashes;
 use crate::broken::mutant;
 use crate::limits::VALUE_ANSWER_BYTES_MAX;
-use crate::message::values::{PROTOCOL_LATER_ANSWERS, QueryResult, ValueAnswer, ValueMessage, ValueQuery};
+use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Confirm, Confirmed, Lsn, OperationId};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -28,7 +28,6 @@ impl PartitionHashes {
 
     /// Answers the queries with this moment's state. What is not durable yet goes in a second message, which waits for the disk.
     pub(super) fn answer(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: MemberId, id: OperationId, queries: &[ValueQuery]) {
-        let may_wait = cx.cluster.protocol_of(to) >= Some(PROTOCOL_LATER_ANSWERS);
         let durable = replica.store().durable();
 
         let mut at_once = Vec::with_capacity(queries.len());
@@ -37,13 +36,13 @@ impl PartitionHashes {
         for (index, state) in self.look_up(cx, replica, queries).enumerate() {
             at_once.push(match state {
                 Some((answer, lsn)) if lsn <= durable => QueryResult::Answered(answer),
-                Some((answer, lsn)) if may_wait => {
+                Some((answer, lsn)) => {
                     later.resize(queries.len(), QueryResult::Omitted);
                     later[index] = QueryResult::Answered(answer);
                     after = after.max(lsn);
                     QueryResult::Omitted
                 }
-                _ => QueryResult::Declined,
+                None => QueryResult::Declined,
             });
         }
         mutant!(UnsyncedAnswerSent, after = Lsn(0));

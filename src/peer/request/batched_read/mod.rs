@@ -25,7 +25,7 @@ use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Responsiveness, Target as ReadTarget, read_reply};
 use crate::limits::VALUE_QUERIES_MAX;
-use crate::message::values::{BriefReply, PROTOCOL_VALUES, QueryResult, ValueAnswer, ValueMessage};
+use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage};
 use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
@@ -130,7 +130,6 @@ impl Requests {
     ) -> Option<Targets> {
         let owners = cx.cluster.owners_of(partition);
         let needed = r - usize::from(source != Source::Remote);
-        let is_by_partition = matches!(source, Source::LocalByPartition(_));
         if needed == 0 {
             return None;
         }
@@ -139,7 +138,7 @@ impl Requests {
         let mut chosen = Targets::new();
         if cx.cluster.is_one_site() {
             for (index, target) in round.targets.iter().enumerate() {
-                if owners.contains(&target.member) && (is_by_partition || target.answers_keys) {
+                if owners.contains(&target.member) {
                     chosen.push(index);
                 }
                 if chosen.len() == needed {
@@ -156,13 +155,12 @@ impl Requests {
 
         let round = &mut self.batched_reads.unsent;
         for (member, responsiveness) in ranked {
-            let answers_keys = cx.cluster.protocol_of(member) >= Some(PROTOCOL_VALUES);
-            if member == cx.cluster.me() || responsiveness != Responsiveness::Quick || !(is_by_partition || answers_keys) {
+            if member == cx.cluster.me() || responsiveness != Responsiveness::Quick {
                 continue;
             }
 
             chosen.push(round.position_of(member).unwrap_or_else(|| {
-                round.targets.push(Target { member, answers_keys, reads: Vec::with_capacity(16) });
+                round.targets.push(Target { member, reads: Vec::with_capacity(16) });
                 round.targets.len() - 1
             }));
             if chosen.len() == needed {

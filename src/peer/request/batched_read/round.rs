@@ -30,8 +30,6 @@ pub(super) struct Round {
 #[derive(Debug)]
 pub(super) struct Target {
     pub member: MemberId,
-    /// False if its protocol has only queries about partitions.
-    pub answers_keys: bool,
     /// The index in the round of each query's read, until this owner has answered it.
     pub reads: Vec<Option<u32>>,
 }
@@ -100,7 +98,7 @@ impl Round {
         }
     }
 
-    /// Queries that are all about partitions travel as a [`Confirm`], which every protocol has and whose answer is shorter.
+    /// Queries that are all about partitions travel as a [`Confirm`], whose answer is shorter.
     pub fn send_to(&self, cx: &mut Cx<'_>, index: usize) {
         let target = &self.targets[index];
         let reads = target.reads.iter().flatten().filter_map(|read| self.reads[*read as usize].as_ref());

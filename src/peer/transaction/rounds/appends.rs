@@ -5,7 +5,7 @@
 
 use super::{Barrier, Flow, RoundKind, Rounds};
 use crate::broken::{invariant, mutant};
-use crate::consensus::{ConsensusMessage, Heads, PROTOCOL_APPENDS, Stage, TentativeReply, Votes};
+use crate::consensus::{ConsensusMessage, Heads, Stage, TentativeReply, Votes};
 use crate::coordinator::{MergedKey, MergedKeys};
 use crate::message::Acks;
 use crate::message::journal_key::is_journal_head;
@@ -120,14 +120,8 @@ impl Rounds {
     }
 
     /// The heads of the next batch, given the keys after its evaluation. A round that only reads a head records it too.
-    pub(super) fn next_heads(&mut self, cluster: &Cluster, keys: &MergedKeys) -> Heads {
+    pub(super) fn next_heads(&mut self, keys: &MergedKeys) -> Heads {
         let mut heads = self.proposer.batch().heads.clone();
-        let mut is_upgraded = cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_APPENDS);
-        mutant!(HeadsUngated, is_upgraded = true);
-        // Another proposer may have learned of the upgrade sooner.
-        if heads.is_empty() && !is_upgraded {
-            return heads;
-        }
 
         // A key is still divergent if its transaction has been left for the next round.
         for (key, merged) in keys.iter().filter(|(key, merged)| is_journal_head(key) && !merged.is_divergent) {

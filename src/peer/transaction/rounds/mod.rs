@@ -22,7 +22,7 @@ use crate::peer::CHECK_MS;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Refusal, Replica};
-use crate::peer::request::pending_transaction::{PendingCall, can_take_part};
+use crate::peer::request::pending_transaction::PendingCall;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{CheckedTime, Dot, DotSet};
@@ -270,7 +270,7 @@ impl Rounds {
     /// True if all peers now prefer another owner, because this one is stopping, slow or lacks a link, or that one has returned.
     fn has_successor(&self, cx: &Cx<'_>) -> bool {
         mutant!(ProposerKeepsRole, return false);
-        let best = cx.health().best_owner(self.partition, Purpose::Transaction, |owner| can_take_part(cx.cluster, owner));
+        let best = cx.health().best_owner(self.partition, Purpose::Transaction, |_| true);
         cx.cluster.is_owner(self.partition) && best.is_some_and(|best| best != cx.cluster.me() && cx.health().reaches_as_many(best))
     }
 
@@ -364,7 +364,7 @@ impl Rounds {
         let route = cluster.route(self.partition);
 
         // The stage is still open, so if every reachable replica has responded, too few of them are voters.
-        if votes.contains(me) && route.writers().all(|member| votes.contains(member) || !can_take_part(cluster, member)) {
+        if votes.contains(me) && route.writers().all(|member| votes.contains(member) || !cluster.is_live(member)) {
             self.calls.give_up(cx, in_flight, TOO_FEW_VOTERS);
         }
 
@@ -517,7 +517,6 @@ impl Rounds {
         let now_ms = cx.now.monotonic_ms;
         let env = Environment {
             time: time.into(),
-            expiry_limit: cx.cluster.expiry_limit(),
             clock: cx.clock,
             signing_keys: cx.cluster.signing_keys(),
             coordinator: Attempt { member: store.member(), start: store.generation() },
@@ -528,7 +527,7 @@ impl Rounds {
         };
         let mut evaluator = Evaluator::new(env, keys, self.proposer.batch().fencing_token());
         let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
-        let mut heads = self.next_heads(cx.cluster, evaluator.keys());
+        let mut heads = self.next_heads(evaluator.keys());
         mutant!(
             OrdinaryRoundKeepsHeads,
             if kind == RoundKind::Ordinary && !self.proposer.batch().heads.is_empty() {

@@ -11,9 +11,9 @@ use crate::wire::body_reader::BodyReader;
 use crate::wire::body_writer::BodyWriter;
 use crate::wire::positional::{read_field, write_field};
 
-/// Each travels as its index.
-const DETAILS: [Detail; 4] = [Detail::Full, Detail::Values, Detail::FailedValue, Detail::Outcome];
-const LOCKS: [Option<LockNeed>; 3] = [None, Some(LockNeed::Order), Some(LockNeed::Progress)];
+/// Each value with its number in a frame. The detail 2 is retired.
+const DETAILS: [(u8, Detail); 3] = [(0, Detail::Full), (1, Detail::Values), (3, Detail::Outcome)];
+const LOCKS: [(u8, Option<LockNeed>); 3] = [(0, None), (1, Some(LockNeed::Order)), (2, Some(LockNeed::Progress))];
 
 pub(super) fn write_proposal(Proposal { id, transaction, ticket, lock }: &Proposal, out: &mut BodyWriter<'_>) {
     out.array(6);
@@ -43,13 +43,15 @@ pub(super) fn read_proposal(body: &mut BodyReader<'_>) -> Result<ConsensusMessag
     })
 }
 
-fn write_choice<T: PartialEq>(out: &mut BodyWriter<'_>, choices: &[T], chosen: &T) {
-    out.number(choices.iter().position(|choice| choice == chosen).expect("every value is listed") as u64);
+fn write_choice<T: PartialEq>(out: &mut BodyWriter<'_>, choices: &[(u8, T)], chosen: &T) {
+    let (number, _) = choices.iter().find(|(_, choice)| choice == chosen).expect("every value is listed");
+    out.number(*number);
 }
 
-fn read_choice<T: Copy>(body: &mut BodyReader<'_>, choices: &[T], field: &str) -> Result<T, WireError> {
-    let index: usize = body.number(field)?;
-    choices.get(index).copied().ok_or_else(|| body.malformed(field, "unknown value"))
+fn read_choice<T: Copy>(body: &mut BodyReader<'_>, choices: &[(u8, T)], field: &str) -> Result<T, WireError> {
+    let chosen: u8 = body.number(field)?;
+    let (_, choice) = choices.iter().find(|(number, _)| *number == chosen).ok_or_else(|| body.malformed(field, "unknown value"))?;
+    Ok(*choice)
 }
 
 fn write_ticket(out: &mut BodyWriter<'_>, ticket: &Ticket) {
