@@ -304,14 +304,14 @@ fn commands_judge_no_expiry_by_the_clock_of_their_machine() {
 
 #[test]
 fn the_core_imports_no_released_request_type() {
-    let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Forward", "Forwarded"];
+    let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody"];
     let others = ["Transaction", "KeyOperation", "Mutation", "TransactionReply", "Failure"];
     let is_released = |name: &&str| plain.contains(name) || others.contains(name);
 
     for module in CORE.iter().chain(&["ops"]).filter(|module| !["message", "wire"].contains(module)) {
         for (file, code) in production_sources(&Path::new("src").join(module)) {
-            // These translate: for older proposers, for stored replies, and from the released interface of the object layer.
-            if ["consensus/message.rs", "consensus/receipts.rs", "s3/error.rs"].iter().any(|edge| file.ends_with(edge)) {
+            // These translate: for stored replies, and from the released interface of the object layer.
+            if ["consensus/receipts.rs", "s3/error.rs"].iter().any(|edge| file.ends_with(edge)) {
                 continue;
             }
             let released = names_from_message(&code).into_iter().find(is_released);
@@ -338,7 +338,7 @@ fn names_from_message_finds_inline_grouped_and_renamed_imports() {
 #[test]
 fn only_the_translation_reads_the_text_of_a_failure() {
     for (file, code) in production_sources(Path::new("src")).iter().filter(|(file, _)| !file.starts_with("src/message/released")) {
-        for text in [".message", ".refused.as_deref()", "error.to_string()"] {
+        for text in [".message", "error.to_string()"] {
             for test in [".starts_with(", ".ends_with(", ".contains(", ".strip_prefix(", " == "] {
                 assert!(!code.contains(&format!("{text}{test}")), "{} has `{text}{test}`; match a variant", file.display());
             }

@@ -997,8 +997,6 @@ rules! {
     ContentionForgotten("contention_forgotten", "ops", Gate),
     /// A driver sends messages and responses without waiting for the WAL.
     EffectReleasedEarly("effect_released_early", "link", Gate),
-    /// A message is not translated for a link of an older protocol.
-    TranslationSkipped("translation_skipped", "link", Gate),
     /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.
     ColdKeyHoldsRounds("cold_key_holds_rounds", "peer", Gate),
     /// A key is tracked only after all effects of its batch, so a later write of that batch is missed.

@@ -3,25 +3,22 @@
 use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
-use crate::message::{
-    Detail, Failure, OperationId, RequestError, Transaction, TransactionOutcome, TransactionReply, TransactionRequest,
-};
+use crate::message::{OperationId, RequestError, TransactionOutcome, TransactionRequest};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A message on a link of protocol 3 or later.
+/// A step of a transaction or of a round. Variants without an encoding of their own travel by name.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum ConsensusMessage {
-    /// Asks an owner to propose a client's transaction. It is ignored unless its id exceeds those of the sender's earlier ones.
-    Forward { id: OperationId, transaction: Transaction },
-    /// The response for the client.
-    Forwarded { id: OperationId, reply: TransactionReply },
-    /// The transaction was not started, and another owner may be able to propose it. Only an attempt can have been
-    /// started, and then has a failure of the kind Unknown.
-    Declined { id: OperationId, failure: Failure },
+    /// Asks an owner to propose a client's transaction.
+    Propose(Proposal),
+    /// The outcome of a proposal, for the client.
+    Forwarded { id: OperationId, outcome: TransactionOutcome },
+    /// A proposal has no outcome.
+    Failed(FailedProposal),
     /// Paxos phase 1.
     Prepare { partition: u16, ballot: Ballot },
     /// The ballot is promised.
@@ -42,36 +39,21 @@ pub enum ConsensusMessage {
     Survey { partition: u16, id: OperationId, epoch: u64 },
     /// The register.
     SurveyResult { partition: u16, id: OperationId, votes: Acceptor<Batch> },
-    /// Like `Read`, with the part that is needed of each key; `None` for all of it. Hashes are those of the parts. Protocol 4.
+    /// Like `Read`, with the part that is needed of each key; `None` for all of it. Hashes are those of the parts.
     ReadParts(ReadRequest, Vec<Option<Selection>>),
     /// The response to `ReadParts`, with the size of what it omits of each key.
     ReadPartsResult(ReadResponse, Vec<Size>),
-    /// Like `Forward`, for a write that its sender may retry elsewhere. The proposer takes the locks, if any. Protocol 6.
-    #[doc(hidden)]
-    Attempt { id: OperationId, transaction: Transaction, ticket: Ticket, lock: Option<LockNeed>, detail: Detail },
-    /// An attempt has waited too long for its locks, and its sender must take them. Protocol 6.
-    #[doc(hidden)]
+    /// A proposal has waited too long for its locks, and its sender must take them.
     Contended { id: OperationId },
-    /// The transaction was not started, because a better owner has taken over. Its sender chooses anew. Protocol 6.
-    #[doc(hidden)]
+    /// The transaction was not started, because a better owner has taken over. Its sender chooses anew.
     Moved { id: OperationId },
-    /// The next ticket of a sender that has gone idle, which frees its receipts. There is no response. Protocol 6.
-    #[doc(hidden)]
+    /// The next ticket of a sender that has gone idle, which frees its receipts. There is no response.
     Idle { partition: u16, ticket: Ticket },
-    /// Takes the place of `Forward` and `Attempt`. Protocol 7.
-    #[doc(hidden)]
-    Propose(Proposal),
-    /// Takes the place of `Declined`, and of `Forwarded` with a failure. Protocol 7.
-    #[doc(hidden)]
-    Failed(FailedProposal),
-    /// The reply to an append, ahead of `Forwarded`. Protocol 8.
-    #[doc(hidden)]
+    /// The reply to an append, ahead of `Forwarded`.
     Tentative(TentativeReply),
-    /// Asks for the head of a journal in the accepted batch. Protocol 8.
-    #[doc(hidden)]
+    /// Asks for the head of a journal in the accepted batch.
     Peek(PeekRequest),
-    /// The response to `Peek`. Protocol 8.
-    #[doc(hidden)]
+    /// The response to `Peek`.
     PeekResult(PeekResponse),
 }
 
@@ -120,19 +102,6 @@ pub struct Proposal {
     pub(crate) lock: Option<LockNeed>,
 }
 
-impl Proposal {
-    /// The message for an owner before protocol 7. `None` if that cannot run the transaction.
-    pub(crate) fn into_released(self) -> Option<ConsensusMessage> {
-        let Proposal { id, transaction, ticket, lock } = self;
-        let detail = transaction.detail;
-        let transaction = transaction.to_released()?;
-        Some(match ticket {
-            Some(ticket) => ConsensusMessage::Attempt { id, transaction, ticket, lock, detail },
-            None => ConsensusMessage::Forward { id, transaction },
-        })
-    }
-}
-
 /// The response to a [`Proposal`] that has no outcome.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct FailedProposal {
@@ -140,18 +109,6 @@ pub struct FailedProposal {
     pub(crate) error: RequestError,
     /// True if another owner may be able to propose it. Otherwise the error is for the client.
     pub(crate) is_declined: bool,
-}
-
-impl FailedProposal {
-    /// The message for a peer before protocol 7.
-    pub(crate) fn into_released(self) -> ConsensusMessage {
-        let FailedProposal { id, error, is_declined } = self;
-        if is_declined {
-            ConsensusMessage::Declined { id, failure: error.into() }
-        } else {
-            ConsensusMessage::Forwarded { id, reply: Err(error.into()) }
-        }
-    }
 }
 
 impl ConsensusMessage {
@@ -162,22 +119,6 @@ impl ConsensusMessage {
             ConsensusMessage::Propose(proposal) => Some((proposal.transaction.keys().next()?, true)),
             ConsensusMessage::Read(read) => Some((&read.keys.first()?.0, false)),
             _ => None,
-        }
-    }
-
-    /// Translates the proposal or the failure of an older peer.
-    #[inline]
-    pub(crate) fn into_current(self) -> ConsensusMessage {
-        use ConsensusMessage::{Attempt, Declined, Failed, Forward, Forwarded, Propose};
-        match self {
-            Forward { id, transaction } => Propose(Proposal { id, transaction: transaction.into(), ticket: None, lock: None }),
-            Attempt { id, transaction, ticket, lock, detail } => {
-                let transaction = TransactionRequest::from(transaction).with_detail(detail);
-                Propose(Proposal { id, transaction, ticket: Some(ticket), lock })
-            }
-            Forwarded { id, reply: Err(failure) } => Failed(FailedProposal { id, error: failure.into(), is_declined: false }),
-            Declined { id, failure } => Failed(FailedProposal { id, error: failure.into(), is_declined: true }),
-            other => other,
         }
     }
 }

@@ -33,8 +33,6 @@ use bytes::BytesMut;
 
 /// The protocol version that introduced transactions.
 pub const PROTOCOL_TRANSACTIONS: u16 = 3;
-/// From this version, the messages of several rounds share a frame.
-pub(crate) const PROTOCOL_ROUNDS: u16 = 7;
 
 /// The usual size of an encoded register or its receipts, apart from its byte strings.
 const FIELDS_BYTES: usize = 160;

@@ -353,10 +353,6 @@ impl Write {
 
     /// Handles a response from an owner or fallback node.
     pub fn on_applied(&mut self, from: MemberId, applied: &Applied) -> Outcome<Written> {
-        if let Some(reason) = &applied.refused {
-            return self.on_refused(from, reason);
-        }
-
         if let Some(slow_path) = &mut self.slow_path {
             slow_path.rejected_by.retain(|member| *member != from);
             slow_path.stragglers.retain(|member| *member != from);

@@ -28,10 +28,10 @@ impl<const PIECE_BYTES: usize> BulkQueue<PIECE_BYTES> {
         self.bytes
     }
 
-    /// Appends a frame. `may_split` is false if the other side predates fragments.
-    pub fn push(&mut self, frame: Bytes, may_split: bool) {
+    /// Appends a frame.
+    pub fn push(&mut self, frame: Bytes) {
         self.bytes += frame.len();
-        let is_split = may_split && frame.len() > PIECE_BYTES;
+        let is_split = frame.len() > PIECE_BYTES;
         self.frames.push_back(Queued { frame, is_split });
     }
 
@@ -81,10 +81,10 @@ mod tests {
 
     /// Sends three bulk frames over a link that takes 1,000 bytes at a time, and `urgent_bytes` of another frame with each write.
     /// Returns the bulk frames received, and the longest queue that another frame has met.
-    fn transmit(urgent_bytes: usize, may_split: bool) -> (Vec<Bytes>, usize) {
+    fn transmit(urgent_bytes: usize) -> (Vec<Bytes>, usize) {
         let mut bulk = BulkQueue::<FRAGMENT_BYTES>::default();
         for frame in [frame(1, 500_000), frame(2, 10), frame(3, 100_000)] {
-            bulk.push(frame, may_split);
+            bulk.push(frame);
         }
 
         let mut queue = BytesMut::new();
@@ -112,10 +112,8 @@ mod tests {
     #[test]
     fn other_frames_wait_for_a_fragment_or_two_and_cannot_starve_bulk_frames() {
         let expected = [frame(1, 500_000), frame(2, 10), frame(3, 100_000)];
-        let (frames, longest) = transmit(10, true);
+        let (frames, longest) = transmit(10);
         assert!(frames == expected && longest < 2 * FRAGMENT_BYTES + 1_000, "{longest}");
-        assert!(transmit(2_000, true).0 == expected, "the link is saturated");
-        let (frames, longest) = transmit(10, false);
-        assert!(frames == expected && longest > 400_000, "an older peer gets whole frames");
+        assert!(transmit(2_000).0 == expected, "the link is saturated");
     }
 }

@@ -1,12 +1,11 @@
-//! Turns the frames that arrive on a link into messages, and translates those of an older protocol.
+//! Turns the frames that arrive on a link into messages.
 
 use crate::peer::PeerMessage;
 use crate::wire::{self, ExtensionError, ExtensionKind, Frame, Reassembly, WireError};
 
 /// The receiving end of one link. Pass each frame to [`Decoder::reassemble`], and the result to [`Decoder::decode`].
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Decoder {
-    protocol: u16,
     reassembly: Reassembly,
 }
 
@@ -22,7 +21,7 @@ pub enum Decoded<I> {
 /// Why a frame cannot be decoded. The link must be closed.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The frame is malformed, or the link's protocol lacks its kind.
+    /// The frame is malformed, or no link carries its kind.
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The body of an extension frame is malformed or too large.
@@ -31,29 +30,24 @@ pub enum DecodeError {
 }
 
 impl Decoder {
-    /// A decoder for a link that has negotiated `protocol`.
-    pub fn new(protocol: u16) -> Decoder {
-        Decoder { protocol, reassembly: Reassembly::default() }
-    }
-
     /// Returns the frame that a fragment completes, if any. Other frames pass unchanged.
     ///
     /// # Errors
     /// If the fragments are not exactly one frame of a permitted size. The caller must close the link.
     #[inline]
     pub fn reassemble(&mut self, frame: Frame) -> Result<Option<Frame>, WireError> {
-        if ExtensionKind::Fragment.matches(&frame, self.protocol) { self.reassembly.push(&frame) } else { Ok(Some(frame)) }
+        if frame.kind() == ExtensionKind::Fragment as u8 { self.reassembly.push(&frame) } else { Ok(Some(frame)) }
     }
 
     /// Decodes a whole frame.
     ///
     /// # Errors
-    /// If the frame is malformed, or holds no message of the link's protocol.
+    /// If the frame is malformed, or holds no message between members.
     #[inline]
     pub fn decode(&self, frame: &Frame) -> Result<Decoded<impl Iterator<Item = Result<PeerMessage, WireError>>>, DecodeError> {
-        let is = |kind: ExtensionKind| kind.matches(frame, self.protocol);
+        let is = |kind: ExtensionKind| frame.kind() == kind as u8;
         if is(ExtensionKind::Batch) {
-            return Ok(Decoded::Batch(wire::decode_mixed_batch::<PeerMessage>(frame, self.protocol)));
+            return Ok(Decoded::Batch(wire::decode_batch(frame)));
         }
 
         let message = if is(ExtensionKind::Writes) {
@@ -62,8 +56,6 @@ impl Decoder {
             PeerMessage::from(wire::decode_forwarding(frame)?)
         } else if is(ExtensionKind::Rounds) {
             PeerMessage::Consensus(wire::decode_rounds(frame)?)
-        } else if is(ExtensionKind::Consensus) {
-            PeerMessage::from(wire::decode_consensus(frame)?)
         } else if is(ExtensionKind::Lock) {
             PeerMessage::Lock(Box::new(wire::decode_lock(frame)?))
         } else if is(ExtensionKind::Values) {
@@ -85,7 +77,7 @@ impl Decoder {
         } else if is(ExtensionKind::Control) {
             PeerMessage::Control(Box::new(wire::decode_control(frame)?))
         } else {
-            PeerMessage::from(wire::decode_message(frame)?)
+            wire::decode_message(frame)?
         };
         Ok(Decoded::Message(message))
     }

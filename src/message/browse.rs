@@ -3,9 +3,6 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The first protocol version with [`BrowseRequest`].
-pub(crate) const PROTOCOL_BROWSE: u16 = 8;
-
 /// A request that a peer answers from its own copies of the serial databases.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BrowseRequest {

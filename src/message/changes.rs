@@ -7,9 +7,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// The first protocol version with the change feed.
-pub(crate) const PROTOCOL_CHANGES: u16 = 9;
-
 /// The keys of database 0 that a consumer follows.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Subject {

@@ -7,8 +7,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The first protocol version with channels. An older peer has neither subscribers nor publishers.
-pub(crate) const PROTOCOL_CHANNELS: u16 = 6;
 /// The first protocol version with [`ChannelMessage::Part`], and so with messages above the size of an ordinary value.
 #[cfg(feature = "server")]
 pub(crate) const PROTOCOL_LARGE_MESSAGES: u16 = 8;

@@ -6,11 +6,6 @@ use crate::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
 use std::cmp::Ordering;
 
-/// The first protocol version with [`FolderAsk`].
-pub(crate) const PROTOCOL_FOLDERS: u16 = 6;
-/// The first protocol version with [`Direction::Reverse`].
-pub(crate) const PROTOCOL_REVERSE: u16 = 9;
-
 /// The order in which a scan lists keys. Its cursor is the last key that it has passed, or empty at its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Direction {

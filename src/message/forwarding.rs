@@ -5,7 +5,7 @@ use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Links below this version carry [`ForwardMessage::into_released`] instead.
+/// The first protocol version with [`ForwardMessage`].
 pub(crate) const PROTOCOL_FORWARDING: u16 = 7;
 
 /// A message between a forwarding peer and an owner.

@@ -4,11 +4,6 @@ use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The first protocol version with heartbeats.
-pub(crate) const PROTOCOL_HEARTBEATS: u16 = 5;
-/// Once the cluster requires this one, members compare their pace, and a slow one steps back.
-pub(crate) const PROTOCOL_PACE: u16 = 9;
-
 /// A sign of life, which also measures the round trip of its link.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {

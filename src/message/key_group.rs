@@ -9,9 +9,6 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
-/// The first protocol version in which collectors announce retired objects.
-pub(crate) const PROTOCOL_RETIRED: u16 = 6;
-
 /// For each slot, the least number whose decimal digits hash to it.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     let mut tags = std::collections::BTreeMap::new();

@@ -1,14 +1,10 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
 use super::{OperationId, PlainRequest, TransactionRequest};
-use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-
-/// The first protocol version with locks.
-pub(crate) const PROTOCOL_LOCKS: u16 = 5;
 
 /// Identifies a [`LockRequest`] within one process. Ids should be close to consecutive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -80,11 +76,7 @@ pub struct LockMessage {
     pub advanced: Vec<LockId>,
     /// From a lock server: one for each [`Acquire`], unless that is released first.
     pub grants: Vec<Grant>,
-    /// Before protocol 7, from a holder that is no owner to the owner that coordinates for it.
-    pub delegations: Vec<Delegation>,
-    /// Before protocol 7, from a peer that is no owner: the SETs that it is about to forward, whose locks the recipient must take.
-    pub handovers: Vec<OperationId>,
-    /// To that peer: those that still wait for their locks.
+    /// To a peer that has handed over SETs: those that still wait for their locks.
     pub extensions: Vec<OperationId>,
 }
 
@@ -110,15 +102,6 @@ pub struct Grant {
     pub digest: Option<u64>,
     /// True if another holder may still be writing, because the server has given up on it or on the recipient.
     pub is_forced: bool,
-}
-
-/// Announces a forwarded request that runs under the sender's lock.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Delegation {
-    /// The id under which it will be forwarded.
-    pub operation: OperationId,
-    /// The lock server, and the digest in its grant.
-    pub digest: Option<(MemberId, u64)>,
 }
 
 impl LockedCall {

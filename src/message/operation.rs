@@ -1,6 +1,6 @@
 //! The writes of Redis commands, and the additions of native transactions, as typed data. `evaluate` gives them their meaning.
 //!
-//! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
+//! Peers exchange these types. Variants travel by name, so a later protocol can add more.
 
 use super::{Body, Change, Condition, Expiry, FailureKind, KeyStep, Part, RequestError};
 use crate::vclock::Path;

@@ -1,12 +1,11 @@
 //! Peer-to-peer messages.
 
-use super::{ActorAsk, ActorDenial, ExchangeMessage, FenceAsk, FencePromise, Gossip, ReplicaDiagnostics, Reply, Request, SyncMode};
+use super::{ActorAsk, ActorDenial, ExchangeMessage, FenceAsk, FencePromise, Gossip, ReplicaDiagnostics, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Dots, Entry, ExpiresAt, Path, Selection, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
-use std::slice;
 use std::sync::Arc;
 
 /// A log sequence number (LSN) in the write-ahead log. 0 precedes the first record.
@@ -26,8 +25,6 @@ pub type Recipients = SmallVec<[MemberId; 3]>;
 pub enum Message {
     /// Coordinator to replica: applies an entry.
     Apply(Apply),
-    /// Coordinator to replica: applies a batch of entries in order. Never empty; each satisfies [`Apply::is_batchable`].
-    ApplyAll(Vec<Apply>),
     /// Replica to coordinator: acks a write, with the durability of the replica's sync mode.
     Applied(Applied),
     /// Coordinator to replica: reads a key.
@@ -44,10 +41,6 @@ pub enum Message {
     ScanAsk(ScanAsk),
     /// Replica to coordinator: a page of keys.
     ScanPage(ScanPage),
-    /// Forwards a client request to an owner of its key.
-    Forward(Box<Forward>),
-    /// The owner's response to a forwarded request.
-    Forwarded(Box<Forwarded>),
     /// Anti-entropy between two owners.
     Comparing(Box<ExchangeMessage>),
     /// Membership and failure detection.
@@ -72,31 +65,11 @@ pub enum OperationOwner {
 }
 
 impl Message {
-    /// The writes this message carries, if any.
-    #[inline]
-    pub fn applies(&self) -> &[Apply] {
-        match self {
-            Message::Apply(apply) => slice::from_ref(apply),
-            Message::ApplyAll(batch) => batch,
-            _ => &[],
-        }
-    }
-
-    /// Mutable version of [`Message::applies`].
-    pub fn applies_mut(&mut self) -> &mut [Apply] {
-        match self {
-            Message::Apply(apply) => slice::from_mut(apply),
-            Message::ApplyAll(batch) => batch,
-            _ => &mut [],
-        }
-    }
-
     /// The message's name and the client operations it belongs to; `None` for background traffic.
     pub fn client_operations(&self) -> Option<(&'static str, OperationOwner, SmallVec<[OperationId; 1]>)> {
         use OperationOwner::{Recipient, Sender};
         let (name, owner, operation) = match self {
             Message::Apply(apply) => ("apply", Sender, apply.operation),
-            Message::ApplyAll(batch) => return Some(("apply", Sender, batch.iter().map(|apply| apply.operation).collect())),
             Message::Applied(applied) => return Some(("applied", Recipient, applied.operations.clone())),
             Message::Fetch(fetch) => ("fetch", Sender, fetch.operation),
             Message::Fetched(fetched) => ("fetched", Recipient, fetched.operation),
@@ -106,8 +79,6 @@ impl Message {
             Message::Confirmed(confirmed) => ("confirmed", Recipient, confirmed.operation),
             Message::ScanAsk(request) => ("scan", Sender, request.operation),
             Message::ScanPage(page) => ("scanned", Recipient, page.operation),
-            Message::Forward(forward) => ("forward", Sender, forward.operation),
-            Message::Forwarded(forwarded) => ("forwarded", Recipient, forwarded.operation),
             Message::Comparing(_) | Message::Gossip(_) | Message::FenceAsk(_) | Message::FencePromise(_) => return None,
             Message::ActorAsk(_) | Message::ActorDenial(_) => return None,
         };
@@ -130,13 +101,6 @@ pub struct Apply {
     pub owed: Vec<MemberId>,
     /// Sync before acking, in every sync mode, because the sender discards its copy on the ack.
     pub relief: bool,
-}
-
-impl Apply {
-    /// Whether this is the common case: a whole-value write to an owner, with [`DotReport::Rest`] and no forced sync.
-    pub fn is_batchable(&self) -> bool {
-        matches!(self.naming, DotReport::Rest) && self.owed.is_empty() && !self.relief
-    }
 }
 
 /// Selects the live dots a replica reports in its ack: those that a write without a context should have superseded but did not.
@@ -207,8 +171,6 @@ pub struct Applied {
     pub sync: SyncMode,
     /// The dots selected by the request's [`DotReport`].
     pub uncovered: Dots,
-    /// Human-readable reason, if the write was rejected.
-    pub refused: Option<String>,
     /// Whether a complete owner (one with no unrepaired data loss) applied it. Only then is `uncovered` authoritative.
     pub complete: bool,
 }
@@ -226,9 +188,6 @@ pub struct Fetch {
     /// digest responds with just [`Agreed`]. 0 if there is no such state, or if the replica's context is needed too.
     pub hash: u64,
 }
-
-/// The first protocol version in which peers read parts of keys.
-pub const PROTOCOL_PARTIAL_READS: u16 = 4;
 
 /// A [`Fetch`] that needs only some versions. The response may hold others too. Its context is filled all the same, so it must not
 /// be applied to a replica. `fetch.hash` is the digest of the selected versions.
@@ -339,22 +298,4 @@ impl ScanItem {
     pub(crate) fn hidden_at(&self) -> ExpiresAt {
         ExpiresAt::from_stored(self.hidden_ms)
     }
-}
-
-/// A forwarded client request. A request is forwarded at most once.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Forward {
-    /// The forwarding peer's operation.
-    pub operation: OperationId,
-    /// The request.
-    pub request: Request,
-}
-
-/// Response to [`Forward`].
-#[derive(Clone, PartialEq, Debug)]
-pub struct Forwarded {
-    /// The forwarding peer's operation.
-    pub operation: OperationId,
-    /// The response for the client.
-    pub reply: Reply,
 }

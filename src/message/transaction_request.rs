@@ -1,6 +1,6 @@
-//! A transaction as the core and its frontends exchange it. `released` translates it for native clients and older peers.
+//! A transaction as the core and its frontends exchange it. `released` translates it for native clients.
 //!
-//! Peers exchange these types from protocol 7 on. Variants travel by name, so a later protocol can add more.
+//! Peers exchange these types. Variants travel by name, so a later protocol can add more.
 
 #[cfg(feature = "server")]
 use super::bucket_key::{BucketKey, Role};
@@ -25,7 +25,7 @@ pub struct TransactionRequest {
     pub(crate) steps: Vec<KeyStep>,
     /// Timeout in milliseconds; 0 for the default.
     pub(crate) deadline_ms: u32,
-    /// The least that its caller needs. An older proposer may return more.
+    /// The least that its caller needs.
     pub(crate) detail: Detail,
     /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
     #[serde(skip)]
@@ -43,7 +43,7 @@ pub enum Detail {
     Full,
     /// The results lack receipts and contexts. Their only tags are those that conditions have tested.
     Values,
-    /// Like `Values`, but each has the outcome or the error of its operation. Protocol 7.
+    /// Like `Values`, but each has the outcome or the error of its operation.
     Outcome,
 }
 

@@ -8,9 +8,6 @@ use crate::ring::PartitionId;
 use crate::vclock::MemberReport;
 use bytes::Bytes;
 
-/// The first protocol version with [`ValueMessage`].
-pub(crate) const PROTOCOL_VALUES: u16 = 5;
-
 /// A reply without the versions and expiry, for a caller that needs at most the value.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BriefReply {

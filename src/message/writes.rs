@@ -1,11 +1,8 @@
 //! Replicated writes that share a message, and the merge results that spare a replica its own merge.
 
-use super::{Apply, Message, OperationId, RequestError};
+use super::{Apply, OperationId, RequestError};
 use crate::vclock::{Dots, ExpiresAt, Timestamp};
 use bytes::Bytes;
-
-/// The first protocol version with [`ReplicatedWrite`] and [`WriteRefusal`].
-pub(crate) const PROTOCOL_WRITES: u16 = 7;
 
 /// A write for an owner of its key. It is never a hint.
 #[derive(Clone, PartialEq, Debug)]
@@ -69,20 +66,5 @@ impl From<Apply> for ReplicatedWrite {
     #[inline]
     fn from(apply: Apply) -> ReplicatedWrite {
         ReplicatedWrite { apply, merged: None }
-    }
-}
-
-impl ReplicatedWrite {
-    /// The messages for a link below protocol 7, on which only whole values share one.
-    pub fn into_released(writes: Vec<ReplicatedWrite>) -> Vec<Message> {
-        let mut messages = Vec::new();
-        for ReplicatedWrite { apply, .. } in writes {
-            match messages.last_mut().filter(|_| apply.is_batchable()) {
-                Some(Message::ApplyAll(batch)) => batch.push(apply),
-                Some(last) if last.applies()[0].is_batchable() => *last = Message::ApplyAll(vec![last.applies()[0].clone(), apply]),
-                _ => messages.push(Message::Apply(apply)),
-            }
-        }
-        messages
     }
 }

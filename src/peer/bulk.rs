@@ -41,8 +41,6 @@ impl Peer {
             Message::Apply(apply) => {
                 is_chunk_key(&apply.key) || (apply.needs_sync() && self.repair.hints.is_delivery(apply.operation))
             }
-            Message::Forward(request) => self.take_is_bulk_forwarding(to, &(**request).clone().into()),
-            Message::Forwarded(reply) => self.take_is_bulk_forwarding(to, &(**reply).clone().into()),
             Message::Fetched(fetched) => self.chunk_reads.take(to, fetched.operation),
             Message::Agreed(agreed) => self.chunk_reads.take(to, agreed.operation),
             _ => false,

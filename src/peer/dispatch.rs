@@ -181,7 +181,7 @@ impl Peer {
         };
 
         match message {
-            Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, message.applies(), &[]),
+            Message::Apply(apply) => self.replica.on_write(cx, from, &apply, None, LookupHint::default()),
             Message::Fetch(fetch) => {
                 self.chunk_reads.on_request(from, fetch.operation, &fetch.key);
                 self.replica.on_fetch(cx, from, fetch, None)
@@ -191,12 +191,6 @@ impl Peer {
                 from,
                 &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms, direction: Direction::Forward },
             ),
-            Message::Forward(_) | Message::Forwarded(_) => self.on_message(now, from, generation, message.into(), outbox),
-            Message::Applied(applied) if let Some(error) = applied.refusal() => {
-                for id in &applied.operations {
-                    self.on_write_refused(now, from, *id, &error, outbox);
-                }
-            }
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {

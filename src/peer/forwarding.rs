@@ -27,7 +27,7 @@ impl Peer {
         }
 
         let (request, lock) = match &mut message.body {
-            ForwardBody::Request(request, lock) => (request, lock.or_else(|| self.locks.announcements.take(from, id))),
+            ForwardBody::Request(request, lock) => (request, *lock),
             ForwardBody::Reply(reply) => return self.requests.on_forwarded(cx, &mut self.replica, from, id, reply.take()),
             ForwardBody::Drain => return self.requests.on_drain_notice(cx, from),
             ForwardBody::Drained => return self.requests.on_drained(cx, from),

@@ -98,7 +98,7 @@ pub enum Event {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Effect {
-    /// Send a message. Skip members whose link is down, or whose protocol version lacks this kind of message.
+    /// Send a message. Skip members whose link is down.
     Send {
         /// The recipients.
         to: Recipients,
@@ -196,31 +196,31 @@ pub enum Response {
 pub enum PeerMessage {
     /// Replication, reads, repair and gossip.
     Data(Message),
-    /// Writes for an owner, to apply in order. Never empty. From protocol 7 on.
+    /// Writes for an owner, to apply in order. Never empty.
     Writes(Vec<ReplicatedWrite>),
-    /// The response to a write that a replica has not stored. The driver translates it for a link below protocol 7.
+    /// The response to a write that a replica has not stored.
     Refusal(Box<WriteRefusal>),
-    /// A forwarded request or its reply. The driver translates it for a link below protocol 7.
+    /// A forwarded request or its reply.
     Forwarding(Box<ForwardMessage>),
-    /// A read of part of a collection, from protocol 4 on.
+    /// A read of part of a collection.
     PartialFetch(PartialFetch),
-    /// Transactions and steps of rounds, in order and of any partitions. The driver splits them for a link below protocol 7.
+    /// Transactions and steps of rounds, in order and of any partitions.
     Consensus(Vec<ConsensusMessage>),
-    /// A step of a ring change, from protocol 2 on. Like [`Call::Admin`], it must be alone in its batch.
+    /// A step of a ring change. Like [`Call::Admin`], it must be alone in its batch.
     Control(Box<Control>),
-    /// Requests for locks, and grants, from protocol 5 on.
+    /// Requests for locks, and grants.
     Lock(Box<LockMessage>),
-    /// A sign of life, from protocol 5 on.
+    /// A sign of life.
     Heartbeat(Box<Heartbeat>),
-    /// A batch of reads or its answers, from protocol 5 on.
+    /// A batch of reads or its answers.
     Values(ValueMessage),
-    /// A scan with a delimiter, from protocol 6 on.
+    /// A scan with a delimiter.
     Folders(Box<FolderAsk>),
-    /// Objects whose chunks are becoming garbage, from protocol 6 on.
+    /// Objects whose chunks are becoming garbage.
     Retired(Retirements),
-    /// Subscriptions and published messages, from protocol 6 on.
+    /// Subscriptions and published messages.
     Channels(ChannelEnvelope),
-    /// A step of the change feed, from protocol 9 on.
+    /// A step of the change feed.
     Feed(Box<FeedMessage>),
 }
 
@@ -229,7 +229,6 @@ impl Event {
     #[inline]
     pub fn parts(&self) -> usize {
         match self {
-            Event::Message { message: PeerMessage::Data(message), .. } => message.applies().len().max(1),
             Event::Message { message: PeerMessage::Writes(writes), .. } => writes.len().max(1),
             Event::Message { message: PeerMessage::Consensus(messages), .. } => {
                 messages.iter().filter_map(ConsensusMessage::first_key).count().max(1)
@@ -261,22 +260,9 @@ impl PeerMessage {
 }
 
 impl From<Message> for PeerMessage {
-    /// Translates the forwarding of an older link.
     #[inline]
     fn from(message: Message) -> PeerMessage {
-        match message {
-            Message::Forward(request) => ForwardMessage::from(*request).into(),
-            Message::Forwarded(reply) => ForwardMessage::from(*reply).into(),
-            other => PeerMessage::Data(other),
-        }
-    }
-}
-
-impl From<ConsensusMessage> for PeerMessage {
-    /// Translates the proposals of an older link.
-    #[inline]
-    fn from(message: ConsensusMessage) -> PeerMessage {
-        PeerMessage::Consensus(vec![message.into_current()])
+        PeerMessage::Data(message)
     }
 }
 

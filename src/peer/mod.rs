@@ -184,13 +184,15 @@ impl Peer {
         // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
         match event {
             Event::Call { from, call } => self.on_call(now, *from, call, lookup.first().copied().unwrap_or_default(), outbox),
-            Event::Message {
-                from,
-                generation,
-                message: PeerMessage::Data(message @ (Message::Apply(_) | Message::ApplyAll(_))),
-            } if is_running => {
+            Event::Message { from, generation, message: PeerMessage::Data(Message::Apply(apply)) } if is_running => {
                 if self.accepts_from(*from, *generation) {
-                    self.replica.apply_all(&mut self.env.cx(now, outbox), *from, message.applies(), lookup);
+                    self.replica.on_write(
+                        &mut self.env.cx(now, outbox),
+                        *from,
+                        apply,
+                        None,
+                        lookup.first().copied().unwrap_or_default(),
+                    );
                 }
             }
             Event::Message { from, generation, message: PeerMessage::Writes(writes) } if is_running => {

@@ -48,8 +48,8 @@ impl Peer {
             let before = keys.len();
             let mut add = |key: &'a Bytes, is_read| keys.push(Some((placement.partition(key), &key[..], is_read)));
             match event {
-                Event::Message { message: PeerMessage::Data(message), .. } => {
-                    message.applies().iter().for_each(|apply| add(&apply.key, is_general_form(&apply.entry)));
+                Event::Message { message: PeerMessage::Data(Message::Apply(apply)), .. } => {
+                    add(&apply.key, is_general_form(&apply.entry))
                 }
                 Event::Message { message: PeerMessage::Writes(writes), .. } => {
                     for ReplicatedWrite { apply, merged } in writes {

@@ -1,6 +1,6 @@
 //! Zero-copy MessagePack decoder for the frequent frame kinds. The others use serde (`positional`).
 
-use super::{Kind, WireError};
+use super::WireError;
 use crate::base::msgpack::skip_values;
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
 use crate::ring::MemberId;
@@ -12,7 +12,8 @@ use smallvec::{Array, SmallVec};
 /// Decodes a MessagePack body. Each method takes a field name for error messages. Declared lengths are checked against the
 /// remaining input before allocating. Integers may have any width.
 pub(super) struct BodyReader<'a> {
-    kind: Kind,
+    /// The number of the frame's kind, for errors.
+    kind: u8,
     /// The frame that contains `rest`. Decoded byte strings are slices of it.
     frame: &'a Bytes,
     rest: &'a [u8],
@@ -21,8 +22,8 @@ pub(super) struct BodyReader<'a> {
 impl<'a> BodyReader<'a> {
     /// `body` must be a slice of `frame`.
     #[inline]
-    pub(super) fn new(kind: Kind, frame: &'a Bytes, body: &'a [u8]) -> BodyReader<'a> {
-        BodyReader { kind, frame, rest: body }
+    pub(super) fn new(kind: impl Into<u8>, frame: &'a Bytes, body: &'a [u8]) -> BodyReader<'a> {
+        BodyReader { kind: kind.into(), frame, rest: body }
     }
 
     #[cold]

@@ -1,14 +1,14 @@
-//! The kind, body and payload of a frame, or of a forwarded request or response nested in one.
+//! The kind, body and payload of a frame, or of a record in a batch.
 
 use super::body_reader::BodyReader;
-use super::{Frame, Kind, WireError, positional};
+use super::{ExtensionKind, Frame, Kind, WireError, positional};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 /// A borrowed view of an encoded request, response or peer message.
 #[derive(Clone, Copy)]
-pub(super) struct Contents<'a> {
-    pub(super) kind: Kind,
+pub(super) struct Contents<'a, K = Kind> {
+    pub(super) kind: K,
     frame: &'a Bytes,
     body: &'a [u8],
     payload: &'a [u8],
@@ -34,17 +34,22 @@ impl<'a> Contents<'a> {
         Ok(Contents { kind: kind(number, expected)?, frame: frame.bytes(), body, payload })
     }
 
-    /// The contents of a nested message. Its kind and body are inside this body, and it shares the frame's payload.
-    pub(super) fn nested(&self, expected: &'static str) -> Result<Contents<'a>, WireError> {
-        let mut reader = BodyReader::new(self.kind, self.frame, self.body);
-        let extra = reader.fields("wrapped", 2)?;
-        let number = reader.number("wrapped kind")?;
-        let body = reader.value("wrapped body")?;
-        reader.skip(extra)?;
-        reader.finish()?;
-        Ok(Contents { kind: kind(number, expected)?, body, ..*self })
+    /// Decodes the body with serde. These kinds have no payload.
+    pub(super) fn read_positional<T: DeserializeOwned>(&self) -> Result<T, WireError> {
+        self.no_payload()?;
+        positional::read(self.kind, self.body)
     }
+}
 
+impl<'a> Contents<'a, ExtensionKind> {
+    /// Like [`Contents::within`], for a kind that the caller has checked.
+    #[inline]
+    pub(super) fn of_extension(kind: ExtensionKind, frame: &'a Frame, body: &'a [u8], payload: &'a [u8]) -> Self {
+        Contents { kind, frame: frame.bytes(), body, payload }
+    }
+}
+
+impl<'a, K: Copy + Into<u8>> Contents<'a, K> {
     /// Decodes the body's first `known` fields with `read` and skips any that a newer version appended.
     #[inline]
     pub(super) fn read<T>(
@@ -71,12 +76,6 @@ impl<'a> Contents<'a> {
         self.read(known, read)
     }
 
-    /// Decodes the body with serde. These kinds have no payload.
-    pub(super) fn read_positional<T: DeserializeOwned>(&self) -> Result<T, WireError> {
-        self.no_payload()?;
-        positional::read(self.kind, self.body)
-    }
-
     /// The payload, without copying it.
     #[inline]
     pub(super) fn payload(&self) -> Bytes {
@@ -88,14 +87,14 @@ impl<'a> Contents<'a> {
     pub(super) fn no_payload(&self) -> Result<(), WireError> {
         match self.payload.len() {
             0 => Ok(()),
-            bytes => Err(WireError::Malformed { kind: self.kind, what: format!("{bytes} bytes of unexpected payload") }),
+            bytes => Err(WireError::Malformed { kind: self.kind.into(), what: format!("{bytes} bytes of unexpected payload") }),
         }
     }
 
     /// The error for a kind that is not allowed here.
     #[cold]
     pub(super) fn unexpected(&self, expected: &'static str) -> WireError {
-        WireError::UnknownKind { number: self.kind as u8, expected }
+        WireError::UnknownKind { number: self.kind.into(), expected }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Encoding and decoding errors.
 
-use super::{Kind, Versions};
+use super::{ExtensionKind, Kind, Versions};
 use crate::message::{Failure, FailureKind};
 use thiserror::Error;
 
@@ -33,10 +33,10 @@ pub enum WireError {
         expected: &'static str,
     },
     /// The body is invalid for its kind. The stream remains usable.
-    #[error("the body of a {} frame is malformed: {what}", .kind.name())]
+    #[error("the body of a {} frame is malformed: {what}", name_of(*.kind).unwrap_or_default())]
     Malformed {
-        /// The kind of the frame.
-        kind: Kind,
+        /// The number of the frame's kind.
+        kind: u8,
         /// Which field, and what is wrong with it.
         what: String,
     },
@@ -65,4 +65,9 @@ impl WireError {
 /// The kind's name in parentheses; empty for an unknown kind.
 fn name(number: u8) -> String {
     Kind::from_number(number).map(|kind| format!(" ({})", kind.name())).unwrap_or_default()
+}
+
+fn name_of(number: u8) -> Option<String> {
+    let extension = || ExtensionKind::ALL.iter().find(|kind| **kind as u8 == number).map(|kind| format!("{kind:?}"));
+    Kind::from_number(number).map(|kind| kind.name().to_string()).or_else(extension)
 }

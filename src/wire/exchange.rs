@@ -165,8 +165,8 @@ fn read_dot_set(kind: Kind, body: &mut BodyReader<'_>, field: &'static str) -> R
     let mut rest = &encoded[..];
     match decode_dot_set(&mut rest) {
         Ok(dot_set) if rest.is_empty() => Ok(dot_set),
-        Ok(_) => Err(WireError::Malformed { kind, what: format!("{field}: trailing bytes after the dot set") }),
-        Err(error) => Err(WireError::Malformed { kind, what: format!("{field}: {error}") }),
+        Ok(_) => Err(WireError::Malformed { kind: kind.into(), what: format!("{field}: trailing bytes after the dot set") }),
+        Err(error) => Err(WireError::Malformed { kind: kind.into(), what: format!("{field}: {error}") }),
     }
 }
 

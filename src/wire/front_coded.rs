@@ -35,7 +35,7 @@ impl<'a> Cursor<'a> {
 
     #[cold]
     pub(super) fn malformed(&self, problem: &str) -> WireError {
-        WireError::Malformed { kind: self.kind, what: format!("{}: {problem}", self.field) }
+        WireError::Malformed { kind: self.kind.into(), what: format!("{}: {problem}", self.field) }
     }
 
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {

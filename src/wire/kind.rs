@@ -1,4 +1,6 @@
-//! The frame kinds of protocol version 1: one number for each variant of every request, response and peer message.
+//! The frame kinds of the handshake, of plain requests and their responses, and of replication, repair and gossip.
+//!
+//! The numbers 70, 71 and 95 are retired.
 
 /// Generates the enum, its list of variants, their names and the lookup by number from one declaration.
 macro_rules! kinds {
@@ -30,6 +32,13 @@ macro_rules! kinds {
             }
         }
     };
+}
+
+impl From<Kind> for u8 {
+    #[inline]
+    fn from(kind: Kind) -> u8 {
+        kind as u8
+    }
 }
 
 kinds! {
@@ -96,10 +105,6 @@ kinds! {
     ScanAsk = 68,
     /// `Message::ScanPage`.
     ScanPage = 69,
-    /// `Message::Forward`.
-    Forward = 70,
-    /// `Message::Forwarded`.
-    Forwarded = 71,
 
     /// `Gossip::Probe`.
     Probe = 72,
@@ -143,6 +148,4 @@ kinds! {
     Confirm = 93,
     /// `Message::Confirmed`.
     Confirmed = 94,
-    /// `Message::ApplyAll`.
-    ApplyAll = 95,
 }

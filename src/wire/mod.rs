@@ -43,7 +43,6 @@ pub use extension::access::{
 };
 #[doc(hidden)]
 pub use extension::addresses::{FrontendAddresses, decode_frontend_addresses, encode_frontend_addresses};
-pub(crate) use extension::batch::decode_mixed_batch;
 #[doc(hidden)]
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 pub(crate) use extension::changes::{decode_changes_reply, encode_changes_request};
@@ -67,9 +66,7 @@ pub use extension::stream::{
     decode_stream_request, encode_http_address, encode_stream_data, encode_stream_reply, encode_stream_request,
     take_stream_data_header,
 };
-pub use extension::transaction::{
-    decode_consensus, decode_transaction, decode_transaction_reply, encode_consensus, encode_transaction, encode_transaction_reply,
-};
+pub use extension::transaction::{decode_transaction, decode_transaction_reply, encode_transaction, encode_transaction_reply};
 pub use extension::values::{decode_values, encode_values};
 pub(crate) use extension::writes::{decode_refusal, decode_writes, encode_refusal, encode_writes};
 pub use extension::{

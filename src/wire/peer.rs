@@ -5,11 +5,11 @@ use super::body_writer::{BodyWriter, DOT_BYTES};
 use super::contents::Contents;
 use super::fence::{ActorBody, FenceAskBody, FencePromiseBody};
 use super::frame::write_frame;
-use super::{Frame, Kind, WireError, exchange, fence, gossip, positional, reply, request};
+use super::{Frame, Kind, WireError, exchange, fence, gossip, positional};
 use crate::broken::mutant;
 use crate::message::{
-    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Message,
-    OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage, Scope,
+    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Message, OperationId,
+    ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage, Scope,
 };
 use crate::ring::PartitionId;
 use crate::vclock::Timestamp;
@@ -23,10 +23,6 @@ use std::sync::Arc;
 const SMALL_FIELDS_BYTES: usize = 64;
 /// Maximum encoded size of a partition and its Merkle hash.
 const PARTITION_HASH_BYTES: usize = 13;
-/// Minimum encoded size of one write in an `ApplyAll`. The entry alone takes at least 25 bytes.
-const WRITE_BYTES_MIN: usize = 32;
-/// Typical overhead per write in an `ApplyAll`, excluding key and entry.
-const ENTRY_FIELDS_BYTES: usize = 8;
 /// Typical size of a delta-encoded operation ID.
 const OPERATION_DELTA_BYTES: usize = 2;
 /// Encoded size of a member ID.
@@ -55,7 +51,6 @@ pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<Message, 
     let operation = OperationId(id);
     Ok(match contents.kind {
         Kind::Apply => Message::Apply(contents.read(4, |body| read_apply(operation, body, contents))?),
-        Kind::ApplyAll => Message::ApplyAll(contents.read_without_payload(1, |body| read_apply_all(operation, body))?),
         Kind::Applied => Message::Applied(contents.read_without_payload(5, |body| read_applied(operation, body))?),
         Kind::Fetch => Message::Fetch(contents.read_without_payload(3, |body| read_fetch(operation, body))?),
         Kind::Fetched => Message::Fetched(contents.read(3, |body| {
@@ -79,14 +74,6 @@ pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<Message, 
             let ScanPageBody { items, more, complete, incomplete } = contents.read_positional()?;
             Message::ScanPage(ScanPage { operation, items, more, complete, incomplete })
         }
-        Kind::Forward => {
-            let request = request::read_request(&contents.nested(request::EXPECTED)?)?;
-            Message::Forward(Box::new(Forward { operation, request }))
-        }
-        Kind::Forwarded => {
-            let reply = reply::read_reply(&contents.nested(reply::EXPECTED)?)?;
-            Message::Forwarded(Box::new(Forwarded { operation, reply }))
-        }
         kind if gossip::is_gossip(kind) => Message::Gossip(Box::new(gossip::read(id, contents)?)),
         Kind::FenceAsk => Message::FenceAsk(contents.read_positional::<FenceAskBody>()?.with_operation(operation)),
         Kind::FencePromise => Message::FencePromise(contents.read_positional::<FencePromiseBody>()?.with_operation(operation)),
@@ -105,7 +92,6 @@ pub(super) const EXPECTED: &str = "message between peers";
 pub(super) fn kind_and_id(message: &Message) -> (Kind, OperationId) {
     match message {
         Message::Apply(apply) => (Kind::Apply, apply.operation),
-        Message::ApplyAll(batch) => (Kind::ApplyAll, batch[0].operation),
         Message::Applied(applied) => (Kind::Applied, applied.operations[0]),
         Message::Fetch(fetch) => (Kind::Fetch, fetch.operation),
         Message::Fetched(fetched) => (Kind::Fetched, fetched.operation),
@@ -114,8 +100,6 @@ pub(super) fn kind_and_id(message: &Message) -> (Kind, OperationId) {
         Message::Confirmed(confirmed) => (Kind::Confirmed, confirmed.operation),
         Message::ScanAsk(ask) => (Kind::ScanAsk, ask.operation),
         Message::ScanPage(page) => (Kind::ScanPage, page.operation),
-        Message::Forward(forward) => (Kind::Forward, forward.operation),
-        Message::Forwarded(forwarded) => (Kind::Forwarded, forwarded.operation),
         Message::Comparing(exchange) => (exchange::kind_of(exchange), exchange.pull()),
         Message::Gossip(gossip) => gossip::kind_and_id(gossip),
         Message::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
@@ -131,8 +115,6 @@ pub(super) fn kind_and_id(message: &Message) -> (Kind, OperationId) {
 pub(super) fn payload(message: &Message) -> &[u8] {
     match message {
         Message::Apply(Apply { entry, .. }) | Message::Fetched(Fetched { entry, .. }) => entry,
-        Message::Forward(forward) => request::request_payload(&forward.request),
-        Message::Forwarded(forwarded) => reply::reply_payload(&forwarded.reply),
         _ => &[],
     }
 }
@@ -145,7 +127,6 @@ fn body_bytes(message: &Message) -> usize {
             let filter_dots = if let DotReport::Of(filter) = &apply.naming { filter.dots.len() } else { 0 };
             apply.key.len() + filter_dots * DOT_BYTES + apply.owed.len() * MEMBER_BYTES
         }
-        Message::ApplyAll(batch) => batch.iter().map(|apply| ENTRY_FIELDS_BYTES + apply.key.len() + apply.entry.len()).sum(),
         Message::Applied(applied) => applied.uncovered.len() * DOT_BYTES + applied.operations.len() * OPERATION_DELTA_BYTES,
         Message::Fetch(fetch) => fetch.key.len(),
         Message::Confirm(confirm) => confirm.sums.len() * PARTITION_HASH_BYTES,
@@ -160,7 +141,6 @@ fn body_bytes(message: &Message) -> usize {
 pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
     match message {
         Message::Apply(apply) => BodyWriter::write(out, |out| write_apply(apply, out)),
-        Message::ApplyAll(batch) => BodyWriter::write(out, |out| write_apply_all(batch, out)),
         Message::Applied(applied) => BodyWriter::write(out, |out| write_applied(applied, out)),
         Message::Fetch(fetch) => BodyWriter::write(out, |out| write_fetch(fetch, out)),
         Message::Fetched(fetched) => {
@@ -207,25 +187,9 @@ pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
         Message::FencePromise(promise) => fence::write_promise(promise, out),
         Message::ActorAsk(ask) => fence::write_actor(ask.actor, out),
         Message::ActorDenial(denial) => fence::write_actor(denial.actor, out),
-        Message::Forward(forward) => {
-            start_nested(out, request::request_kind(&forward.request));
-            request::write_body(&forward.request, out);
-        }
-        Message::Forwarded(forwarded) => {
-            start_nested(out, reply::reply_kind(&forwarded.reply));
-            reply::write_body(&forwarded.reply, out);
-        }
         Message::Comparing(exchange) => exchange::write_body(exchange, out),
         Message::Gossip(gossip) => BodyWriter::write(out, |out| gossip::write(gossip, out)),
     }
-}
-
-/// Starts the (kind, body) array of a forwarded request or response.
-fn start_nested(out: &mut BytesMut, kind: Kind) {
-    BodyWriter::write(out, |out| {
-        out.array(2);
-        out.number(kind as u8);
-    });
 }
 
 #[derive(Serialize, Deserialize)]
@@ -281,36 +245,6 @@ fn read_apply(operation: OperationId, body: &mut BodyReader<'_>, contents: &Cont
     })
 }
 
-/// Every write must satisfy `Apply::is_batchable`, because the fields that it fixes are not encoded.
-#[inline]
-fn write_apply_all(batch: &[Apply], out: &mut BodyWriter<'_>) {
-    out.array(1);
-    out.array(batch.len());
-
-    let mut last = batch[0].operation.0;
-    for Apply { operation, key, entry, .. } in batch {
-        out.array(3);
-        out.number(operation.0.wrapping_sub(last));
-        out.bytes(key);
-        out.bytes(entry);
-        last = operation.0;
-    }
-}
-
-#[inline]
-fn read_apply_all(operation: OperationId, body: &mut BodyReader<'_>) -> Result<Vec<Apply>, WireError> {
-    let mut last = operation.0;
-    let batch = body.list("writes", WRITE_BYTES_MIN, |body| {
-        let extra = body.fields("write", 3)?;
-        last = last.wrapping_add(body.number("write's operation")?);
-        let key = body.bytes("write's key")?;
-        let entry = body.bytes("write's entry")?;
-        body.skip(extra)?;
-        Ok(Apply { operation: OperationId(last), key, entry, naming: DotReport::Rest, owed: Vec::new(), relief: false })
-    })?;
-    if batch.is_empty() { Err(body.malformed("writes", "must not be empty")) } else { Ok(batch) }
-}
-
 #[inline]
 pub(super) fn read_dot_report(body: &mut BodyReader<'_>) -> Result<DotReport, WireError> {
     if body.consume_prefix(&[Marker::True.to_u8()]) {
@@ -339,7 +273,8 @@ fn write_applied(applied: &Applied, out: &mut BodyWriter<'_>) {
     out.array(5);
     out.sync(applied.sync);
     out.dots(&applied.uncovered);
-    out.option(applied.refused.as_deref(), BodyWriter::text);
+    // This field is retired.
+    out.nil();
     out.flag(applied.complete);
 
     // The first operation is the frame's ID. Each further one is sent as the difference from its predecessor.
@@ -351,13 +286,13 @@ fn write_applied(applied: &Applied, out: &mut BodyWriter<'_>) {
 
 #[inline]
 fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<Applied, WireError> {
-    let mut applied = Applied {
-        operations: smallvec![operation],
-        sync: body.sync("sync")?,
-        uncovered: body.dots("uncovered")?,
-        refused: body.option(|body| body.text("refused"))?,
-        complete: body.flag("complete")?,
-    };
+    let sync = body.sync("sync")?;
+    let uncovered = body.dots("uncovered")?;
+    // Anything else once meant that the write was refused, and must never count as an ack.
+    if !body.consume_prefix(&[Marker::Null.to_u8()]) {
+        return Err(body.malformed("retired field", "expected nil"));
+    }
+    let mut applied = Applied { operations: smallvec![operation], sync, uncovered, complete: body.flag("complete")? };
 
     let mut last = operation.0;
     applied.operations.extend(body.list("further operations", 1, |body| {

@@ -50,7 +50,7 @@ pub(super) fn read_field<T: DeserializeOwned>(body: &mut BodyReader<'_>, field: 
 
 /// Decodes a struct from an array, ignoring extra trailing elements.
 pub(super) fn read<T: DeserializeOwned>(kind: Kind, body: &[u8]) -> Result<T, WireError> {
-    parse(body).map_err(|error| WireError::Malformed { kind, what: error.to_string() })
+    parse(body).map_err(|error| WireError::Malformed { kind: kind.into(), what: error.to_string() })
 }
 
 /// Like `read`, for a frame that has no [`Kind`].

@@ -195,6 +195,13 @@ fn unknown_kinds_and_malformed_bodies_are_recoverable() {
 }
 
 #[test]
+fn an_ack_with_the_text_of_a_refusal_is_malformed() {
+    let ack = |retired: &[u8]| raw_frame(Kind::Applied as u8, 7, &[b"\x95\x92\x00\x00\x90", retired, b"\xc3\x90"].concat(), b"");
+    assert!(decode_message(&ack(b"\xc0")).is_ok());
+    assert!(matches!(decode_message(&ack(b"\xa4full")), Err(WireError::Malformed { .. })));
+}
+
+#[test]
 fn invalid_content_types_are_rejected_on_decode() {
     let [put, found, _] = &testing::typed()[..] else { panic!("expected three samples") };
     for sample in [put, found] {

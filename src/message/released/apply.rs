@@ -24,7 +24,7 @@ impl Apply {
 
     /// A hint. If it is optional, the recipient may ignore it, and anti-entropy then repairs the targets.
     pub(crate) fn hint(operation: OperationId, key: Bytes, entry: Bytes, targets: &[MemberId], is_optional: bool) -> Apply {
-        // A fallback node never reports dots, so `naming` can carry the flag. Earlier releases store both forms.
+        // A fallback node never reports dots, so `naming` can carry the flag.
         let naming = if is_optional { DotReport::Rest } else { DotReport::Nothing };
         Apply { naming, owed: targets.to_vec(), ..Apply::new(operation, key, entry) }
     }

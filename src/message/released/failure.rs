@@ -1,10 +1,7 @@
 //! Failures as released programs know them. Those have no field for a reason, so a fixed part of the message stands for it. No
 //! other file reads a message.
 
-use crate::message::writes::WriteRefusal;
-use crate::message::{Applied, Failure, FailureKind, FailureReason, Message, RequestError, SyncMode};
-use crate::vclock::Dots;
-use smallvec::smallvec;
+use crate::message::{Failure, FailureKind, FailureReason, RequestError};
 
 /// From this version, a stopping peer dismisses its clients: it refuses each connection once no request of it is running.
 pub(crate) const PROTOCOL_DISMISSAL: u16 = 6;
@@ -86,31 +83,9 @@ impl Failure {
     }
 }
 
-impl WriteRefusal {
-    /// The message for a link below protocol 7. Nothing was stored, so its recipient ignores the sync mode.
-    pub fn into_released(self) -> Message {
-        Message::Applied(Applied {
-            operations: smallvec![self.operation],
-            sync: SyncMode::Always,
-            uncovered: Dots::new(),
-            refused: Some(self.error.message),
-            complete: false,
-        })
-    }
-}
-
-impl Applied {
-    /// The failure of its operations, if it comes from a link below protocol 7 and is no ack.
-    #[inline]
-    pub(crate) fn refusal(&self) -> Option<RequestError> {
-        self.refused.as_deref().map(|message| Failure::new(FailureKind::Unavailable, message).into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::OperationId;
 
     #[test]
     fn every_reason_survives_the_released_form() {
@@ -122,12 +97,5 @@ mod tests {
         for error in [plain, starting, denied, RequestError::stopping(), RequestError::plain_integer("a number")] {
             assert_eq!(RequestError::from(Failure::from(error.clone())), error);
         }
-    }
-
-    #[test]
-    fn an_older_link_carries_the_request_for_a_whole_entry() {
-        let refusal = WriteRefusal { operation: OperationId(1), error: RequestError::lacks_values() };
-        let Message::Applied(applied) = refusal.clone().into_released() else { panic!("another kind of message") };
-        assert_eq!(applied.refusal(), Some(refusal.error));
     }
 }

@@ -1,10 +1,9 @@
-//! Translates between the core's types and the forms that released clients and the peers of protocol 6 know.
+//! Translates between the core's types and the forms that released clients know.
 //!
 //! Those forms cannot grow, so several of their fields carry a second meaning. Only this directory knows of that.
 
 mod apply;
 mod failure;
-mod forwarding;
 mod part;
 mod reply;
 mod request;
@@ -12,5 +11,4 @@ mod transaction;
 mod ttl;
 
 pub(crate) use failure::PROTOCOL_DISMISSAL;
-pub(crate) use forwarding::Announcements;
 pub(super) use request::patch_of;

@@ -1,4 +1,4 @@
-//! Transactions as those of native clients and of the peers of protocol 6.
+//! Transactions as those of native clients.
 
 use super::patch_of;
 use crate::message::operation::{Action, Conditional, Edit, Operation, Returns};
@@ -41,7 +41,7 @@ impl From<Mutation> for StepWrite {
 }
 
 impl TransactionRequest {
-    /// `None` if it runs a Redis command that only protocol 7 can express.
+    /// `None` if it runs a Redis command that a native transaction cannot express.
     pub(crate) fn to_released(&self) -> Option<Transaction> {
         if self.detail == Detail::Outcome {
             return None;

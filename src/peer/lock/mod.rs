@@ -32,7 +32,6 @@ use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest};
-use crate::message::released::Announcements;
 use crate::message::{FailureKind, Lsn, OperationId, PlainReply, RequestError, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
@@ -55,7 +54,6 @@ const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
 pub(super) struct Locks {
     server: LockServer,
     unsent: Unsent,
-    pub announcements: Announcements,
     handovers: Handovers,
     claims: Claims,
     /// The number of claims that began in this batch.
@@ -94,7 +92,6 @@ impl Locks {
         Locks {
             server: LockServer::default(),
             unsent: Unsent::default(),
-            announcements: Announcements::default(),
             handovers: Handovers::default(),
             claims: Claims::new(),
             new_claims: 0,
@@ -280,7 +277,6 @@ impl Locks {
             self.unsent.message_to(from).pong = message.ping;
         }
         self.cohorts.on_pong(from, message.pong);
-        self.announcements.decode(from, &message);
 
         for acquire in message.acquires {
             self.server.acquire(from, acquire);
@@ -308,7 +304,6 @@ impl Locks {
     pub fn on_link_change(&mut self, cluster: &Cluster, member: MemberId) {
         self.server.forget(member);
         self.unsent.forget(member);
-        self.announcements.forget(member);
         self.handovers.forget(member);
         self.cohorts.on_pong(member, u64::MAX);
 

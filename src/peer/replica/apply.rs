@@ -58,14 +58,7 @@ enum Admission {
 }
 
 impl Replica {
-    /// Validates and applies replicated writes in order. `lookups` may be empty if nothing was prefetched.
-    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, applies: &[Apply], lookups: &[LookupHint]) {
-        for (index, apply) in applies.iter().enumerate() {
-            self.on_write(cx, from, apply, None, lookups.get(index).copied().unwrap_or_default());
-        }
-    }
-
-    /// Like [`Replica::apply_all`], but installs the sender's results where it can.
+    /// Applies writes in order, and installs the sender's results where it can. `lookups` is empty if nothing was prefetched.
     pub fn on_writes(&mut self, cx: &mut Cx<'_>, from: MemberId, writes: &[ReplicatedWrite], lookups: &[LookupHint]) {
         for (index, ReplicatedWrite { apply, merged }) in writes.iter().enumerate() {
             self.on_write(cx, from, apply, merged.as_deref(), lookups.get(index).copied().unwrap_or_default());
@@ -316,7 +309,7 @@ impl Replica {
     #[inline(always)]
     fn ack(&mut self, apply: &Apply, position: Lsn, uncovered: Dots, complete: bool) -> WriteAck {
         let sync = self.store().sync_mode();
-        let applied = Applied { operations: smallvec![apply.operation], sync, uncovered, refused: None, complete };
+        let applied = Applied { operations: smallvec![apply.operation], sync, uncovered, complete };
         WriteAck { applied, after: self.ack_barrier(apply, position) }
     }
 

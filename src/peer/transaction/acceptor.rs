@@ -81,7 +81,7 @@ pub(super) fn learn(cx: &mut Cx<'_>, store: &mut Store, TentativeReply { partiti
     mutant!(SenderLearnsWithoutVote, has_voted = true);
 
     if counts && has_voted {
-        let reply = ConsensusMessage::Forwarded { id, reply: Ok(outcome) };
+        let reply = ConsensusMessage::Forwarded { id, outcome };
         mutant!(SenderLearnsUnsynced, cx.send_consensus([cx.cluster.me()], reply.clone()));
         respond(cx, store, partition, cx.cluster.me(), reply);
     }

@@ -63,7 +63,7 @@ impl InFlight {
                 cx.outgoing.answers.push(Lsn(0), (id, reply.into()));
             }
             Caller::Peer(to, id) => match reply {
-                Ok(outcome) => cx.send_consensus([to], ConsensusMessage::Forwarded { id, reply: Ok(outcome) }),
+                Ok(outcome) => cx.send_consensus([to], ConsensusMessage::Forwarded { id, outcome }),
                 Err(error) => send_failure(cx, to, FailedProposal { id, error, is_declined: false }),
             },
             Caller::Request(to) => send_reply(cx, to, plain_reply(cx.cluster, reply), Lsn(0)),

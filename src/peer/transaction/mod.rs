@@ -216,7 +216,7 @@ impl Transactions {
                     self.route(cx, replica, requests, call, None);
                 }
             }
-            ConsensusMessage::Forwarded { id, reply: Ok(outcome) } => {
+            ConsensusMessage::Forwarded { id, outcome } => {
                 let Some(call) = requests.take_transaction(id) else { return };
                 if !outcome.answers(call.transaction.steps.len()) {
                     let may_take_effect = !call.transaction.is_read_only();
@@ -308,10 +308,7 @@ impl Transactions {
             | ConsensusMessage::Tentative(_)
             | ConsensusMessage::Peek(_)
             | ConsensusMessage::PeekResult(_)
-            | ConsensusMessage::Forward { .. }
             | ConsensusMessage::Forwarded { .. }
-            | ConsensusMessage::Declined { .. }
-            | ConsensusMessage::Attempt { .. }
             | ConsensusMessage::Contended { .. }
             | ConsensusMessage::Moved { .. } => {}
         }

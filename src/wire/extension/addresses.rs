@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FrontendAddresses {
-    /// `HOST:PORT`, or empty if there is none: older peers accept only a string here.
+    /// `HOST:PORT`, or empty if there is none.
     pub(crate) http: String,
     #[serde(default)]
     pub(crate) redis: Option<String>,
@@ -19,7 +19,7 @@ pub struct FrontendAddresses {
     /// The Redis port of the serial databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) serial: Option<String>,
-    /// The sender's place among the masters for Sentinel clients, while its serial port is ready. Requires `serial` and protocol 8.
+    /// The sender's place among the masters for Sentinel clients, while its serial port is ready. Requires `serial`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) serial_rank: Option<i64>,
 }

@@ -1,4 +1,4 @@
-//! The frame of protocol 5 that carries several small messages of client requests: forwarded requests and their replies, the
+//! The frame that carries several small messages of client requests: forwarded requests and their replies, the
 //! replication of increments and patches, and reads. The recipient handles them in order, as if each had had its own frame.
 
 use super::{ExtensionKind, forwarding};
@@ -45,8 +45,8 @@ const EXPECTED: &str = "message in a batch";
 
 #[inline]
 fn is_batched(kind: Kind) -> bool {
-    use Kind::{Agreed, Applied, Apply, Confirm, Confirmed, Fetch, Fetched, Forward, Forwarded};
-    matches!(kind, Apply | Applied | Fetch | Fetched | Agreed | Confirm | Confirmed | Forward | Forwarded)
+    use Kind::{Agreed, Applied, Apply, Confirm, Confirmed, Fetch, Fetched};
+    matches!(kind, Apply | Applied | Fetch | Fetched | Agreed | Confirm | Confirmed)
 }
 
 impl BatchRecord {

@@ -1,4 +1,4 @@
-//! The frames of protocol 8 that read serial databases.
+//! The frames that read serial databases.
 
 use super::{ExtensionError, ExtensionKind, decode, encode};
 use crate::message::browse::{BrowseReply, BrowseRequest};

@@ -1,4 +1,4 @@
-//! The frames of protocol 9 for the change feed.
+//! The frames for the change feed.
 
 use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
 use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage};

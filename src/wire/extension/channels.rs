@@ -1,4 +1,4 @@
-//! The frame of protocol 6 for subscriptions and published messages.
+//! The frame for subscriptions and published messages.
 
 use super::{ExtensionError, ExtensionKind, decode_body, decode_bounded, encode, encode_body};
 use crate::message::channel::{ChannelEnvelope, ChannelMessage, Missed};

@@ -1,4 +1,4 @@
-//! The frames of the scans that protocol 1 cannot express: of folders, and in reverse.
+//! The frames of the scans of folders, and of those in reverse.
 
 use super::{ExtensionError, ExtensionKind, decode_body, encode_body};
 use crate::message::folders::{Direction, FolderAsk};

@@ -1,4 +1,4 @@
-//! The frame of protocol 7 that carries a forwarded request, its reply or a drain notice. Its ID is the forwarding peer's operation.
+//! The frame that carries a forwarded request, its reply or a drain notice. Its ID is the forwarding peer's operation.
 //!
 //! The fields that every request has are encoded by hand. The enums, which may grow, use serde and travel by name.
 
@@ -11,7 +11,7 @@ use crate::wire::body_writer::BodyWriter;
 use crate::wire::contents::Contents;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::positional::{read_field, write_field};
-use crate::wire::{Frame, Kind, WireError, reply};
+use crate::wire::{Frame, WireError, reply};
 use bytes::BytesMut;
 
 const READ: u8 = 0;
@@ -29,18 +29,9 @@ const EXPECTED: &str = "forwarded request or reply";
 /// The space that is reserved for a body, so that a large payload is not moved.
 const BODY_BYTES: usize = 256;
 
-impl ForwardMessage {
-    /// True if a link of this protocol carries it as it is. Otherwise the link carries [`ForwardMessage::into_released`].
-    #[inline]
-    pub fn is_in(&self, protocol: u16) -> bool {
-        ExtensionKind::Forwarding.is_in(protocol) && tag_of(&self.body).is_some()
-    }
-}
-
-/// `None` for a request on no key, or its reply. Only a program that builds its own messages forwards those.
 #[inline]
-fn tag_of(body: &ForwardBody) -> Option<u8> {
-    Some(match body {
+fn tag_of(body: &ForwardBody) -> u8 {
+    match body {
         ForwardBody::Request(PlainRequest::Read(_), _) => READ,
         ForwardBody::Request(PlainRequest::Write(_), _) => WRITE,
         ForwardBody::Reply(PlainReply::Written(_)) => WRITTEN,
@@ -51,11 +42,11 @@ fn tag_of(body: &ForwardBody) -> Option<u8> {
         ForwardBody::Reply(PlainReply::Failed(_)) => FAILED,
         ForwardBody::Drain => DRAIN,
         ForwardBody::Drained => DRAINED,
-        ForwardBody::Request(..) | ForwardBody::Reply(_) => return None,
-    })
+        ForwardBody::Request(..) | ForwardBody::Reply(_) => unreachable!("only reads and writes are forwarded"),
+    }
 }
 
-/// Appends a message to a send buffer. Requires: [`ForwardMessage::is_in`].
+/// Appends a message to a send buffer.
 ///
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
@@ -94,7 +85,7 @@ pub(super) fn write_body(message: &ForwardMessage, out: &mut BytesMut) {
         out.array(4);
         out.option(message.clock, |out, time| out.number(time.0));
         out.option(lock, write_field);
-        out.number(tag_of(&message.body).expect("other messages are sent in their released form"));
+        out.number(tag_of(&message.body));
 
         match &message.body {
             ForwardBody::Request(PlainRequest::Read(read), _) => encode_read(read, out),
@@ -114,8 +105,7 @@ pub(super) fn write_body(message: &ForwardMessage, out: &mut BytesMut) {
 pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) -> Result<ForwardMessage, WireError> {
     use ForwardBody::{Reply, Request};
 
-    // An error can name only a kind of protocol 1.
-    let contents = &Contents::within(frame, Kind::Forward as u8, body, payload_bytes, EXPECTED)?;
+    let contents = &Contents::of_extension(ExtensionKind::Forwarding, frame, body, payload_bytes);
     let message = contents.read(4, |body| {
         let clock = body.option(|body| body.number("clock"))?.map(Timestamp);
         let lock = body.option(|body| read_field(body, "lock"))?;
@@ -190,7 +180,7 @@ fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
     out.flag(write.last_writer_wins);
 }
 
-fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<PlainWrite, WireError> {
+fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_, ExtensionKind>) -> Result<PlainWrite, WireError> {
     let key = body.bytes("key")?;
     let change = body.option(|body| read_field(body, "change"))?.unwrap_or_else(|| Change::Put(Body::Bytes(contents.payload())));
 

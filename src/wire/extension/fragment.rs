@@ -1,4 +1,4 @@
-//! The frame of protocol 5 that carries a piece of another, so that urgent frames can be sent between the pieces.
+//! The frame that carries a piece of another, so that urgent frames can be sent between the pieces.
 
 use super::ExtensionKind;
 use crate::limits::FRAME_BYTES_MAX;

@@ -4,8 +4,7 @@
 
 use super::{ExtensionError, ExtensionKind};
 use crate::message::OperationId;
-use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
-use crate::ring::MemberId;
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::{Frame, WireError, positional, printable};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -18,9 +17,7 @@ const ADVANCED: u8 = 3;
 const GRANT: u8 = 4;
 const HAS_DIGEST: u8 = 1;
 const IS_FORCED: u8 = 2;
-const DELEGATION: u8 = 8;
-const DELEGATION_WITH_DIGEST: u8 = 9;
-const HANDOVER: u8 = 12;
+/// The tags 8, 9 and 12 are retired.
 const EXTENSION: u8 = 13;
 const DIGEST_QUERY: u8 = 14;
 /// A tag and two numbers.
@@ -31,8 +28,7 @@ const RECORD_BYTES: usize = 17;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    let LockMessage { time, ping, pong, acquires, releases, digest_queries, advanced, grants, delegations, handovers, extensions } =
-        message;
+    let LockMessage { time, ping, pong, acquires, releases, digest_queries, advanced, grants, extensions } = message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
 
     for Acquire { id, name, mode, digest_of } in acquires {
@@ -59,19 +55,6 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
         put_record(&mut payload, tag, *id, digest.unwrap_or(0));
     }
 
-    for Delegation { operation, digest } in delegations {
-        let id = LockId(operation.0);
-        if let Some((server, digest)) = digest {
-            put_record(&mut payload, DELEGATION_WITH_DIGEST, id, *digest);
-            payload.put_u128(server.0);
-        } else {
-            put_record(&mut payload, DELEGATION, id, 0);
-        }
-    }
-
-    for operation in handovers {
-        put_record(&mut payload, HANDOVER, LockId(operation.0), 0);
-    }
     for operation in extensions {
         put_record(&mut payload, EXTENSION, LockId(operation.0), 0);
     }
@@ -129,12 +112,6 @@ fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
         GRANT..=7 => {
             message.grants.push(Grant { id, digest: (tag & HAS_DIGEST != 0).then_some(number), is_forced: tag & IS_FORCED != 0 })
         }
-        DELEGATION => message.delegations.push(Delegation { operation: OperationId(id.0), digest: None }),
-        DELEGATION_WITH_DIGEST => {
-            let server = MemberId(payload.try_get_u128().ok()?);
-            message.delegations.push(Delegation { operation: OperationId(id.0), digest: Some((server, number)) });
-        }
-        HANDOVER => message.handovers.push(OperationId(id.0)),
         EXTENSION => message.extensions.push(OperationId(id.0)),
         _ => return None,
     }

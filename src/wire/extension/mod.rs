@@ -1,4 +1,4 @@
-//! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
+//! The frames beyond those of [`Kind`](super::Kind). The number 97 is retired.
 
 pub(super) mod access;
 pub(super) mod addresses;
@@ -20,29 +20,17 @@ pub(crate) mod writes;
 
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
-use crate::auth::PROTOCOL_ACCESS;
 use crate::base::msgpack::skip_bounded;
-use crate::consensus::{PROTOCOL_ROUNDS, PROTOCOL_TRANSACTIONS};
 use crate::limits::{
     CREDENTIAL_BODY_BYTES_MAX, FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX,
 };
-use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_RING_CHANGES, Slowness};
-use crate::message::PROTOCOL_PARTIAL_READS;
-use crate::message::browse::PROTOCOL_BROWSE;
-use crate::message::changes::PROTOCOL_CHANGES;
-use crate::message::channel::PROTOCOL_CHANNELS;
-use crate::message::folders::{PROTOCOL_FOLDERS, PROTOCOL_REVERSE};
-use crate::message::forwarding::PROTOCOL_FORWARDING;
-use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS, PROTOCOL_PACE, Pace};
-use crate::message::key_group::PROTOCOL_RETIRED;
-use crate::message::lock::PROTOCOL_LOCKS;
-use crate::message::values::PROTOCOL_VALUES;
-use crate::message::writes::PROTOCOL_WRITES;
+use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_MIN, Slowness};
+use crate::message::heartbeat::{Heartbeat, Pace};
 use bytes::BytesMut;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A frame type that protocol version 1 lacks. It shares its number space with [`Kind`](super::Kind).
+/// A frame type with a codec of its own. It shares its number space with [`Kind`](super::Kind).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 #[non_exhaustive]
@@ -81,8 +69,6 @@ pub enum ExtensionKind {
     ChangesReply = 48,
     /// A [`Control`] message, on a link.
     Control = 96,
-    /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
-    Consensus = 97,
     /// The sender's advertised HTTP and Redis addresses, on a link.
     HttpAddress = 98,
     /// A [`TokenSync`](crate::auth::TokenSync) message, on a link.
@@ -139,7 +125,6 @@ impl ExtensionKind {
         Self::ChangesRequest,
         Self::ChangesReply,
         Self::Control,
-        Self::Consensus,
         Self::HttpAddress,
         Self::TokenSync,
         Self::PartialFetch,
@@ -162,33 +147,7 @@ impl ExtensionKind {
     /// Whether a connection with this negotiated version may carry the kind.
     #[inline]
     pub fn is_in(self, protocol: u16) -> bool {
-        match self {
-            Self::AdminRequest | Self::AdminReply | Self::Control => protocol >= PROTOCOL_RING_CHANGES,
-            Self::Transaction
-            | Self::TransactionReply
-            | Self::Consensus
-            | Self::StreamRequest
-            | Self::StreamData
-            | Self::StreamReply
-            | Self::HttpAddress => protocol >= PROTOCOL_TRANSACTIONS,
-            Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::AccessReply | Self::TokenSync => {
-                protocol >= PROTOCOL_ACCESS
-            }
-            Self::BrowseRequest | Self::BrowseReply => protocol >= PROTOCOL_BROWSE,
-            Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
-            Self::Folders => protocol >= PROTOCOL_FOLDERS,
-            Self::ReverseList => protocol >= PROTOCOL_REVERSE,
-            Self::Retired => protocol >= PROTOCOL_RETIRED,
-            Self::Channels => protocol >= PROTOCOL_CHANNELS,
-            Self::Forwarding => protocol >= PROTOCOL_FORWARDING,
-            Self::Rounds => protocol >= PROTOCOL_ROUNDS,
-            Self::Writes | Self::WriteRefusal => protocol >= PROTOCOL_WRITES,
-            Self::Slow => protocol >= PROTOCOL_PACE,
-            Self::ChangesRequest | Self::ChangesReply | Self::Feed => protocol >= PROTOCOL_CHANGES,
-            Self::Lock => protocol >= PROTOCOL_LOCKS,
-            Self::Values => protocol >= PROTOCOL_VALUES,
-            Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
-        }
+        protocol >= PROTOCOL_MIN
     }
 
     /// Whether `frame` has this kind, and its connection may carry it.
@@ -206,9 +165,16 @@ impl ExtensionKind {
             Self::BrowseRequest | Self::ReverseList | Self::ChangesRequest => REQUEST_FRAME_BYTES_MAX,
             Self::BrowseReply | Self::ChangesReply | Self::Feed => FRAME_BYTES_MAX,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
-            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
+            Self::TransactionReply | Self::StreamReply | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
             Self::Forwarding | Self::Rounds | Self::Writes | Self::WriteRefusal => FRAME_BYTES_MAX,
         }
+    }
+}
+
+impl From<ExtensionKind> for u8 {
+    #[inline]
+    fn from(kind: ExtensionKind) -> u8 {
+        kind as u8
     }
 }
 
@@ -291,7 +257,7 @@ pub fn decode_admin_request(frame: &Frame) -> Result<AdminRequest, ExtensionErro
 pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Result<(), WireError> {
     match reply {
         AdminReply::Report(report) if let Some(impairments) = &report.reported_impairments => {
-            // Only the outermost array may gain a field, and older clients ignore it there.
+            // Only the outermost array may gain a field: a decoder ignores unknown ones only there.
             if let Some(slowness) = impairments.slowness {
                 let body = (reply, &report.database_keys, impairments, impairments.is_repairing_log, slowness);
                 return encode_body(ExtensionKind::AdminReply, id, &body, out);

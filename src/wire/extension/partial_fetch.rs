@@ -1,4 +1,4 @@
-//! The frame of protocol 4 that reads part of a key. Its ID is the coordinator's operation ID.
+//! The frame that reads part of a key. Its ID is the coordinator's operation ID.
 
 use super::{ExtensionError, ExtensionKind, decode, encode};
 use crate::message::{Fetch, OperationId, PartialFetch};

@@ -1,4 +1,4 @@
-//! The frame of protocol 6 in which a collector announces retired objects.
+//! The frame in which a collector announces retired objects.
 
 use super::{ExtensionError, ExtensionKind, decode_body, encode_body};
 use crate::message::key_group::Retirements;
@@ -6,7 +6,7 @@ use crate::wire::{Frame, WireError};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// Release 0.4.0 ignores further fields here, but would reject them inside the first.
+/// A decoder ignores unknown fields here, but rejects them inside the first.
 #[derive(Serialize, Deserialize)]
 struct Body<T> {
     retirements: T,

@@ -1,6 +1,6 @@
-//! The frame of protocol 7 that carries consensus messages of any number of partitions.
+//! The frame that carries consensus messages of any number of partitions.
 //!
-//! The messages of an undisturbed round are encoded by hand. The others use serde, as in a frame of their own.
+//! The messages of an undisturbed round are encoded by hand. The others use serde.
 
 mod appends;
 mod proposals;
@@ -15,7 +15,7 @@ use crate::wire::body_writer::BodyWriter;
 use crate::wire::contents::Contents;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::positional::{read_field, write_field};
-use crate::wire::{Frame, Kind, WireError};
+use crate::wire::{Frame, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
 use rmp::Marker;
 
@@ -73,9 +73,8 @@ pub fn decode_rounds(frame: &Frame) -> Result<Vec<ConsensusMessage>, WireError> 
         return Err(WireError::UnknownKind { number: frame.kind(), expected: EXPECTED });
     }
 
-    // An error can name only a kind of protocol 1.
     let (body, payload) = frame.parts();
-    let contents = Contents::within(frame, Kind::Forward as u8, body, payload, EXPECTED)?;
+    let contents = Contents::of_extension(ExtensionKind::Rounds, frame, body, payload);
     contents.read_without_payload(1, |body| body.list("messages", ITEM_BYTES_MIN, read_message))
 }
 
@@ -86,7 +85,7 @@ fn write_message(message: &ConsensusMessage, out: &mut BodyWriter<'_>) {
             out.number(PROPOSE);
             proposals::write_proposal(proposal, out);
         }
-        ConsensusMessage::Forwarded { id, reply: Ok(outcome) } => {
+        ConsensusMessage::Forwarded { id, outcome } => {
             out.number(FORWARDED);
             proposals::write_outcome(*id, outcome, out);
         }
@@ -137,9 +136,9 @@ fn write_message(message: &ConsensusMessage, out: &mut BodyWriter<'_>) {
 
 fn read_message(body: &mut BodyReader<'_>) -> Result<ConsensusMessage, WireError> {
     body.array("message", 2, |body| match body.number("tag")? {
-        OTHER => read_field(body, "message").map(ConsensusMessage::into_current),
+        OTHER => read_field(body, "message"),
         PROPOSE => proposals::read_proposal(body),
-        FORWARDED => proposals::read_outcome(body).map(|(id, outcome)| ConsensusMessage::Forwarded { id, reply: Ok(outcome) }),
+        FORWARDED => proposals::read_outcome(body).map(|(id, outcome)| ConsensusMessage::Forwarded { id, outcome }),
         READ => body.array("read", 5, read_read),
         READ_RESULT => body.array("read result", 4, read_read_result),
         ACCEPT => body.array("accept", 3, |body| {

@@ -12,7 +12,7 @@ use crate::message::channel::{ChannelEnvelope, ChannelMessage, Published, Topic}
 use crate::message::folders::{Direction, FolderAsk};
 use crate::message::heartbeat::{Cycles, Faults, Stage, StageReport};
 use crate::message::key_group::Retirements;
-use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
@@ -230,12 +230,10 @@ fn a_lock_message_matches_the_golden_file() {
         Acquire { id, name, mode: LockMode::Shared, digest_of: None },
     ];
     let grants = vec![Grant { id, digest: Some(0), is_forced: false }, Grant { id, digest: None, is_forced: true }];
-    let delegations = [None, Some((MemberId(4), 6))].map(|digest| Delegation { operation: OperationId(7), digest }).into();
     let header = LockMessage { time: Timestamp(1), ping: 2, pong: 3, ..LockMessage::default() };
     let samples = [
         LockMessage { acquires, releases: vec![(id, name)], advanced: vec![id], grants, ..header.clone() },
-        LockMessage { delegations, ..header.clone() },
-        LockMessage { handovers: vec![OperationId(8)], extensions: vec![OperationId(9)], ..header.clone() },
+        LockMessage { extensions: vec![OperationId(9)], ..header.clone() },
         LockMessage { digest_queries: vec![(id, "k".into())], ..header },
     ];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
@@ -283,7 +281,7 @@ fn a_slow_notice_matches_the_golden_file() {
 #[test]
 fn extension_kinds_are_documented_and_absent_from_version_1() {
     for &kind in ExtensionKind::ALL {
-        assert!(Kind::from_number(kind as u8).is_none() && !kind.is_in(1), "{kind:?}");
+        assert!(Kind::from_number(kind as u8).is_none(), "{kind:?}");
         assert!(crate::manual::page("protocol").contains(&format!("| {} | {kind:?} |", kind as u8)), "{kind:?}");
     }
 }

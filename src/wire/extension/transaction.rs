@@ -1,7 +1,6 @@
-//! The frames of protocol 3: transactions, and the consensus messages that order them.
+//! The frames of a client's transaction and its reply.
 
 use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
-use crate::consensus::ConsensusMessage;
 use crate::message::{Transaction, TransactionReply};
 use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
@@ -36,22 +35,6 @@ pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut Byt
 /// If the frame has another kind or is malformed.
 pub fn decode_transaction_reply(frame: &Frame) -> Result<TransactionReply, ExtensionError> {
     decode(ExtensionKind::TransactionReply, frame)
-}
-
-/// Appends a consensus message to a send buffer.
-///
-/// # Errors
-/// `FrameTooLarge`; the buffer's contents are unchanged.
-pub fn encode_consensus(message: &ConsensusMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::Consensus, 0, message, out)
-}
-
-/// Decodes a consensus message. Its partition and entries are not validated. It shares no memory with the receive buffer.
-///
-/// # Errors
-/// If the frame has another kind or is malformed. The caller must close the link.
-pub fn decode_consensus(frame: &Frame) -> Result<ConsensusMessage, ExtensionError> {
-    decode(ExtensionKind::Consensus, frame)
 }
 
 #[cfg(test)]

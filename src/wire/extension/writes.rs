@@ -1,4 +1,4 @@
-//! The frames of protocol 7 that carry writes for an owner, and the refusal of one.
+//! The frames that carry writes for an owner, and the refusal of one.
 //!
 //! The payload of the first is the CRC-32C of its body. A replica stores a merge result together with the sender's hash of it, so
 //! anti-entropy would never find one that was damaged on its way.
@@ -12,7 +12,7 @@ use crate::wire::body_writer::BodyWriter;
 use crate::wire::contents::Contents;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::peer::{read_dot_report, write_dot_report};
-use crate::wire::{Frame, Kind, WireError};
+use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
 
 const EXPECTED: &str = "replicated writes";
@@ -64,9 +64,8 @@ pub fn decode_writes(frame: &Frame) -> Result<Vec<ReplicatedWrite>, WireError> {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: EXPECTED });
     }
 
-    // An error can name only a kind of protocol 1.
     let (bytes, checksum) = frame.parts();
-    Contents::within(frame, Kind::ApplyAll as u8, bytes, checksum, EXPECTED)?.read(1, |body| {
+    Contents::of_extension(ExtensionKind::Writes, frame, bytes, checksum).read(1, |body| {
         let mut last = OperationId(frame.id());
         let writes = body.list("writes", WRITE_BYTES_MIN, |body| read_write(body, &mut last))?;
 

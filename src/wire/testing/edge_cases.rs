@@ -17,8 +17,7 @@ pub(in crate::wire) fn typed() -> Vec<Sample> {
     ]
 }
 
-/// Every kind, plus the remaining inner variants, empty values, maximum numbers, and a forwarded copy of every request and
-/// response.
+/// Every kind, plus the remaining inner variants, empty values and maximum numbers.
 pub(in crate::wire) fn all() -> Vec<Sample> {
     let mut all = one_of_each();
     all.extend(typed());
@@ -121,12 +120,10 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         all.push(Sample::Reply(1, Reply::Failed(Failure { kind, ..failure() })));
     }
     let operation = OperationId(u64::MAX);
-    let refused = Some("no room".to_string());
     all.push(Sample::Message(Message::Applied(Applied {
         operations: smallvec![operation, OperationId(7), OperationId(6)],
         sync: SyncMode::Interval(u32::MAX),
         uncovered: Default::default(),
-        refused,
         complete: false,
     })));
     all.push(Sample::Message(Message::Apply(Apply {
@@ -176,12 +173,5 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     all.push(gossip(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(longest)); 40] }));
     all.push(gossip(Gossip::Compare { standings: vec![summary; crate::limits::MEMBERS_MAX] }));
     all.push(gossip(Gossip::Probe(Probe { number: u64::MAX, wall_ms: u64::MAX, digest: u64::MAX, news: vec![] })));
-    for sample in all.clone() {
-        match sample {
-            Sample::Request(_, request) => all.push(Sample::Message(Message::Forward(Box::new(Forward { operation, request })))),
-            Sample::Reply(_, reply) => all.push(Sample::Message(Message::Forwarded(Box::new(Forwarded { operation, reply })))),
-            _ => {}
-        }
-    }
     all
 }

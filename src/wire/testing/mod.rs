@@ -376,7 +376,6 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             operations: smallvec![operation],
             sync: SyncMode::Always,
             uncovered: vec![dot(1)].into(),
-            refused: None,
             complete: true,
         })),
         Sample::Message(Message::Fetch(Fetch { operation, key, mode: FetchMode::Dots, hash: 0x0123_4567_89ab_cdef })),
@@ -401,8 +400,6 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             complete: false,
             incomplete: vec![7],
         })),
-        Sample::Message(Message::Forward(Box::new(Forward { operation, request: Request::Put(put()) }))),
-        Sample::Message(Message::Forwarded(Box::new(Forwarded { operation, reply: Reply::Found(found()) }))),
         gossip(Gossip::Probe(probe(vec![]))),
         gossip(Gossip::ProbeAck(probe(vec![
             MemberUpdate::Record(Box::new(record())),

@@ -16,16 +16,7 @@ pub(super) fn fences(operation: OperationId) -> Vec<Sample> {
         Sample::Message(Message::Agreed(Agreed { operation, complete: true })),
         Sample::Message(Message::Confirm(Confirm { operation, sums: vec![(PartitionId(7), 0), (PartitionId(255), u64::MAX)] })),
         Sample::Message(Message::Confirmed(Confirmed { operation, others: vec![1] })),
-        Sample::Message(Message::ApplyAll(vec![
-            batchable_apply(operation, b"user7"),
-            batchable_apply(OperationId(operation.0 + 2), b"user8"),
-        ])),
     ]
-}
-
-fn batchable_apply(operation: OperationId, key: &'static [u8]) -> Apply {
-    let (key, entry) = (Bytes::from_static(key), Bytes::from_static(b"a packed entry of a plain value"));
-    Apply { operation, key, entry, naming: DotReport::Rest, owed: vec![], relief: false }
 }
 
 pub(super) fn exchange(exchange: ExchangeMessage) -> Sample {

@@ -1,33 +1,14 @@
 use super::*;
 use crate::limits::FRAME_BYTES_MAX;
 use crate::message::forwarding::LockUse;
-use crate::message::{Attempt, Failure, FailureKind, FoundMembers, KeyRead, Message, Missing, Quorum, Receipt, Value};
+use crate::message::{Attempt, Failure, FailureKind, FoundMembers, KeyRead, Missing, Quorum, Receipt, Value};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::sorted::{RankQuery, Ranked, Span};
 use crate::vclock::{Cardinality, ExpiresAt, Generation, MemberQuery, MemberReport, PageRequest, Path};
 use crate::wire::extension::tests::{assert_golden, frame};
 use crate::wire::testing::{self, Sample};
-use crate::wire::{BatchRecord, OpenBatch, decode_mixed_batch, take_frame};
-
-/// A message after the translation of older forms.
-#[derive(PartialEq, Debug)]
-struct Received(Option<ForwardMessage>);
-
-impl From<Message> for Received {
-    fn from(message: Message) -> Received {
-        Received(match message {
-            Message::Forward(request) => Some((*request).into()),
-            Message::Forwarded(reply) => Some((*reply).into()),
-            _ => None,
-        })
-    }
-}
-
-impl From<ForwardMessage> for Received {
-    fn from(message: ForwardMessage) -> Received {
-        Received(Some(message))
-    }
-}
+use crate::wire::{BatchRecord, OpenBatch, decode_batch, take_frame};
 
 fn message(body: ForwardBody) -> ForwardMessage {
     ForwardMessage::new(OperationId(7), body)
@@ -109,8 +90,7 @@ fn replies() -> Vec<PlainReply> {
     ]
 }
 
-/// The messages that one message of an older link expresses exactly.
-fn translatable() -> Vec<ForwardMessage> {
+fn unlocked() -> Vec<ForwardMessage> {
     let requests = requests().into_iter().map(|request| ForwardBody::Request(request, None));
     let bodies = requests.chain(replies().into_iter().map(ForwardBody::Reply));
     bodies.map(message).chain([ForwardMessage::DRAIN, ForwardMessage::DRAINED]).collect()
@@ -121,7 +101,7 @@ fn samples() -> Vec<ForwardMessage> {
         let request = write(Change::Members(vec![(Path::parse("a").unwrap(), "1".into())]), WriteExpiry::Unset);
         ForwardMessage { clock: Some(Timestamp(8)), ..message(ForwardBody::Request(request, Some(lock))) }
     });
-    translatable().into_iter().chain(locked).collect()
+    unlocked().into_iter().chain(locked).collect()
 }
 
 #[test]
@@ -130,45 +110,39 @@ fn forwarding_matches_the_golden_file() {
 }
 
 #[test]
-fn a_message_means_the_same_on_an_older_link() {
-    for sample in translatable() {
-        let (announcement, released) = sample.clone().into_released();
-        assert_eq!((announcement, Received::from(released)), (None, sample.into()));
-    }
-}
-
-#[test]
-fn every_request_and_reply_of_a_released_client_can_be_forwarded() {
+fn every_read_and_write_of_a_client_can_be_forwarded_and_answered() {
     let bodies = testing::all().into_iter().filter_map(|sample| match sample {
-        Sample::Request(_, request) => Some(ForwardBody::Request(request.into(), None)),
-        Sample::Reply(_, reply) => Some(ForwardBody::Reply(reply.into())),
+        Sample::Request(_, request) => match request.into() {
+            request @ (PlainRequest::Read(_) | PlainRequest::Write(_)) => Some(ForwardBody::Request(request, None)),
+            _ => None,
+        },
+        Sample::Reply(_, reply) => match reply.into() {
+            reply @ (PlainReply::Written(_) | PlainReply::Found(_) | PlainReply::Missing(_) | PlainReply::Failed(_)) => {
+                Some(ForwardBody::Reply(reply))
+            }
+            _ => None,
+        },
         _ => None,
     });
 
     for sent in bodies.map(message) {
-        let received: Received = if sent.is_in(7) {
-            decode_forwarding(&frame(|out| encode_forwarding(&sent, out))).unwrap().into()
-        } else {
-            sent.clone().into_released().1.into()
-        };
-        assert_eq!(received, sent.into());
+        assert_eq!(decode_forwarding(&frame(|out| encode_forwarding(&sent, out))).unwrap(), sent);
     }
 }
 
 #[test]
-fn only_a_batch_of_protocol_7_holds_forwarding() {
+fn a_batch_holds_forwarding() {
+    let sent = Vec::from_iter(samples().into_iter().map(PeerMessage::from));
     let mut out = BytesMut::new();
     let mut record = BatchRecord::default();
     let mut batch = OpenBatch::default();
-    for sample in samples() {
-        assert!(record.encode_forwarding(&sample));
+    for message in &sent {
+        assert!(record.encode(message));
         batch = batch.append(&record, &mut out);
     }
 
     let frame = take_frame(&mut out, FRAME_BYTES_MAX).unwrap().unwrap();
-    let decode = |protocol| decode_mixed_batch(&frame, protocol).collect::<Result<Vec<Received>, _>>();
-    assert_eq!(decode(7).unwrap(), Vec::from_iter(samples().into_iter().map(Received::from)));
-    assert!(decode(6).is_err());
+    assert_eq!(Vec::from_iter(decode_batch(&frame).map(Result::unwrap)), sent);
 }
 
 #[test]

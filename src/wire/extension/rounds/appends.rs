@@ -1,4 +1,4 @@
-//! The messages of protocol 8 for journals: tentative replies and peeks.
+//! The messages for journals: tentative replies and peeks.
 
 use super::proposals::{read_outcome, write_outcome};
 use super::read_ballot;

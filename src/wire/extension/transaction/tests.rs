@@ -1,9 +1,10 @@
 //! Golden bytes and size limits.
 
 use super::*;
+use crate::consensus::ConsensusMessage;
 use crate::consensus::ticket::{Sender, Ticket};
 use crate::consensus::{
-    Batch, Delta, Heads, KeyState, PeekRequest, PeekResponse, Proposal, ReadRequest, ReadResponse, TentativeReply,
+    Batch, Delta, FailedProposal, Heads, KeyState, PeekRequest, PeekResponse, Proposal, ReadRequest, ReadResponse, TentativeReply,
 };
 use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::paxos::{Acceptor, Ballot};
@@ -215,7 +216,7 @@ fn replies_match_the_golden_file() {
     );
 }
 
-/// The consensus messages of protocol 6, and then a proposal and its outcome.
+/// All messages but those for journals.
 fn consensus_messages() -> Vec<ConsensusMessage> {
     let (id, partition, ballot, batch, is_voter) = (OperationId(7), 3, BALLOT, batch("e".into()), true);
     let mut votes = Acceptor::NEW;
@@ -226,9 +227,14 @@ fn consensus_messages() -> Vec<ConsensusMessage> {
     let with_receipts = Batch { receipts: "r".into(), ..Batch::default() };
     let read_result = |states| ConsensusMessage::ReadResult(ReadResponse { partition, id, is_voter, states });
     vec![
-        ConsensusMessage::Forward { id, transaction: Transaction::new([KeyOperation::new("k")]) },
-        ConsensusMessage::Forwarded { id, reply: Ok(outcome()) },
-        ConsensusMessage::Declined { id, failure: failure() },
+        ConsensusMessage::Propose(Proposal {
+            id,
+            transaction: Transaction::new([KeyOperation::new("k")]).into(),
+            ticket: None,
+            lock: None,
+        }),
+        ConsensusMessage::Forwarded { id, outcome: outcome() },
+        ConsensusMessage::Failed(FailedProposal { id, error: failure().into(), is_declined: true }),
         ConsensusMessage::Prepare { partition, ballot },
         ConsensusMessage::Promise { partition, votes, is_voter },
         ConsensusMessage::Accept { partition, ballot, batch },
@@ -250,21 +256,20 @@ fn consensus_messages() -> Vec<ConsensusMessage> {
         ),
         ConsensusMessage::Idle { partition, ticket: ticket.clone() },
         ConsensusMessage::Moved { id },
-        ConsensusMessage::Attempt {
+        ConsensusMessage::Propose(Proposal {
             id,
-            transaction: Transaction::new([]),
-            ticket: ticket.clone(),
+            transaction: TransactionRequest::new([]).with_detail(Detail::Values),
+            ticket: Some(ticket.clone()),
             lock: Some(LockNeed::Order),
-            detail: Detail::Values,
-        },
+        }),
         ConsensusMessage::Contended { id },
         ConsensusMessage::Accept { partition, ballot, batch: with_receipts },
         ConsensusMessage::Propose(Proposal { id, transaction: all_writes(), ticket: Some(ticket), lock: Some(LockNeed::Order) }),
-        ConsensusMessage::Forwarded { id, reply: Ok(all_outcomes()) },
+        ConsensusMessage::Forwarded { id, outcome: all_outcomes() },
     ]
 }
 
-/// The messages of protocol 8, and batches with heads in the encodings by hand and by serde.
+/// The messages for journals, and batches with heads in the encodings by hand and by serde.
 fn journal_messages() -> Vec<ConsensusMessage> {
     let id = OperationId(7);
     let partition = 3;
@@ -285,14 +290,8 @@ fn journal_messages() -> Vec<ConsensusMessage> {
 }
 
 #[test]
-fn consensus_messages_match_the_golden_file() {
-    let samples = consensus_messages();
-    assert_golden(ExtensionKind::Consensus, &samples[..samples.len() - 2], encode_consensus, decode_consensus);
-}
-
-#[test]
 fn rounds_match_the_golden_file() {
-    let samples = Vec::from_iter(consensus_messages().into_iter().map(ConsensusMessage::into_current));
+    let samples = consensus_messages();
     let frames = Vec::from_iter(samples.chunks(2).chain(journal_messages().chunks(1)).map(<[_]>::to_vec));
     let encode = |messages: &Vec<_>, out: &mut BytesMut| encode_rounds(messages, out).map(drop);
     assert_golden(ExtensionKind::Rounds, &frames, encode, |frame| Ok(decode_rounds(frame).unwrap()));
@@ -312,7 +311,8 @@ fn the_largest_transaction_and_batch_fit_their_frames() {
     let encoded = frame(|out| encode_transaction(0, &transaction, out));
     assert!(encoded.bytes().len() <= REQUEST_FRAME_BYTES_MAX && decode_transaction(&encoded) == Ok(transaction));
     let accept = ConsensusMessage::Accept { partition: 0, ballot: BALLOT, batch: batch(vec![255; ROUND_BYTES_MAX].into()) };
-    assert!(decode_consensus(&frame(|out| encode_consensus(&accept, out))) == Ok(accept));
+    let messages = [accept];
+    assert!(decode_rounds(&frame(|out| encode_rounds(&messages, out).map(drop))).unwrap() == messages);
 }
 
 #[test]
