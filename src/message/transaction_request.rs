@@ -23,7 +23,7 @@ pub struct TransactionRequest {
     pub(crate) steps: Vec<KeyStep>,
     /// Timeout in milliseconds; 0 for the default.
     pub(crate) deadline_ms: u32,
-    /// The least that its caller needs. An older proposer may return more.
+    /// The least that its caller needs.
     pub(crate) detail: Detail,
     /// True if a frontend can use an abridged outcome. Any other caller gets an error in its place.
     #[serde(skip)]
@@ -41,9 +41,7 @@ pub enum Detail {
     Full,
     /// The results lack receipts and contexts. Their only tags are those that conditions have tested.
     Values,
-    /// Like `Values`, but the results also lack values, except for that of a step with a false condition.
-    FailedValue,
-    /// Like `Values`, but each has the outcome or the error of its operation. Protocol 7.
+    /// Like `Values`, but each has the outcome or the error of its operation.
     Outcome,
 }
 

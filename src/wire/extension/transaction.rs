@@ -1,7 +1,6 @@
-//! The frames of protocol 3: transactions, and the consensus messages that order them.
+//! The frames of a client's transaction and its reply.
 
 use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
-use crate::consensus::ConsensusMessage;
 use crate::message::bare_failure::BareFailure;
 use crate::message::{Failure, Transaction, TransactionOutcome, TransactionReply};
 use crate::wire::{Frame, WireError};
@@ -38,22 +37,6 @@ pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut Byt
 pub fn decode_transaction_reply(frame: &Frame) -> Result<TransactionReply, ExtensionError> {
     let reply: Result<TransactionOutcome, BareFailure> = decode(ExtensionKind::TransactionReply, frame)?;
     Ok(reply.map_err(Failure::from))
-}
-
-/// Appends a consensus message to a send buffer.
-///
-/// # Errors
-/// `FrameTooLarge`; the buffer's contents are unchanged.
-pub fn encode_consensus(message: &ConsensusMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::Consensus, 0, message, out)
-}
-
-/// Decodes a consensus message. Its partition and entries are not validated. It shares no memory with the receive buffer.
-///
-/// # Errors
-/// If the frame has another kind or is malformed. The caller must close the link.
-pub fn decode_consensus(frame: &Frame) -> Result<ConsensusMessage, ExtensionError> {
-    decode(ExtensionKind::Consensus, frame)
 }
 
 #[cfg(test)]
