@@ -255,7 +255,7 @@ pub const DEDUP_TTL_MS: u64 = 5 * 60 * 1_000;
 pub const DEDUP_ENTRIES_MAX: usize = 262_144;
 /// The longest TTL that every cluster accepts (milliseconds): 100 years.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// The longest TTL from protocol 8 on (milliseconds): 8,000 years, because some requests have only 48 bits for an expiry time.
+/// The longest TTL (milliseconds): 8,000 years, because some requests have only 48 bits for an expiry time.
 pub(crate) const LONG_TTL_MS_MAX: u64 = 8_000 * 365 * 24 * 3_600 * 1_000;
 /// Replicas retain expired versions, hidden, for at least this long (milliseconds). What exceeds the settling time below is the
 /// time in which pulls must repeat.
@@ -351,8 +351,6 @@ pub const COLLECTION_REHASH_MS: u64 = 2_000;
 /// Interval between the read repairs that partial reads start (milliseconds). Each reads a whole collection, and most differences
 /// are only writes in flight.
 pub const COLLECTION_REPAIR_MS: u64 = 1_000;
-/// Unused. Earlier releases logged no delta for this long after startup, unless every member had linked (milliseconds).
-pub const PROTOCOL_UNKNOWN_MS: u64 = 10_000;
 /// Minimum WAL bytes per full checkpoint cycle: about one second of replay at startup.
 pub const CHECKPOINT_BYTES_MIN: u64 = 256 << 20;
 /// WAL bytes written per checkpoint byte, so that checkpoints add a quarter to the WAL's disk writes.

@@ -20,6 +20,3 @@ pub use request::{AccessReply, AccessRequest, SecurityReport, TlsReport, Validit
 pub(crate) use table::{CreateError, Extras};
 pub use table::{TokenRecord, TokenSync, TokenTable};
 pub use token::{S3Secret, Token, TokenError, TokenHash};
-
-/// The protocol version that introduced TLS, tokens and HMAC proofs.
-pub const PROTOCOL_ACCESS: u16 = 4;

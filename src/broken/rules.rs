@@ -743,8 +743,6 @@ rules! {
     GarbageUnreported("garbage_unreported", "peer", Gate),
     /// Uploads fill the disk while evicted chunks wait for their lease to end.
     UploadsFillCache("uploads_fill_cache", "peer", Gate),
-    /// Tags and lifecycle rules are stored while older releases may run members.
-    LifecycleUngated("lifecycle_ungated", "ops", Gate),
     /// A lifecycle pass deletes whichever version a key has by then.
     LifecycleDeletesBlindly("lifecycle_deletes_blindly", "ops", Gate),
     /// A lifecycle pass keeps the rules with which its page began.
@@ -821,8 +819,6 @@ rules! {
     LifecycleIgnoresDeaths("lifecycle_ignores_deaths", "ops", Gate),
     /// A new process publishes while the subscriptions of other members are still on their way.
     ServesBeforeInformed("serves_before_informed", "peer", Gate),
-    /// Sorted sets are written before the cluster requires a protocol that knows them.
-    SortedSetsUngated("sorted_sets_ungated", "ops", Gate),
     /// An append to a journal requires only that its entry is absent, which it is again after a trim.
     JournalGuardsEntry("journal_guards_entry", "ops", Gate),
     /// A batch of a serial database takes requests that arrive after its read of the head.
@@ -1023,8 +1019,6 @@ rules! {
     FieldExpiryUnlogged("field_expiry_unlogged", "ops", Gate),
     /// A snapshot leaves out the TTLs of hash fields.
     SnapshotDropsFieldTtls("snapshot_drops_field_ttls", "serial", Gate),
-    /// A library above 128 KiB is stored while a member may run a release that finds no functions in it.
-    LargeLibraryUngated("large_library_ungated", "ops", Gate),
     /// A batch with FCALL does not refresh the libraries, so a function that another peer has replaced runs in its old version.
     StaleLibraries("stale_libraries", "ops", Gate),
     /// A peer with a slow disk never steps back.

@@ -31,9 +31,6 @@ pub use ticket::Ticket;
 use crate::base::msgpack::BodyWriter;
 use bytes::BytesMut;
 
-/// The protocol version that introduced transactions.
-pub const PROTOCOL_TRANSACTIONS: u16 = 3;
-
 /// The usual size of an encoded register or its receipts, apart from its byte strings.
 const FIELDS_BYTES: usize = 160;
 

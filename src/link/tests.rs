@@ -3,7 +3,7 @@
 use super::{BulkQueue, Decoded, Decoder, Priority, SendQueues, send};
 use crate::consensus::ConsensusMessage;
 use crate::limits::{BATCHED_MESSAGE_BYTES_MAX, FRAME_BYTES_MAX};
-use crate::message::forwarding::{ForwardBody, ForwardMessage, PROTOCOL_FORWARDING};
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::{Agreed, Apply, FailureKind, Message, OperationId, PlainReply, RequestError};
 use crate::peer::PeerMessage;
 use crate::ring::MemberId;
@@ -107,7 +107,7 @@ impl Sender {
 
 impl SendQueues for Sender {
     fn protocol(&self, _: MemberId) -> Option<u16> {
-        Some(PROTOCOL_FORWARDING)
+        Some(crate::membership::PROTOCOL)
     }
 
     fn record_buffer(&mut self) -> &mut BatchRecord {
@@ -149,7 +149,7 @@ struct Receiver {
 impl Receiver {
     fn new() -> Receiver {
         Receiver {
-            decoder: Decoder::new(PROTOCOL_FORWARDING),
+            decoder: Decoder::new(crate::membership::PROTOCOL),
             input: BytesMut::new(),
             messages: Vec::new(),
             is_reassembling: false,

@@ -1,7 +1,7 @@
 //! Requests that inspect and change the membership, and their replies.
 
 use super::paxos::Ballot;
-use super::{Command, Consent, PROTOCOL_REPLICAS, Progress, RingConfig};
+use super::{Command, Consent, Progress, RingConfig};
 use crate::activity::{Counters, Report};
 use crate::ring::{Change, Founder, MemberId};
 use bytes::Bytes;
@@ -31,13 +31,10 @@ pub enum AdminRequest {
     /// Returns [`AdminReply::Counters`].
     Counters,
     /// Returns [`AdminReply::Time`].
-    #[doc(hidden)]
     Time,
     /// Returns [`AdminReply::Warnings`].
-    #[doc(hidden)]
     Warnings,
     /// Returns [`AdminReply::JournalTail`] for the serial database with this number.
-    #[doc(hidden)]
     JournalTail(u8),
 }
 
@@ -95,31 +92,11 @@ pub enum AdminReply {
     /// The peer's latencies and further totals, for `henge top` and the console.
     Counters(Counters),
     /// The peer's wall clock in Unix milliseconds, and whether the clocks of the other members confirm it.
-    #[doc(hidden)]
     Time(u64, bool),
     /// Recent troubles of the peer's clients, such as aborted scripts, for `henge status`. They name no key.
-    #[doc(hidden)]
     Warnings(Vec<String>),
     /// The ballot that the peer has accepted last in a journal's partition, and that batch's unapplied entries by position.
-    #[doc(hidden)]
     JournalTail(Option<Ballot>, BTreeMap<u64, Bytes>),
-}
-
-impl AdminReply {
-    /// Replaces the reply by a refusal if a client of this protocol version could not decode it.
-    pub(crate) fn adapt_to_protocol(&mut self, protocol: u16) {
-        let snapshot = match self {
-            AdminReply::Report(report) => report.ring.as_ref(),
-            AdminReply::Snapshot(snapshot) => snapshot.as_ref(),
-            _ => None,
-        };
-        if protocol < PROTOCOL_REPLICAS && snapshot.is_some_and(|snapshot| snapshot.config.overrides_replicas()) {
-            *self = AdminReply::Refused(format!(
-                "the cluster's replication factor was changed, so this request needs protocol {PROTOCOL_REPLICAS}, \
-                 but the client has protocol {protocol}: upgrade the client"
-            ));
-        }
-    }
 }
 
 /// One peer's view of the membership, and its own capacity.
@@ -139,7 +116,7 @@ pub struct RingReport {
     /// How many of their keys are in databases other than 0: partition, database and keys. The frame has it after the report.
     #[serde(skip)]
     pub(crate) database_keys: Vec<(u16, u8, u32)>,
-    /// `None` before protocol 8. The frame has the impairments after the key counts.
+    /// The frame has the impairments after the key counts.
     #[serde(skip)]
     pub(crate) reported_impairments: Option<Impairments>,
 }

@@ -5,23 +5,17 @@
 
 use super::{Agent, PROTOCOL_MIN, RingConfig};
 use crate::broken::mutant;
-use crate::vclock::PROTOCOL_ATTRIBUTES;
 
 /// The lowest protocol of a configuration after epoch 0.
-pub const PROTOCOL_RING_CHANGES: u16 = 2;
+pub(super) const PROTOCOL_RING_CHANGES: u16 = 2;
 /// The lowest protocol of a configuration that has another N than the formation.
-pub(crate) const PROTOCOL_REPLICAS: u16 = 5;
+pub(super) const PROTOCOL_REPLICAS: u16 = 5;
 
 impl RingConfig {
     /// True while a release that this one does not speak with may still run a member.
     #[inline]
     pub fn awaits_upgrade(&self) -> bool {
         self.protocol < PROTOCOL_MIN
-    }
-
-    /// True if the members' data may have attributes.
-    pub(crate) fn allows_attributes(&self) -> bool {
-        self.protocol >= PROTOCOL_ATTRIBUTES
     }
 
     /// True if a layout has another N than the formation.

@@ -27,28 +27,9 @@ pub use agent::{Agent, Control, Progress, RingState, Status};
 pub(crate) use command::RECOVERY_EPOCHS;
 pub use command::{Command, Consent, PlanError};
 pub use config::{Phase, RingConfig, Transition};
-pub(crate) use legacy::PROTOCOL_REPLICAS;
-pub use legacy::PROTOCOL_RING_CHANGES;
 pub use route::{Route, Topology};
 
 /// The newest protocol version that this build supports.
 pub const PROTOCOL: u16 = 9;
 /// The oldest protocol that this release speaks.
 pub const PROTOCOL_MIN: u16 = 9;
-/// The protocol version that introduced [`AdminRequest::RoundTrips`].
-pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
-/// The protocol version that introduced [`AdminRequest::Options`] and the three requests after it.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_OPERATOR_REQUESTS: u16 = 7;
-/// The first protocol version whose [`RingReport`] says what impairs the peer.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_IMPAIRMENTS: u16 = 8;
-/// The protocol version that introduced [`AdminRequest::Time`].
-#[cfg(feature = "cli")]
-pub(crate) const PROTOCOL_TIME: u16 = 8;
-/// The protocol version that introduced [`AdminRequest::Warnings`].
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_WARNINGS: u16 = 8;
-/// The protocol version that introduced [`AdminRequest::JournalTail`].
-#[cfg(feature = "cli")]
-pub(crate) const PROTOCOL_JOURNAL_TAIL: u16 = 8;

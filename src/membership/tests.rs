@@ -71,7 +71,7 @@ fn reads_move_to_the_new_n_at_the_switch() {
         let owners = if config.phase().is_none_or(|phase| phase >= Phase::Switch) { 5 } else { 3 };
         topology = Topology::new(&formed("A"), config, Some(&topology)).unwrap();
         assert!(topology.routes().iter().all(|route| route.owners().len() == owners && route.target().len() == 5));
-        assert_eq!(topology.config().protocol, PROTOCOL_REPLICAS);
+        assert_eq!(topology.config().protocol, legacy::PROTOCOL_REPLICAS);
     }
 }
 

@@ -7,10 +7,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The first protocol version with [`ChannelMessage::Part`], and so with messages above the size of an ordinary value.
-#[cfg(feature = "server")]
-pub(crate) const PROTOCOL_LARGE_MESSAGES: u16 = 8;
-
 /// The subject of a subscription.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Topic {

@@ -5,9 +5,6 @@ use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The first protocol version with [`ForwardMessage`].
-pub(crate) const PROTOCOL_FORWARDING: u16 = 7;
-
 /// A message between a forwarding peer and an owner.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ForwardMessage {

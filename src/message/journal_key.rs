@@ -7,9 +7,6 @@
 use super::{DatabaseId, FailureKind, INTERNAL_PREFIX, RequestError};
 use bytes::Bytes;
 
-/// An older peer would refuse these keys, and leave them out of backups.
-pub(crate) const PROTOCOL_SERIAL: u16 = 7;
-
 const TAG_START: &[u8] = b"j{s";
 
 const HEAD: u8 = b'h';
@@ -80,10 +77,4 @@ pub(super) fn is_journal_entry(key: &[u8]) -> bool {
 #[cfg(feature = "server")]
 pub(crate) fn is_journal_fragment(key: &[u8]) -> bool {
     JournalKey::database(key).is_some() && !is_journal_pointer(key)
-}
-
-/// The refusal of a cluster that does not require [`PROTOCOL_SERIAL`].
-pub(crate) fn needs_upgrade() -> RequestError {
-    let remedy = "upgrade every peer, and run `henge cluster upgrade`";
-    RequestError::new(FailureKind::BadRequest, format!("serial databases need a cluster of protocol {PROTOCOL_SERIAL}: {remedy}"))
 }

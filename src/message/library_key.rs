@@ -6,9 +6,6 @@
 
 use super::{FailureKind, INTERNAL_PREFIX, RequestError};
 
-/// An older peer would refuse these keys, and leave them out of backups.
-pub(crate) const PROTOCOL_LIBRARIES: u16 = 8;
-
 const TAG: &[u8] = b"f{f}";
 
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +28,4 @@ impl LibraryKey {
 pub(crate) fn is_library_key(key: &[u8]) -> bool {
     let kind = key.strip_prefix(INTERNAL_PREFIX).and_then(|rest| rest.strip_prefix(TAG));
     kind == Some(&[LibraryKey::Version as u8]) || kind == Some(&[LibraryKey::Sources as u8])
-}
-
-/// The refusal of a cluster that does not require [`PROTOCOL_LIBRARIES`].
-pub(crate) fn needs_upgrade() -> RequestError {
-    let remedy = "upgrade every peer, and run `henge cluster upgrade`";
-    RequestError::new(
-        FailureKind::BadRequest,
-        format!("function libraries need a cluster of protocol {PROTOCOL_LIBRARIES}: {remedy}"),
-    )
 }

@@ -28,8 +28,6 @@ const MANIFEST_TYPE: &str = "application/vnd.henge.object-9c41e70bd258a613f48e";
 const STRIPE_STRIDE: u64 = 2_531;
 /// See [`Manifest::striping`].
 const SPREAD: u32 = 1 << 31;
-/// An older peer would look for the chunks of a spread object in the wrong partitions.
-pub(crate) const PROTOCOL_SPREAD: u16 = 6;
 
 /// True for a key that only the object layer may use.
 #[inline]
@@ -183,7 +181,7 @@ pub struct Manifest {
     pub(crate) is_spread: bool,
 }
 
-/// The encoding of a manifest. Released clients reject further fields, so `is_spread` is a bit of `striping`.
+/// The encoding of a manifest. Its decoder rejects further fields, so `is_spread` is a bit of `striping`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Manifest")]
 struct StoredManifest {
@@ -302,18 +300,6 @@ impl Found {
     /// The large objects among the value and its siblings.
     pub fn manifests(&self) -> impl Iterator<Item = Manifest> {
         self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).filter_map(Manifest::of)
-    }
-
-    /// Removes attributes and extents, for a client that cannot decode them.
-    pub(crate) fn remove_attributes(&mut self) {
-        for value in self.value.iter_mut().chain(self.conflicts.iter_mut().flat_map(|conflict| &mut conflict.values)) {
-            if let Value::Typed(typed) = value
-                && typed.has_attributes()
-            {
-                *typed =
-                    Manifest::of_typed(typed).map_or_else(|| typed.with_attributes(&[]), |manifest| manifest.plain().to_typed());
-            }
-        }
     }
 }
 

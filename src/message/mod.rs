@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod apply;
 mod arguments;
 pub(crate) mod bare_failure;
 pub(crate) mod browse;
@@ -32,7 +33,6 @@ mod part_text;
 mod peer;
 mod plain_read;
 pub(crate) mod plain_write;
-pub(crate) mod released;
 mod reply;
 mod request;
 pub(crate) mod reserved_channels;
@@ -46,7 +46,6 @@ mod why;
 pub(crate) mod writes;
 
 pub(crate) use crate::ring::database::{DatabaseId, database_suffix, key_name, prefix_covers};
-pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
 pub use arguments::{Expire, Get, PatchBody, Put, Remove, Update};
 pub use etag::{ETag, ParseETagError};
 #[doc(hidden)]
@@ -65,8 +64,7 @@ pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank,
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
 pub(crate) use manifest::{
-    PROTOCOL_SPREAD, behind_reserved_names, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name,
-    may_use_reserve,
+    behind_reserved_names, check_no_manifest, check_unreserved, is_chunk_key, is_record_key, is_reserved_name, may_use_reserve,
 };
 #[doc(hidden)]
 pub use peer::{
@@ -83,9 +81,8 @@ pub use reply::{
 };
 pub use request::{Attempt, Body, Form, List, Quorum, Request, Retry};
 #[doc(hidden)]
-pub use snapshot::{KeySnapshot, PROTOCOL_SNAPSHOTS, SnapshotError};
+pub use snapshot::{KeySnapshot, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
-pub(crate) use transaction::PROTOCOL_COLLECTION_TRANSACTIONS;
 pub use transaction::{
     Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply, ValueType,
 };

@@ -9,9 +9,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this version, peers exchange transactions in their typed form, whose steps can be any [`Operation`].
-pub(crate) const PROTOCOL_OPERATIONS: u16 = 7;
-
 /// A command's change to one key. Unless it names an expiry, it keeps that of the key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Operation {
@@ -191,9 +188,6 @@ pub enum OperationError {
     /// The operation's edit depends on a value, as for INCR of a string, so a quorum write could lose a concurrent one.
     #[error("the operation needs a transaction")]
     NeedsTransaction,
-    /// The frontend must evaluate it on a copy of the key.
-    #[error("an owner of the key predates protocol {PROTOCOL_OPERATIONS}")]
-    OlderProposer,
     #[error("{}", .0.message)]
     Failed(Box<RequestError>),
 }

@@ -168,12 +168,6 @@ impl Found {
         ExpiresAt::from_stored(self.expiry_ms)
     }
 
-    /// True for the reply to a snapshot read, the only one without dots, if the key has attributes.
-    pub(crate) fn is_snapshot_with_attributes(&self) -> bool {
-        let Some(Value::Bytes(packed)) = self.value.as_ref().filter(|_| self.dots.is_empty()) else { return false };
-        KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes())
-    }
-
     /// See [`Reply::reporting_clients`].
     pub(crate) fn reports_clients(&self) -> bool {
         self.hidden != 0

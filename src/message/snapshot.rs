@@ -11,9 +11,6 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 
-/// The protocol version that introduced snapshots.
-pub const PROTOCOL_SNAPSHOTS: u16 = 4;
-
 /// The expiry of a version that only hides its siblings.
 const EXPIRED: ExpiresAt = ExpiresAt::EARLIEST;
 /// An upper bound on the encoded size of a version, without its path and value.

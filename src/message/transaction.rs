@@ -7,9 +7,6 @@ use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The first protocol version with [`Condition::HasType`], [`Mutation::Elements`] and [`Mutation::AddToField`].
-pub(crate) const PROTOCOL_COLLECTION_TRANSACTIONS: u16 = 4;
-
 /// Operations that run in order, each on the result of the last. If one fails or its condition is false, none has any effect.
 ///
 /// All keys must be equal or share a `{hash tag}`, or only a partition if all are restored. A transaction needs a majority of their
@@ -186,7 +183,7 @@ pub struct KeyResult {
     pub receipt: Option<Receipt>,
     /// The new length after [`Mutation::Append`], or the sum after [`Mutation::Add`] or [`Mutation::AddToField`].
     pub number: Option<i64>,
-    /// The result of a Redis command's operation, in place of a number. Only peers of protocol 7 exchange it.
+    /// The result of a Redis command's operation, in place of a number. Only peers exchange it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<OperationResult>,
     /// In an abridged result with an outcome, the [digest](Found::string_digest) of the value that was left out.
@@ -203,24 +200,6 @@ impl Transaction {
     /// True if it writes nothing, and so can always be repeated.
     pub fn is_read_only(&self) -> bool {
         self.operations.iter().all(|operation| operation.mutation.is_none())
-    }
-
-    /// True if only a peer with `PROTOCOL_SNAPSHOTS` can decode it.
-    pub(crate) fn uses_snapshots(&self) -> bool {
-        self.operations.iter().any(KeyOperation::uses_snapshots)
-    }
-
-    /// True if it writes a value that needs `PROTOCOL_ATTRIBUTES` at every member.
-    pub(crate) fn uses_attributes(&self) -> bool {
-        self.operations.iter().any(KeyOperation::uses_attributes)
-    }
-
-    /// True if its proposer needs [`PROTOCOL_COLLECTION_TRANSACTIONS`].
-    pub(crate) fn uses_collections(&self) -> bool {
-        self.operations.iter().any(|operation| {
-            matches!(operation.mutation, Some(Mutation::Elements(..) | Mutation::AddToField(..)))
-                || operation.conditions.iter().any(|condition| matches!(condition, Condition::HasType(_)))
-        })
     }
 
     /// The size that counts towards `limits::TRANSACTION_BYTES_MAX`. It exceeds the encoded size of the operations.
@@ -262,17 +241,6 @@ impl KeyOperation {
     pub fn returning_value(self) -> KeyOperation {
         KeyOperation { wants_value: true, ..self }
     }
-
-    /// See [`Transaction::uses_attributes`].
-    pub(crate) fn uses_attributes(&self) -> bool {
-        KeyStep::from(self.clone()).uses_attributes()
-    }
-
-    /// See [`Transaction::uses_snapshots`].
-    pub(crate) fn uses_snapshots(&self) -> bool {
-        matches!(self.mutation, Some(Mutation::Restore(..)))
-            || self.conditions.iter().any(|condition| matches!(condition, Condition::DigestDiffers(_)))
-    }
 }
 
 impl Condition {
@@ -311,13 +279,6 @@ impl TransactionOutcome {
     /// True if every condition held.
     pub fn succeeded(&self) -> bool {
         self.failed_condition.is_none()
-    }
-
-    /// Removes from the returned values what a client of this protocol version cannot decode.
-    pub(crate) fn adapt_to_protocol(&mut self, protocol: u16) {
-        if protocol < super::PROTOCOL_ATTRIBUTES {
-            self.results.iter_mut().filter_map(|result| result.previous.as_mut()).for_each(Found::remove_attributes);
-        }
     }
 
     /// Whether there is one result for each step that ran, so that callers can index them. The transaction has `steps`.

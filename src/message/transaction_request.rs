@@ -211,14 +211,6 @@ impl KeyStep {
         }
     }
 
-    /// True if it writes a value that needs `PROTOCOL_ATTRIBUTES` at every member.
-    pub fn uses_attributes(&self) -> bool {
-        match &self.write {
-            Some(StepWrite::Restore(packed, _)) => KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes()),
-            _ => self.body().is_some_and(Body::has_attributes),
-        }
-    }
-
     fn bytes(&self) -> usize {
         let part = match &self.part {
             Part::Path(path) => path.len(),

@@ -20,8 +20,7 @@ use crate::broken::mutant;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::message::operation::{Edit, Operation};
 use crate::message::{
-    Body, Change, Expiry, Extent, Failure, FailureKind, KeyResult, KeyStep, Manifest, ObjectId, TransactionRequest,
-    Typed, Value,
+    Body, Change, Expiry, Extent, Failure, FailureKind, KeyResult, KeyStep, Manifest, ObjectId, TransactionRequest, Typed, Value,
 };
 use bytes::Bytes;
 use serde::Serialize;

@@ -9,7 +9,7 @@ use crate::message::journal_key::JournalKey;
 use crate::message::key_group::{KeyGroup, ObjectChanges, Retirements};
 use crate::message::library_key::is_library_key;
 use crate::message::{
-    FailureKind, KeyStep, Lsn, ObjectId, PROTOCOL_SPREAD, PlainRead, PlainRequest, RequestError, StepWrite, Why, check_no_manifest,
+    FailureKind, KeyStep, Lsn, ObjectId, PlainRead, PlainRequest, RequestError, StepWrite, Why, check_no_manifest,
     check_unreserved, is_reserved_name,
 };
 use crate::ring::{MemberId, PartitionId};
@@ -98,12 +98,6 @@ impl Peer {
         retirements.pending_bytes = self.eviction.pending_chunks.reported_by(cluster.me());
         let to = cluster.links().keys().copied();
         outbox.push(Effect::Send { to: to.collect(), message: PeerMessage::Retired(retirements), after: Lsn(0) });
-    }
-
-    /// True if every member finds the chunks of an object whose first stripe is not with its key. It may change in any release.
-    #[doc(hidden)]
-    pub fn may_spread_chunks(&self) -> bool {
-        self.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_SPREAD)
     }
 }
 

@@ -9,8 +9,6 @@ use std::str::FromStr;
 
 /// The prefix of internal keys, and a byte that sorts after all of their kinds.
 pub(crate) const DATABASES_PREFIX: &[u8; 17] = b"\xffhenge\x9c\x41\xe7\x0b\xd2\x58\xa6\x13\xf4\x8e\xdb";
-/// An older peer would look for the keys of other databases in the wrong partitions, and take them for those of large objects.
-pub(crate) const PROTOCOL_DATABASES: u16 = 6;
 
 /// The number of a database.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]

@@ -26,7 +26,7 @@ impl MemberIndex {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
-/// Released clients decode the formation, so it can get no new field. Its id therefore carries a version, as a UUID does: the lower
+/// The formation has no field for the protocol that it requires. Its id carries that, as a UUID carries its version: the lower
 /// half is a hash of the upper half plus the protocol. A wholly random id is mistaken for such a one once in 2^56 times.
 impl ClusterId {
     /// The id of a cluster that requires this protocol from its start.

@@ -8,9 +8,6 @@ use super::version::Version;
 use super::{Entry, ExpiresAt, Kind, Leaf, Path, Timestamp};
 use crate::broken::mutant;
 
-/// The protocol of the first release with lives and deadlines.
-pub(crate) const PROTOCOL_LIVES: u16 = 6;
-
 /// The path of the versions that change the expiry of a whole key.
 pub(crate) static EXPIRY_PATH: Path = Path::from_static(ENCODED_EXPIRY_PATH);
 const ENCODED_EXPIRY_PATH: &[u8; 18] = b"\x7fhenge:extension\x7f\0";
@@ -106,7 +103,7 @@ impl Version {
 }
 
 impl Entry {
-    /// True if only [`PROTOCOL_LIVES`] can have written it.
+    /// True if it has a life or a deadline, which a legacy entry never has.
     pub(crate) fn has_lives(&self) -> bool {
         self.live().iter().any(|version| version.has_life() || version.is_deadline())
     }

@@ -35,7 +35,7 @@ pub(crate) mod version;
 
 pub(crate) use checked_time::{CheckedClock, CheckedTime};
 pub use counter::counter_add;
-pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest, PROTOCOL_LIVES};
+pub(crate) use deadline::{Deadline, EXPIRY_PATH, Newest};
 pub(crate) use document::normalize as normalize_json;
 pub use document::{
     Conflict, DocumentEdit, DocumentError, Leaf, Members, PreparedEdit, Rendered, Value, elements, leaves_from_json, merge_patch,
@@ -73,6 +73,5 @@ pub use signed_context::{ContextError, SignedContext, SigningKey, SigningKeys};
 pub use time::{HybridClock, Timestamp};
 pub use totals::Size;
 pub(crate) use totals::Totals;
-pub(crate) use typed::PROTOCOL_ATTRIBUTES;
 pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};
 pub use version::{Kind, Version, Versions};

@@ -4,7 +4,7 @@ use super::{EXPIRY_PATH, Path, PathError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Starts the path of a sample. It is not a valid path, so a peer that predates samples rejects the read.
+/// Starts the path of a sample. It is not a valid path, so no path can be taken for a sample.
 const SAMPLE_PREFIX: &str = r"\*";
 
 /// Selects versions by path. The result may include more versions, up to the whole entry.

@@ -28,8 +28,6 @@ pub enum TypedError {
 
 /// Maximum content type length in bytes. Registered types are under 100 bytes.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 127;
-/// The first protocol version with attributes. An older peer would take a value that has them for opaque bytes.
-pub(crate) const PROTOCOL_ATTRIBUTES: u16 = 5;
 const HAS_ATTRIBUTES: u8 = 0x80;
 
 const LINE_BREAKS: [char; 3] = ['\r', '\n', '\x0c'];

@@ -43,7 +43,7 @@ pub enum Kind {
     Amount = 4,
     /// A set element, encoded in the last path segment.
     Element = 5,
-    /// No value, but a change of the expiry of others. With bytes it is a deadline. Without, it predates protocol 6, and is a
+    /// No value, but a change of the expiry of others. With bytes it is a deadline. Without, it is a legacy mark: a
     /// counter's TTL or a marker.
     Term = 6,
     /// Bytes with a content type: the type's length (1 byte, 1 to 127), the type in ASCII, then the data. See [`super::Typed`].

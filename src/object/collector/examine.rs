@@ -9,8 +9,8 @@ use crate::broken::mutant;
 use crate::message::key_group::KeyGroup;
 use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, Expiry, InternalKey, KeyStep, Manifest, ObjectId, PlainWrite, Quorum, Reply, Request,
-    TransactionRequest, WriteExpiry, is_chunk_key,
+    Change, Condition, Expiry, InternalKey, KeyStep, Manifest, ObjectId, PlainWrite, Quorum, Reply, Request, TransactionRequest,
+    WriteExpiry, is_chunk_key,
 };
 use crate::object::backend::get;
 use crate::object::record::Record;

@@ -100,16 +100,6 @@ impl<D: Disk> StoppedStore<D> {
         self.cluster
     }
 
-    /// True if its cluster's values may have attributes.
-    pub(crate) fn allows_attributes(&self) -> bool {
-        self.topology.config().allows_attributes()
-    }
-
-    /// The protocol that its cluster requires.
-    pub(crate) fn protocol(&self) -> u16 {
-        self.topology.config().protocol
-    }
-
     /// The number of forced recoveries that the directory's peer has learned of.
     pub(crate) fn forced_recoveries(&self) -> u64 {
         self.epoch() / RECOVERY_EPOCHS
