@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A client of henge from spec/protocol.md alone: plain Python 3.11, nothing but the standard library.
+"""A client of henge from spec/client-protocol.md alone: plain Python 3.11, nothing but the standard library.
 
 protocol_client.py ADDR [ADDR ...]   a self-checking session against a running cluster; prints ok
 protocol_client.py --selftest        checks hashes, MessagePack and frames against tests/golden/

@@ -9,8 +9,6 @@ lab_port=${LAB_BASE_PORT:-7400}
 declare -gA lab_children lab_peers
 # The --zone-delay of `fresh`, which `start` repeats.
 lab_zone_delay=0
-# The threads of an unoptimized build need the larger stacks that `cargo quick run` would give them.
-export RUST_MIN_STACK=${RUST_MIN_STACK:-67108864}
 
 # fresh FLAGS...: replaces the previous cluster by an empty one from `henge up FLAGS...`.
 fresh() {
