@@ -216,9 +216,8 @@ groups:
           description: >-
             Writes outrun compaction, and the disk will fill. Slow the writes, use a faster disk, or add peers.
 
-      # Peers of 0.5.0 and earlier export only the held memory, in which they include what they set aside.
       - alert: HengeMemoryHigh
-        expr: (henge_memory_committed_bytes or henge_memory_held_bytes) / henge_memory_max_bytes > 0.75
+        expr: henge_memory_committed_bytes / henge_memory_max_bytes > 0.75
         for: 15m
         labels: { severity: warning }
         annotations:

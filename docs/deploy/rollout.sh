@@ -22,8 +22,6 @@ can_stop() {
     local answer code
     answer=$("${kubectl[@]}" exec "$1" -- henge cluster can-stop "$1" 2>&1) && return
     code=$?
-    # Before release 0.5.0, the budget has to suffice.
-    [[ $answer != *"unrecognized subcommand"* ]] || return 0
     echo "$answer" >&2
     # Waiting does not help if henge refuses (4) or does not know the member (2), or if a permission is missing.
     [[ $code != [24] && $answer != *"(Forbidden)"* ]] || exit 1

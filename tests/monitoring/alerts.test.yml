@@ -238,7 +238,7 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'henge_memory_max_bytes{job="henge", instance="a"}', values: 100x60 }
-      - { series: 'henge_memory_held_bytes{job="henge", instance="a"}', values: 65x19 76x40 }
+      - { series: 'henge_memory_committed_bytes{job="henge", instance="a"}', values: 65x19 76x40 }
     promql_expr_test:
       - expr: &HengeMemoryHigh >-
           sum without (alertname, alertstate, severity) (ALERTS{alertname="HengeMemoryHigh", alertstate="firing"})

@@ -223,20 +223,17 @@ def test_the_rollout_waits_for_the_budget_but_not_for_a_permission(tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("answer", "exit_code", "code", "is_evicted"),
+    ("answer", "exit_code", "code"),
     [
-        ("cannot be stopped safely", 3, 9, False),
-        ("(Forbidden)", 1, 1, False),
-        ("can never be stopped", 4, 1, False),
-        ("no member has this name", 2, 1, False),
-        ("error: unrecognized subcommand", 2, 9, True),
+        ("cannot be stopped safely", 3, 9),
+        ("(Forbidden)", 1, 1),
+        ("can never be stopped", 4, 1),
+        ("no member has this name", 2, 1),
     ],
 )
-def test_the_rollout_asks_the_cluster_unless_the_pod_is_too_old(
-    tmp_path: Path, answer: str, exit_code: int, code: int, is_evicted: bool
-) -> None:
+def test_the_rollout_evicts_no_pod_that_the_cluster_cannot_spare(tmp_path: Path, answer: str, exit_code: int, code: int) -> None:
     result = roll_out(tmp_path, 2, 3, "henge-0,True,", "cat >> evictions", f"echo '{answer}' >&2; return {exit_code}")
-    assert (result.returncode, "henge-0" in (tmp_path / "evictions").read_text()) == (code, is_evicted)
+    assert (result.returncode, "henge-0" in (tmp_path / "evictions").read_text()) == (code, False)
 
 
 @pytest.mark.parametrize(
