@@ -253,10 +253,8 @@ pub const DEDUP_SESSION_ENTRIES_MAX: usize = 1_024;
 pub const DEDUP_TTL_MS: u64 = 5 * 60 * 1_000;
 /// Maximum dedup table entries across all sessions. Bounds memory under a flood of sessions.
 pub const DEDUP_ENTRIES_MAX: usize = 262_144;
-/// The longest TTL that every cluster accepts (milliseconds): 100 years.
-pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 /// The longest TTL (milliseconds): 8,000 years, because some requests have only 48 bits for an expiry time.
-pub(crate) const LONG_TTL_MS_MAX: u64 = 8_000 * 365 * 24 * 3_600 * 1_000;
+pub const TTL_MS_MAX: u64 = 8_000 * 365 * 24 * 3_600 * 1_000;
 /// Replicas retain expired versions, hidden, for at least this long (milliseconds). What exceeds the settling time below is the
 /// time in which pulls must repeat.
 pub const EXPIRY_GRACE_MS: u64 = 90_000;

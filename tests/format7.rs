@@ -63,7 +63,7 @@ async fn generate_fixture() {
         ] {
             send(&cluster.peers[0], prefix, commands).await;
         }
-        for ttl_ms in [9_000, henge::limits::TTL_MS_MAX] {
+        for ttl_ms in [9_000, 100 * 365 * 24 * 3_600 * 1_000] {
             let increment = Update { ttl_ms, ..Update::increment(format!("{prefix}timed").into(), "", 1) };
             cluster.client().await.update(increment).await.unwrap();
         }

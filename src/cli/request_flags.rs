@@ -1,7 +1,7 @@
 //! Flags shared by read and write commands: quorum, causal context and deadline.
 
 use super::Exit;
-use crate::limits::{LONG_TTL_MS_MAX, REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX};
+use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::{Expiry, Quorum};
 use crate::ops::{Consistency, Read, WriteOptions};
 use crate::vclock::SignedContext;
@@ -112,7 +112,7 @@ pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     let unit = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, ms)| *ms);
     let ms = number.parse::<u64>().ok().zip(unit).and_then(|(number, unit)| number.checked_mul(unit));
     match ms {
-        Some(ms @ 1..=LONG_TTL_MS_MAX) => Ok(ms),
+        Some(ms @ 1..=TTL_MS_MAX) => Ok(ms),
         _ => Err("expected a duration from 1ms to 2920000d, such as 30s (units: ms, s, m, h, d)".to_string()),
     }
 }
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(parse_ttl("30s"), Ok(30_000));
         assert_eq!(parse_ttl("15m"), Ok(900_000));
         assert_eq!(parse_ttl("12h"), Ok(43_200_000));
-        assert_eq!(parse_ttl("2920000d"), Ok(LONG_TTL_MS_MAX));
+        assert_eq!(parse_ttl("2920000d"), Ok(TTL_MS_MAX));
         for invalid in ["", "30", "0s", "s", "-1s", "1.5s", "2920001d", "99999999999999999999d", "5 m", "5w"] {
             assert!(parse_ttl(invalid).is_err(), "{invalid}");
         }

@@ -262,7 +262,7 @@ impl PeerSpec {
             arguments.extend([flag.to_string(), at.clone()]);
         }
 
-        // Earlier releases left these ports to others, so a conflict must not keep the cluster from starting.
+        // The store works without these ports, so a conflict must not keep the cluster from starting.
         let mut open_if_free = |flag: &str, service: &str, at: String| {
             if let Err(error) = TcpListener::bind(&at) {
                 output::eprint_line(format!("warning: {name} serves no {service}, because it cannot listen on {at}: {error}"));

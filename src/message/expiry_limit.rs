@@ -38,7 +38,7 @@ impl ExpiryLimit {
     }
 
     pub fn ttl_ms_max(self) -> u64 {
-        crate::limits::LONG_TTL_MS_MAX
+        crate::limits::TTL_MS_MAX
     }
 
     pub fn shorten(self, expiry: Expiry, wall_ms: u64) -> Expiry {
@@ -49,7 +49,7 @@ impl ExpiryLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::LONG_TTL_MS_MAX;
+    use crate::limits::TTL_MS_MAX;
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
@@ -61,12 +61,12 @@ mod tests {
 
     #[test]
     fn a_shortened_expiry_is_within_the_limit_and_never_later() {
-        let times = (0..u64::BITS).map(|shift| u64::MAX >> shift).chain([LATEST_EXPIRY_MS, LATEST_EXPIRY_MS + 1, LONG_TTL_MS_MAX]);
+        let times = (0..u64::BITS).map(|shift| u64::MAX >> shift).chain([LATEST_EXPIRY_MS, LATEST_EXPIRY_MS + 1, TTL_MS_MAX]);
         for expiry in times.flat_map(|ms| [Expiry::After(ms), Expiry::At(ms)]).chain([Expiry::Never, Expiry::Keep]) {
             let shortened = shorten(expiry, NOW_MS);
             let expires_at = shortened.resolve(None, NOW_MS);
 
-            assert!(!expires_at.exceeds_ttl(LONG_TTL_MS_MAX, NOW_MS), "{expiry:?}");
+            assert!(!expires_at.exceeds_ttl(TTL_MS_MAX, NOW_MS), "{expiry:?}");
             assert!(expires_at <= expiry.resolve(None, NOW_MS), "{expiry:?}");
             assert!(shortened == expiry || may_shorten(expiry), "{expiry:?}");
         }

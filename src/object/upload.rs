@@ -6,7 +6,7 @@ use super::record::{Lease, Record};
 use super::retry::Retry;
 use super::writer::{ChunkWriter, lease_ended};
 use crate::broken::mutant;
-use crate::limits::{KEY_BYTES_MAX, LONG_TTL_MS_MAX, OBJECT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::message::operation::Edit;
 use crate::message::{
     Body, Condition, Expiry, Failure, FailureKind, KeyResult, KeySnapshot, KeyStep, Manifest, ObjectId, Quorum, Reply, RestoreMode,
@@ -234,11 +234,8 @@ impl Publication {
         let typed = (!self.content_type.is_empty()).then(|| Typed::new(&self.content_type, &[])).transpose();
         let body = typed.map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?.map(Body::Typed);
         check_unreserved(&self.step.key, body.as_ref())?;
-        if matches!(self.expiry, Expiry::After(ttl_ms) if ttl_ms > LONG_TTL_MS_MAX) {
-            return Err(Failure::new(
-                FailureKind::BadRequest,
-                format!("a TTL must be at most {} days", LONG_TTL_MS_MAX / 86_400_000),
-            ));
+        if matches!(self.expiry, Expiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX) {
+            return Err(Failure::new(FailureKind::BadRequest, format!("a TTL must be at most {} days", TTL_MS_MAX / 86_400_000)));
         }
         if self.context.is_empty() {
             return Ok(());

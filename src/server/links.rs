@@ -4,6 +4,7 @@
 use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
+use super::legacy::with_default_port;
 use super::link_input::LinkInput;
 use super::names::DisplayNames;
 use super::snapshots;
@@ -17,7 +18,6 @@ use crate::wire::{
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -345,39 +345,9 @@ impl Dialer {
     }
 }
 
-/// Completes a recorded address that has no port with the port of `own_address`. Version 0.1.0 formed clusters with such addresses,
-/// and peers on separate hosts usually share a port.
-fn with_default_port(recorded: &str, own_address: &str) -> String {
-    let port_of = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
-    match (recorded.parse::<IpAddr>(), port_of(own_address)) {
-        (Ok(ip), Some(port)) => SocketAddr::new(ip, port).to_string(),
-        (Err(_), Some(port)) if port_of(recorded).is_none() => format!("{recorded}:{port}"),
-        _ => recorded.to_string(),
-    }
-}
-
 async fn wait_for_no_link(driver: &SharedDriver, member: MemberId) {
     let signals = driver.borrow().signals.clone();
     while driver.borrow().has_link(member) {
         signals.link_down.notified().await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::with_default_port;
-
-    #[test]
-    fn only_an_address_without_a_port_gets_the_default() {
-        for (recorded, dialled) in [
-            ("db", "db:7"),
-            ("10.0.0.1", "10.0.0.1:7"),
-            ("::1", "[::1]:7"),
-            ("[::1]", "[::1]:7"),
-            ("db:0", "db:0"),
-            ("[::1]:9", "[::1]:9"),
-        ] {
-            assert_eq!(with_default_port(recorded, "self:7"), dialled);
-        }
     }
 }

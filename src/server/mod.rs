@@ -25,6 +25,7 @@ mod frontends;
 mod handshake;
 mod imports;
 mod last_backup;
+mod legacy;
 mod lifecycle;
 mod link_input;
 mod links;

@@ -22,8 +22,8 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     let digest = if is_past { 0 } else { digest };
     let deadline = Deadline { digest, ..next_deadline(view.entry.live(), &expiries, newest, view, lifetime.expires_at) };
 
-    // The new deadline would govern some of the expired values. An expired counter TTL and a live extension stay, for the values
-    // from before protocol 6 that have yet to arrive.
+    // The new deadline would govern some of the expired values. An expired counter TTL and a live extension stay, for the legacy
+    // values that have yet to arrive.
     let mut expired = expired_values(view.entry, &expiries, lifetime.time);
     mutant!(DeadlineKeepsExpired, expired = Default::default());
     let is_replaced = |version: &Version| {

@@ -1,7 +1,7 @@
 //! Writes a snapshot of a key under new dots.
 
 use crate::coordinator::PrepareError;
-use crate::limits::{LONG_TTL_MS_MAX, RESTORED_BYTES_MAX, RESTORED_PATH_BYTES_MAX, RESTORED_SIBLINGS_MAX, RESTORED_VERSIONS_MAX};
+use crate::limits::{RESTORED_BYTES_MAX, RESTORED_PATH_BYTES_MAX, RESTORED_SIBLINGS_MAX, RESTORED_VERSIONS_MAX, TTL_MS_MAX};
 use crate::message::{FailureKind, KeySnapshot, RequestError, RestoreMode, Restored};
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, pack, render};
@@ -25,7 +25,7 @@ pub(super) fn restore(
 ) -> Result<(Restored, Option<Entry>), RequestError> {
     let snapshot = KeySnapshot::decode(packed).and_then(|snapshot| snapshot.validate().map(|()| snapshot));
     let snapshot = snapshot.map_err(|error| RequestError::new(FailureKind::BadRequest, format!("invalid snapshot: {error}")))?;
-    if snapshot.live().iter().any(|version| version.expires_at.exceeds_ttl(LONG_TTL_MS_MAX, stamp.wall_ms)) {
+    if snapshot.live().iter().any(|version| version.expires_at.exceeds_ttl(TTL_MS_MAX, stamp.wall_ms)) {
         return Err(PrepareError::TtlTooLong.into());
     }
     // Check the limits first, because they bound the cost of the remaining steps.

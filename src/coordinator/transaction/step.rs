@@ -6,7 +6,7 @@ use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
-use crate::limits::LONG_TTL_MS_MAX;
+use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
     Acks, Change, Detail, Expiry, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RequestError,
@@ -40,7 +40,7 @@ impl Write {
     /// `current` is the expiry of the key, if it exists.
     fn of(Edit { change, expiry }: Edit, current: Option<ExpiresAt>, wall_ms: u64) -> Result<Write, PrepareError> {
         let expires_at = expiry.resolve(current, wall_ms);
-        if expiry != Expiry::Keep && expires_at.exceeds_ttl(LONG_TTL_MS_MAX, wall_ms) {
+        if expiry != Expiry::Keep && expires_at.exceeds_ttl(TTL_MS_MAX, wall_ms) {
             return Err(PrepareError::TtlTooLong);
         }
 

@@ -3,7 +3,7 @@
 use super::context::parse_context;
 use super::key_path::check_key;
 use super::problem::{Kind, Problem};
-use crate::limits::{BATCH_ENTRIES_MAX, LONG_TTL_MS_MAX};
+use crate::limits::{BATCH_ENTRIES_MAX, TTL_MS_MAX};
 use crate::message::{Body, Expiry, is_reserved_name};
 use crate::ops::{Change, Write, WriteOptions};
 use crate::vclock::strip_bom;
@@ -232,7 +232,7 @@ impl ValueFields {
 }
 
 pub(super) fn parse_ttl(json: Option<&RawValue>) -> Result<Expiry, Problem> {
-    const SECONDS_MAX: u64 = LONG_TTL_MS_MAX / 1_000;
+    const SECONDS_MAX: u64 = TTL_MS_MAX / 1_000;
     match json.map(RawValue::get) {
         None => Ok(Expiry::Never),
         Some(r#""keep""#) => Ok(Expiry::Keep),

@@ -2,7 +2,7 @@
 
 use super::key_path::percent_decode;
 use super::problem::{Kind, Problem};
-use crate::limits::{LONG_TTL_MS_MAX, REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX};
+use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::{Expiry, Quorum};
 use crate::ops::{Consistency, Filter, Read};
 use bytes::Bytes;
@@ -125,7 +125,7 @@ impl Query {
             return Ok(Expiry::Keep);
         }
 
-        let seconds = self.number("ttl", 1, LONG_TTL_MS_MAX / 1_000, "keep, or a number of seconds")?;
+        let seconds = self.number("ttl", 1, TTL_MS_MAX / 1_000, "keep, or a number of seconds")?;
         Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After(seconds * 1_000)))
     }
 
@@ -139,7 +139,7 @@ impl Query {
             return Ok(Some(Expiry::Never));
         }
 
-        let seconds = self.number("expire", 1, LONG_TTL_MS_MAX / 1_000, "never, or a number of seconds")?;
+        let seconds = self.number("expire", 1, TTL_MS_MAX / 1_000, "never, or a number of seconds")?;
         Ok(seconds.map(|seconds| Expiry::After(seconds * 1_000)))
     }
 

@@ -13,8 +13,8 @@ use super::type_check::needs_type_check;
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
-    CONTEXT_BYTES_MAX, KEY_BYTES_MAX, LONG_TTL_MS_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX,
-    REQUESTS_IN_FLIGHT_MAX, STARTUP_LINKS_MS,
+    CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
+    STARTUP_LINKS_MS, TTL_MS_MAX,
 };
 use crate::message::{
     Change, FailureKind, Lsn, PlainRead, PlainRequest, PlainWrite, Quorum, RequestError, WriteExpiry, is_chunk_key,
@@ -412,7 +412,7 @@ fn expiry_time(cx: &Cx<'_>, expiry: WriteExpiry, intent: &Intent) -> Result<Expi
 fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> WriteExpiry {
     match (expiry, expiry.without_read(is_increment)) {
         (WriteExpiry::AsRead(_), WriteExpiry::At(at_ms) | WriteExpiry::Inherited(at_ms)) => {
-            WriteExpiry::At(at_ms.min(cx.now.wall_ms.saturating_add(LONG_TTL_MS_MAX)))
+            WriteExpiry::At(at_ms.min(cx.now.wall_ms.saturating_add(TTL_MS_MAX)))
         }
         (_, requested) => requested,
     }
@@ -423,7 +423,7 @@ fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> Wri
 fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, RequestError> {
     let expires_at = match expiry {
         WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(ExpiresAt::NEVER),
-        WriteExpiry::After(ttl_ms) if ttl_ms > LONG_TTL_MS_MAX => return Err(PrepareError::TtlTooLong.into()),
+        WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(PrepareError::TtlTooLong.into()),
         WriteExpiry::After(ttl_ms) => ExpiresAt::at(cx.now.wall_ms.saturating_add(ttl_ms)),
         WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => ExpiresAt::from_stored(time_ms),
         WriteExpiry::Clear => ExpiresAt::NEVER,
@@ -432,7 +432,7 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Request
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
     // not get a new expiry.
     check_clock(cx, "set an expiry")?;
-    if expires_at.exceeds_ttl(LONG_TTL_MS_MAX, cx.now.wall_ms) { Err(PrepareError::TtlTooLong.into()) } else { Ok(expires_at) }
+    if expires_at.exceeds_ttl(TTL_MS_MAX, cx.now.wall_ms) { Err(PrepareError::TtlTooLong.into()) } else { Ok(expires_at) }
 }
 
 pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), RequestError> {

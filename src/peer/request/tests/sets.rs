@@ -132,7 +132,7 @@ fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
     written(expire(&mut cluster, 1, "k", 1));
     assert!(matches!(cluster.get(2, "k"), Reply::Missing(_)));
     assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)), "the value is not resurrected");
-    let far = cluster.now.wall_ms + crate::limits::LONG_TTL_MS_MAX + 1_000;
+    let far = cluster.now.wall_ms + crate::limits::TTL_MS_MAX + 1_000;
     assert_eq!(failed(expire(&mut cluster, 0, "k", far)).kind, FailureKind::BadRequest);
 }
 
