@@ -60,10 +60,10 @@ fn assert_directory(disk: FileDisk) {
         assert_eq!([driver.store.has_replica(partition), driver.store.is_complete(partition)], [partition == KEPT; 2]);
     }
     for number in 0..KEYS {
-        assert_eq!(driver.with_reads(|store| store.read(KEPT, &key(number))).0.versions(), entry(number).versions());
+        assert_eq!(driver.with_reads(|store| store.read(KEPT, &key(number))).0.live(), entry(number).live());
     }
     assert_eq!(driver.store.targets_of_hint(HINTED, &key(0)), [JOINER]);
-    assert_eq!(driver.with_reads(|store| store.read_hint(HINTED, &key(0))).unwrap().0.versions(), entry(0).versions());
+    assert_eq!(driver.with_reads(|store| store.read_hint(HINTED, &key(0))).unwrap().0.live(), entry(0).live());
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ fn object() -> Vec<(Bytes, Entry)> {
     let chunks = FILM_DATA.chunks(manifest.chunk_bytes as usize).zip((0..).step_by(manifest.chunk_bytes as usize));
     values.extend(chunks.map(|(chunk, offset)| (manifest.chunk_key(offset), Kind::Bytes, chunk.into())));
     let to_entry = |((key, kind, value), number)| {
-        (key, Entry::new([Version { kind, value, ..entry(number).versions()[0].clone() }], DotSet::new()))
+        (key, Entry::of([Version { kind, value, ..entry(number).live()[0].clone() }], DotSet::new()))
     };
     values.into_iter().zip(100..).map(to_entry).collect()
 }
@@ -95,14 +95,14 @@ fn assert_directory(disk: FileDisk) {
     assert_eq!(registers, [settled(2), unsettled(20), settled(30), recovering(unsettled(40))]);
     assert_eq!(registers.map(|register| register.unsettled().len()), [0, 2, 0, 2]);
     for number in 0..KEYS {
-        assert_eq!(driver.with_reads(|store| store.read(KEPT, &key(number))).0.versions(), entry(number).versions());
+        assert_eq!(driver.with_reads(|store| store.read(KEPT, &key(number))).0.live(), entry(number).live());
     }
     let mut read = |key: &[u8]| driver.with_reads(|store| store.read(partition_of(key, 4), key)).0;
     for (key, entry) in object() {
-        assert_eq!(read(&key).versions(), entry.versions(), "{key:?}");
+        assert_eq!(read(&key).live(), entry.live(), "{key:?}");
     }
-    assert_eq!(Manifest::stored_in(&read(FILM).versions()[0]), Some(manifest()));
-    assert_eq!(Record::decode(&read(&manifest().id.record_key()).versions()[0].value), Some(Record::Published(FILM.into())));
+    assert_eq!(Manifest::stored_in(&read(FILM).live()[0]), Some(manifest()));
+    assert_eq!(Record::decode(&read(&manifest().id.record_key()).live()[0].value), Some(Record::Published(FILM.into())));
 }
 
 #[tokio::test]

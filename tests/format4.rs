@@ -4,7 +4,7 @@ use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, formed, key, 
 use henge::ring::PartitionId;
 use henge::server::file_disk::FileDisk;
 use henge::storage::{DedupEntry, StoreBounds, check, replace};
-use henge::vclock::{Dot, DotSet, Entry, Generation, Kind, Path, Selection, Version, pack};
+use henge::vclock::{Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Selection, Version, pack};
 use std::ops::Range;
 
 const FIXTURE: Fixture = Fixture { format: 4, name: "peer", write: write_directory, assert: assert_directory };
@@ -13,15 +13,15 @@ const PARTITION: PartitionId = PartitionId(0);
 const UNSEEN: u64 = 999;
 
 fn dot(number: u64) -> Dot {
-    entry(number).versions()[0].dot
+    entry(number).live()[0].dot
 }
 
 fn fields(numbers: Range<u64>) -> Vec<Version> {
     let field = |number: u64| Version {
         path: Path::parse(&format!("field{number:03}")).unwrap(),
         kind: Kind::Scalar,
-        expiry_ms: if number == 41 { WALL_MS + 1_000 } else { 0 },
-        ..entry(number).versions()[0].clone()
+        expires_at: if number == 41 { ExpiresAt::at(WALL_MS + 1_000) } else { ExpiresAt::NEVER },
+        ..entry(number).live()[0].clone()
     };
     numbers.map(field).collect()
 }
@@ -31,7 +31,7 @@ fn dedup_entry() -> DedupEntry {
 }
 
 fn patch(driver: &mut Driver, name: u64, added: Range<u64>, removed: &[u64], dedup_entry: Option<&DedupEntry>) {
-    let patch = pack(&Entry::new(fields(added), removed.iter().copied().map(dot).collect()));
+    let patch = pack(&Entry::of(fields(added), removed.iter().copied().map(dot).collect()));
     driver.with_reads(|store| store.apply_patch(PARTITION, (&key(name), &Selection::default()), &patch, dedup_entry, 0));
 }
 
@@ -60,7 +60,7 @@ fn assert_directory(disk: FileDisk) {
 
     let mut driver = Driver::open(disk, 3);
     let [first, second] = [0, 1].map(|name| driver.with_reads(|store| store.read(PARTITION, &key(name))).0);
-    assert_eq!((first.versions(), second.versions()), (&fields(2..42)[..], &fields(101..141)[..]));
+    assert_eq!((first.live(), second.live()), (&fields(2..42)[..], &fields(101..141)[..]));
     assert!(first.context().dots().eq([dot(UNSEEN)]));
     assert!(driver.store.clock(PARTITION).dots().eq((0..42).chain(100..142).map(dot)));
     assert_eq!(driver.store.next_expiry(), Some(WALL_MS + 1_000));

@@ -15,9 +15,9 @@ fn change(added: Range<u64>, removed: Range<u64>) -> Entry {
     let field = |number: u64| Version {
         path: Path::parse(&format!("field{number:03}")).unwrap(),
         kind: Kind::Scalar,
-        ..entry(number).versions()[0].clone()
+        ..entry(number).live()[0].clone()
     };
-    Entry::new(Vec::from_iter(added.map(field)), removed.map(|number| field(number).dot).collect())
+    Entry::of(Vec::from_iter(added.map(field)), removed.map(|number| field(number).dot).collect())
 }
 
 /// Returns the number of bytes logged.

@@ -108,7 +108,7 @@ fn write_directory(dir: &Path, entries: &[(&str, Entry)]) {
     // Startup reads the whole segment in which the checkpoint ends.
     for number in 100..400 {
         let previous: DotSet = entry(number - 1).dots().collect();
-        let filler = Entry::new(entry(number).into_parts().0, previous);
+        let filler = Entry::of(entry(number).split().0, previous);
         driver.store.apply(partition_of(b"filler", 4), &"filler".into(), &pack(&filler), None).unwrap();
     }
     driver.store.set_bounds(StoreBounds { checkpoint_bytes_min: 1, ..StoreBounds::default() });
@@ -130,7 +130,7 @@ fn corrupt(dir: &Path, value: &[u8]) {
 async fn damage_is_repaired_from_another_copy_or_reported() {
     let cluster = start("offline-damaged", 1, 1).await;
     let dir = |name: &str| cluster.folder.path().join(name);
-    let value = entry(1).versions()[0].value.clone();
+    let value = entry(1).live()[0].value.clone();
     ["a", "b"].iter().for_each(|name| write_directory(&dir(name), &[("corrupt", entry(1)), ("intact", entry(2))]));
     corrupt(&dir("a"), &value);
     assert_eq!(sh_json(&cluster, "henge backup whole --json --from-dir a b", 0).await["backup"]["keys"], 3);
@@ -139,10 +139,10 @@ async fn damage_is_repaired_from_another_copy_or_reported() {
 
     // An object without its chunks, beside a small sibling.
     let manifest = Manifest::decode(&rmp_serde::to_vec(&(ObjectId::new(b"large", 0), 9, 6, 2, 0, "")).unwrap()).unwrap();
-    let object = Version { kind: Kind::Typed, value: manifest.to_typed().into(), ..entry(3).versions()[0].clone() };
-    write_directory(&dir("c"), &[("large", Entry::new(vec![object, entry(4).versions()[0].clone()], DotSet::new()))]);
+    let object = Version { kind: Kind::Typed, value: manifest.to_typed().into(), ..entry(3).live()[0].clone() };
+    write_directory(&dir("c"), &[("large", Entry::of(vec![object, entry(4).live()[0].clone()], DotSet::new()))]);
     let partial = sh(&cluster, "henge backup partial --from-dir a b c --allow-partial", 0).await;
     assert_contains(&partial.stderr, &["key \"large\" is damaged", "the backup is partial", "2 damaged keys"]);
     assert_eq!(restore(&cluster, "henge restore partial", 6).await, [3, 0, 0, 0]);
-    assert_eq!(read(&cluster.client().await, "large").await.value, Some(Value::Bytes(entry(4).versions()[0].value.clone())));
+    assert_eq!(read(&cluster.client().await, "large").await.value, Some(Value::Bytes(entry(4).live()[0].value.clone())));
 }

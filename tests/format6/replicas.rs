@@ -48,7 +48,7 @@ fn open(disk: FileDisk, owners: (usize, usize)) -> Agent {
     assert!(report.findings.is_empty() && report.holds.as_ref().is_some_and(|holds| holds.has_images), "{report:?}");
     let mut driver = Driver::open(disk, 3);
     assert_eq!(driver.store.membership(), [formed()]);
-    assert_eq!(driver.with_reads(|store| store.read(PARTITION, &key(0))).0.versions(), entry(0).versions());
+    assert_eq!(driver.with_reads(|store| store.read(PARTITION, &key(0))).0.live(), entry(0).live());
     let agent = Agent::new(ME, driver.store.actor(), driver.store.ring_state().unwrap().clone());
     let topology = Topology::new(&formed(), agent.config().clone(), None).unwrap();
     assert!(topology.routes().iter().all(|route| (route.old().len(), route.target().len()) == owners), "{topology:?}");

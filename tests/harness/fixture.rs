@@ -7,7 +7,7 @@ use henge::message::SyncMode;
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
-use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version};
+use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version};
 
 pub const WALL_MS: u64 = 1_700_000_000_000;
 pub const ME: MemberId = MemberId(1);
@@ -80,7 +80,10 @@ pub fn key(number: u64) -> Bytes {
 pub fn entry(number: u64) -> Entry {
     let dot = Dot { actor: Actor(22), counter: Generation(1).base() + 1 + number };
     let (value, time) = (format!("{number:0200}").into(), Timestamp::from_wall_ms(WALL_MS));
-    Entry::new([Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expiry_ms: 0 }], DotSet::new())
+    Entry::of(
+        [Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expires_at: ExpiresAt::NEVER, life: Default::default() }],
+        DotSet::new(),
+    )
 }
 
 pub fn log_options(seed: u64) -> OpenOptions {

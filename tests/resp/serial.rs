@@ -1,7 +1,7 @@
 //! The serial port: blocked clients, held pops, limits, tokens and backups.
 
 use super::{assert_replies, info_number, last_reply};
-use crate::harness::{Cluster, Frontend, assert_contains, get, henge, machine, until};
+use crate::harness::{Cluster, Frontend, assert_contains, henge, machine, until};
 use crate::resp_client::{Redis, encoded};
 use henge::limits::DOCUMENT_BYTES_MAX;
 use henge::message::{INTERNAL_PREFIX, KeyOperation, Mutation};
