@@ -3,8 +3,8 @@
 //! It is an observed-remove set without tombstones, by the rule that keys follow too: each token has a dot, the table has a clock of
 //! the dots that it has seen, and a token that is seen and not held was revoked. A stale copy therefore cannot bring a token back.
 //!
-//! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. It is thus stored,
-//! replicated and revoked with its token, and no client can present it as a token, since that would take a preimage.
+//! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. It is thus
+//! stored, replicated and revoked with its token. No client can present it as a token, since that would take a preimage.
 //!
 //! A token's expiry never changes, and the table has no clock. An expired token stays until it is revoked, so a peer whose clock
 //! jumps ahead destroys nothing.

@@ -250,6 +250,7 @@ impl Manifest {
         versions.iter().filter_map(Manifest::stored_in).map(|manifest| manifest.length).sum()
     }
 
+    /// The manifest that a stored version is, if any.
     pub fn stored_in(version: &Version) -> Option<Manifest> {
         Manifest::of_typed(&Typed::stored_in(version)?)
     }

@@ -98,8 +98,8 @@ impl From<RefusalCode> for u8 {
 /// Says that a peer is too old to share a cluster with this release, and what to do. The field names the peer.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0} runs a release before {OLDEST_RELEASE}. Upgrade every peer to {OLDEST_RELEASE} first, or stop all peers and start them with \
-     this release ({THIS_RELEASE})"
+    "{0} runs a release before {OLDEST_RELEASE}. Upgrade every peer to {OLDEST_RELEASE} first, or stop all peers and start them \
+     with this release ({THIS_RELEASE})"
 )]
 pub(crate) struct PeerTooOld<'a>(pub &'a str);
 

@@ -44,7 +44,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
             "role": topology.as_ref().map_or("member", |topology| role_text(topology.config(), member.member)),
             "state": state(survey, member.member, response), "reason": response.err(),
             "pulls_done": progress.unwrap_or_default().done, "pulls_total": progress.unwrap_or_default().total,
-            "status": response.ok().zip(survey.counters.get(&member.member)).map(|(status, counters)| figures(status, counters, &positions)),
+            "status": response.ok().and_then(|status| Some(figures(status, survey.counters.get(&member.member)?, &positions))),
         })
     });
     let owners = |layout: fn(&Route) -> &[MemberId]| {

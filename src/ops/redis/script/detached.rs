@@ -144,6 +144,7 @@ impl RedisBackend for Detached {
         Ok(ChannelReport::of_counts(channels.iter().map(|channel| receivers.get(channel).copied().unwrap_or(0)).collect()))
     }
 
+    /// It has no peer, and so nobody to ask.
     fn is_in_cluster(&self) -> bool {
         false
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The limits of a library's top level. Its time is counted in steps, so that all peers agree: this is a million instructions.
 const TOP_LEVEL: Allowance = Allowance { time: Duration::from_millis(10), memory_bytes: 8 << 20, free_bytes: usize::MAX };
-/// The compiled code counts towards that memory, so a large library gets more. A small one must be valid in 0.7.0 too.
+/// The compiled code counts towards that memory, so a large library gets more. Every peer must apply the same limits.
 const LARGE_TOP_LEVEL: Allowance = Allowance { memory_bytes: 16 << 20, ..TOP_LEVEL };
 /// The words that can add a jump to one of the compiler's lists, which it walks from the start each time.
 const JUMP_WORDS: [&[u8]; 4] = [b"or", b"and", b"elseif", b"break"];
