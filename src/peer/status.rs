@@ -89,6 +89,7 @@ impl Peer {
                 .alarms()
                 .iter()
                 .cloned()
+                .chain(self.awaited_upgrade())
                 .chain(self.shortages())
                 .chain(self.env.stats.frontend_alarm.clone())
                 .chain(self.replica.reclaim_alarm(now))

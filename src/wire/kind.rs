@@ -35,8 +35,6 @@ macro_rules! kinds {
 kinds! {
     /// Identifies the sender; the first frame in each direction.
     Hello = 1,
-    /// Proves that the sender has the shared secret.
-    Proof = 2,
     /// Why the connection is about to be closed.
     Refused = 3,
 

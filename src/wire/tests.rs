@@ -40,15 +40,14 @@ fn every_sample_round_trips() {
 }
 
 #[test]
-fn the_hello_of_an_outdated_peer_decodes_and_is_recognized() {
+fn the_hello_of_an_old_release_is_refused_with_its_name() {
     let golden = include_str!("../../tests/golden/hello-released.txt").trim();
     let bytes = Vec::from_iter((0..golden.len()).step_by(2).map(|at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap()));
-    let released = frame_of(bytes);
-    let sample = testing::one_of_each().into_iter().find(|sample| matches!(sample, Sample::Hello(_))).unwrap();
+    let hello = frame_of(bytes);
 
-    assert_eq!(decode(&released).unwrap(), sample);
-    assert!(is_from_outdated_peer(&released));
-    assert!(!is_from_outdated_peer(&frame_of(encode(&sample))));
+    let refused = Refused::hello_in(&hello, &decode_hello(&hello).unwrap_err());
+    assert_eq!(refused.code, RefusalCode::Version);
+    assert!(refused.message.starts_with("stone-1 runs a release before 0.7.0."), "{refused:?}");
 }
 
 #[test]
@@ -239,9 +238,7 @@ fn a_missing_field_is_an_error_in_every_kind() {
         let frame = frame_of(encode(&sample));
         let mut rest = frame.body();
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
-        // The last field of this hello is optional.
-        let dropped = if matches!(sample, Sample::Hello(_)) { 2 } else { 1 };
-        if let Some(fewer) = fields.checked_sub(dropped) {
+        if let Some(fewer) = fields.checked_sub(1) {
             let mut short = Vec::new();
             rmp::encode::write_array_len(&mut short, fewer).expect("writing to a Vec cannot fail");
             let mut values = rest;
@@ -266,7 +263,8 @@ fn a_hello_without_a_common_version_is_rejected() {
     let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x0a\x0b\x80", b"and more");
     let error = decode_hello(&later).unwrap_err();
     assert_eq!(Refused::hello(&error).code, RefusalCode::Version);
-    assert_eq!(error.to_string(), "the remote side supports protocol versions 10 to 11 and this side 1 to 9; update the older one");
+    assert_eq!(error.to_string(), "the remote side supports protocol versions 10 to 11 and this side 9 to 9; update the older one");
+    assert!(!Refused::hello(&error).is_from_too_old_peer());
     let foreign = raw_frame(Kind::Hello as u8, 0, b"\x93\xa4HNGX\x01\x01", b"");
     assert_eq!(Refused::hello(&decode_hello(&foreign).unwrap_err()).code, RefusalCode::NoHello);
 }

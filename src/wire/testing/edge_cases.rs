@@ -41,7 +41,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         name: String::new(),
     };
     all.push(Sample::Hello(Hello {
-        versions: Versions { min: 0, max: 1 },
+        versions: Versions { min: 0, max: 9 },
         has_secret: false,
         nonce: [0; 16],
         role: Role::Peer(identity),

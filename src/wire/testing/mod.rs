@@ -18,7 +18,6 @@ use std::sync::Arc;
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Sample {
     Hello(Hello),
-    Proof([u8; PROOF_BYTES]),
     Refused(Refused),
     Request(u64, Request),
     Reply(u64, Reply),
@@ -29,7 +28,6 @@ pub(super) fn encode(sample: &Sample) -> BytesMut {
     let mut out = BytesMut::new();
     match sample {
         Sample::Hello(hello) => encode_hello(hello, &mut out),
-        Sample::Proof(proof) => encode_proof(proof, &mut out),
         Sample::Refused(refused) => encode_refused(refused, &mut out),
         Sample::Request(id, request) => encode_request(*id, request, &mut out),
         Sample::Reply(id, reply) => encode_reply(*id, reply, &mut out),
@@ -49,7 +47,6 @@ pub(super) fn decode(frame: &Frame) -> Result<Sample, WireError> {
         Err(error) => refused.push(error),
     };
     collect(decode_hello(frame).map(Sample::Hello));
-    collect(decode_proof(frame).map(Sample::Proof));
     collect(decode_refused(frame).map(Sample::Refused));
     collect(decode_request(frame).map(|request| Sample::Request(frame.id(), request)));
     collect(decode_reply(frame).map(|reply| Sample::Reply(frame.id(), reply)));
@@ -205,12 +202,11 @@ pub(super) fn one_of_each() -> Vec<Sample> {
     };
     vec![
         Sample::Hello(Hello {
-            versions: Versions { min: 1, max: 1 },
+            versions: Versions { min: 1, max: 9 },
             has_secret: true,
             nonce: *b"sixteen at last!",
             role: Role::Peer(identity),
         }),
-        Sample::Proof(*b"a proof of it is"),
         Sample::Refused(Refused { code: RefusalCode::SecretWrong, message: "no".into() }),
         request(Request::Put(put())),
         request(Request::Remove(Remove {
