@@ -26,26 +26,6 @@ pub(crate) fn shorten(expiry: Expiry, wall_ms: u64) -> Expiry {
     }
 }
 
-/// The range of expiries that all members of a cluster accept.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ExpiryLimit {
-    Millennia,
-}
-
-impl ExpiryLimit {
-    pub fn of_protocol(_: Option<u16>) -> ExpiryLimit {
-        ExpiryLimit::Millennia
-    }
-
-    pub fn ttl_ms_max(self) -> u64 {
-        crate::limits::TTL_MS_MAX
-    }
-
-    pub fn shorten(self, expiry: Expiry, wall_ms: u64) -> Expiry {
-        shorten(expiry, wall_ms)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

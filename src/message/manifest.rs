@@ -274,11 +274,6 @@ impl Manifest {
         })
     }
 
-    /// The fields that every release has.
-    pub(crate) fn plain(self) -> Manifest {
-        Manifest { extents: Vec::new(), attributes: Bytes::new(), ..self }
-    }
-
     /// The stored form.
     pub fn to_typed(&self) -> Typed {
         let encoded = msgpack::encode(self);

@@ -63,9 +63,8 @@ pub use extension::partial_fetch::{decode_partial_fetch, encode_partial_fetch};
 pub use extension::retired::{decode_retired, encode_retired};
 pub(crate) use extension::rounds::{decode_rounds, encode_rounds};
 pub use extension::stream::{
-    DownloadRequest, StreamReply, StreamRequest, UploadRequest, decode_http_address, decode_stream_data, decode_stream_reply,
-    decode_stream_request, encode_http_address, encode_stream_data, encode_stream_reply, encode_stream_request,
-    take_stream_data_header,
+    DownloadRequest, StreamReply, StreamRequest, UploadRequest, decode_stream_data, decode_stream_reply, decode_stream_request,
+    encode_stream_data, encode_stream_reply, encode_stream_request, take_stream_data_header,
 };
 pub use extension::transaction::{decode_transaction, decode_transaction_reply, encode_transaction, encode_transaction_reply};
 pub use extension::values::{decode_values, encode_values};

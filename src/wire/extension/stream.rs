@@ -185,21 +185,5 @@ pub fn take_stream_data_header(buffer: &mut BytesMut) -> Option<usize> {
     Some(length)
 }
 
-/// Appends the sender's advertised HTTP address, as `HOST:PORT`, to a link's send buffer.
-///
-/// # Errors
-/// `FrameTooLarge`; the buffer's contents are unchanged.
-pub fn encode_http_address(address: &str, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::HttpAddress, 0, &address, out)
-}
-
-/// Decodes an HTTP address. Its syntax is not validated.
-///
-/// # Errors
-/// If the frame has another kind, or is oversized or malformed. The caller must close the link.
-pub fn decode_http_address(frame: &Frame) -> Result<String, ExtensionError> {
-    decode(ExtensionKind::HttpAddress, frame)
-}
-
 #[cfg(test)]
 mod tests;

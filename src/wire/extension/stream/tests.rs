@@ -60,18 +60,12 @@ fn replies_match_the_golden_file() {
 }
 
 #[test]
-fn data_and_addresses_match_the_golden_file() {
+fn data_matches_the_golden_file() {
     assert_golden(
         ExtensionKind::StreamData,
         &[Bytes::from("data")],
         |data, out| encode_stream_data(7, data, out),
         |frame| Ok(decode_stream_data(frame).unwrap()),
-    );
-    assert_golden(
-        ExtensionKind::HttpAddress,
-        &["h:1".to_string()],
-        |address, out| encode_http_address(address, out),
-        decode_http_address,
     );
 }
 
