@@ -63,7 +63,7 @@ impl Replica {
             ("bytes", Value::Bytes((0..=255).collect()), 0),
             ("typed", Value::Typed(Typed::new("image/png", b"\x89PNG").unwrap()), 0),
             ("counter", Value::Counter("42".into()), YEAR_2100_MS),
-            ("set", Value::Set(Members::of([&b"kept"[..], b"\xff\0"])), 0),
+            ("set", Value::Set(Members::new([&b"kept"[..], b"\xff\0"])), 0),
         ] {
             assert_eq!(self.assert_value(&key(name), expected).await, expiry_ms, "{}", key(name));
         }

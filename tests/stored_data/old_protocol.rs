@@ -27,7 +27,9 @@ async fn start_without_a_member(name: &str) -> Option<(Cluster, Peer)> {
         let Err(Error::Request(failure)) = db.put("refused", "value").await else { panic!("{} did not refuse a write", peer.name) };
         assert_eq!(failure.kind, FailureKind::Unavailable, "{failure}");
         assert_contains(&failure.to_string(), &[&missing.name]);
-        assert_eq!(peer.http().get("/readyz").await.status, 503);
+
+        let readiness = peer.http().get("/readyz").await;
+        assert!(readiness.status == 503 && readiness.text().contains(&missing.name), "{readiness:?}");
     }
     Some((cluster, missing))
 }

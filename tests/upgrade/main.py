@@ -187,6 +187,12 @@ def upgrade_and_resize(cluster: Cluster, old: Path) -> None:
 
 def upgrade_from_old_protocol(cluster: Cluster, old: Path) -> None:
     """The cluster never ran `cluster upgrade`, so the first new peer raises its protocol while old peers coordinate writes."""
+
+    def upgrade_peer(peer: Peer) -> None:
+        peer.stop()
+        peer.start(cluster.program)
+        wait_until("links between all members", cluster.is_healthy)
+
     subprocess.run(["tar", "--extract", "--gzip", "--file", OLD_CLUSTER], cwd=cluster.directory, check=True)
     # The addresses in those directories cannot be resolved.
     seed = cluster.start_peer(program=old)
@@ -200,12 +206,13 @@ def upgrade_from_old_protocol(cluster: Cluster, old: Path) -> None:
     workload = Workload([NativeLoad("native", cluster, old), QueueLoad("mail", cluster)])
     with workload.running():
         workload.report(f"started a cluster of the old release that requires protocol {protocol}")
-        for peer in cluster.members:
-            peer.stop()
-            peer.start(cluster.program)
-            wait_until("links between all members", cluster.is_healthy)
-            wait_until("the protocol to be raised", lambda: required_protocol(cluster) == last_release.PROTOCOL)
-            workload.report(f"upgraded {peer.name}, and the cluster requires protocol {last_release.PROTOCOL}")
+        upgrade_peer(seed)
+        wait_until("the protocol to be raised", lambda: required_protocol(cluster) == last_release.PROTOCOL)
+        workload.report(f"upgraded {seed.name}, which raised the protocol to {last_release.PROTOCOL}")
+
+        for peer in others:
+            upgrade_peer(peer)
+        workload.report("upgraded the other peers")
     workload.verify()
 
 

@@ -73,7 +73,7 @@ async fn watch_resumes_from_its_state_files() {
     db.put("followed:{0}", "new").await.unwrap();
     let events = watch(&cluster, &[PREFIX], "prefix.state").await;
     assert!(
-        !events.is_empty() && events.iter().all(|event| event["key"] == "followed:{0}" && event["value"] == "new"),
+        !events.is_empty() && events.iter().all(|event| event["key"] == "followed:{0}" && event["value"]["text"] == "new"),
         "{events:?}"
     );
 
