@@ -5,12 +5,14 @@
 //! sockets and threads are excluded.
 
 use bytes::{Bytes, BytesMut};
-use henge::message::{Body, Form, Get, Lsn, Message, Put, Quorum, Reply, Request, SyncMode};
+use henge::membership::PROTOCOL;
+use henge::message::{Body, Form, Get, Lsn, Put, Quorum, Reply, Request, SyncMode};
 use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
-use henge::unstable::{Call, Effect, Event, PeerMessage, Response};
+use henge::unstable::link::{Decoded, Decoder};
+use henge::unstable::{Call, Effect, Event, Response};
 use henge::wire;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -67,7 +69,7 @@ impl Cluster {
             weight: 1,
         };
         let change = Change::Formed {
-            cluster: ClusterId(1),
+            cluster: ClusterId::with_protocol(1, PROTOCOL),
             secret: [1; 16],
             partitions: 256,
             replicas: 3,
@@ -85,7 +87,7 @@ impl Cluster {
         }
         for (a, b) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             let other = self.nodes[b].peer.identity();
-            self.step(a, Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: 1 });
+            self.step(a, Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL });
         }
         self.run();
     }
@@ -105,7 +107,7 @@ impl Cluster {
         peer.finish_batch(self.now, &mut outbox);
         for effect in outbox.drain(..) {
             match effect {
-                Effect::Send { to, message: PeerMessage::Data(message), after } => {
+                Effect::Send { to, message, after } => {
                     assert_eq!(after, Lsn(0), "no effect waits for an LSN in sync mode never");
                     let mut frame = BytesMut::new();
                     wire::encode_message(&message, &mut frame).expect("a small message");
@@ -137,18 +139,15 @@ impl Cluster {
     /// Delivers messages until none are left.
     fn run(&mut self) {
         let start = self.nodes[0].peer.identity().start;
+        let decoder = Decoder::default();
         while self.in_flight.iter().flatten().any(|buffer| !buffer.is_empty()) {
             for index in 0..3 {
                 let mut events = std::mem::take(&mut self.events);
                 for from in 0..3 {
                     let mut buffer = self.in_flight[from][index].split();
                     while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("a complete frame") {
-                        let message: Message = wire::decode_message(&frame).expect("a message");
-                        events.push(Event::Message {
-                            from: self.ids[from],
-                            generation: start,
-                            message: PeerMessage::Data(message),
-                        });
+                        let Ok(Decoded::Message(message)) = decoder.decode(&frame) else { panic!("a malformed frame") };
+                        events.push(Event::Message { from: self.ids[from], generation: start, message });
                     }
                 }
                 self.handle_batch(index, &mut events);

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::*;
 use henge::ring::MemberId;
+use henge::unstable::PeerMessage;
 use henge::vclock::{Actor, Dot, Dots, Generation};
 use henge::wire::{Frame, decode_message, decode_reply, decode_request, encode_message, encode_reply, encode_request, take_frame};
 use std::hint::black_box;
@@ -52,7 +53,7 @@ fn reply(name: &str, reply: Reply) -> f64 {
     measure(name, encode, |frame| drop(black_box(decode_reply(frame).expect("valid encoding"))))
 }
 
-fn message(name: &str, message: Message) -> f64 {
+fn message(name: &str, message: PeerMessage) -> f64 {
     let encode = |_, out: &mut BytesMut| encode_message(black_box(&message), out).expect("fits");
     measure(name, encode, |frame| drop(black_box(decode_message(frame).expect("valid encoding"))))
 }
@@ -116,7 +117,7 @@ fn main() {
     let whole_get = request("get", Request::Get(get)) + reply("found, 100 bytes", Reply::Found(found));
     message(
         "apply",
-        Message::Apply(Apply {
+        PeerMessage::Apply(Apply {
             operation,
             key: key.clone(),
             entry: value.clone(),
@@ -127,15 +128,17 @@ fn main() {
     );
     message(
         "applied",
-        Message::Applied(Applied {
+        PeerMessage::Applied(Applied {
             operations: [operation].into(),
             sync: SyncMode::Always,
             uncovered: Dots::new(),
-            refused: None,
             complete: true,
         }),
     );
-    message("fetch", Message::Fetch(Fetch { operation, key, mode: FetchMode::Full, hash: 0 }));
-    message("fetched", Message::Fetched(Fetched { operation, entry: value, mode: FetchMode::Full, complete: true, holding: None }));
+    message("fetch", PeerMessage::Fetch(Fetch { operation, key, mode: FetchMode::Full, hash: 0 }));
+    message(
+        "fetched",
+        PeerMessage::Fetched(Fetched { operation, entry: value, mode: FetchMode::Full, complete: true, holding: None }),
+    );
     println!("request and response, encoded and decoded: put {whole_put:.0} ns, get {whole_get:.0} ns");
 }

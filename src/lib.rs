@@ -68,6 +68,8 @@ mod evaluate;
 #[cfg_attr(doc, doc(hidden))]
 pub mod consensus;
 
+mod peer_message;
+
 #[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;

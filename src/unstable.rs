@@ -32,7 +32,8 @@ pub use crate::ops::{
     RenewalError, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
 };
 pub use crate::peer::eviction::EvictionPolicy;
-pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
+pub use crate::peer::interface::{Call, Effect, Event, Response};
+pub use crate::peer_message::PeerMessage;
 pub use crate::rdb::count_snapshot_keys;
 pub use crate::rdb::payload::survives_dump;
 pub use crate::ring::database::DatabaseId;

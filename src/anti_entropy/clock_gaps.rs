@@ -11,7 +11,8 @@
 
 use crate::broken::mutant;
 use crate::coordinator::Effects;
-use crate::message::{FenceAsk, FencePromise, Message, OperationId};
+use crate::message::{FenceAsk, FencePromise, OperationId};
+use crate::peer_message::PeerMessage;
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Actor, DotSet, Generation, Interval};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,7 +169,7 @@ impl GapSealer {
         round.resend_ms = now_ms + RESEND_MS;
         for PendingGap { gap: ClockGap { actor, member, below }, unacked, .. } in round.gaps.values() {
             let request = FenceAsk { operation: round.operation, actor: *actor, member: *member, below: *below };
-            unacked.iter().for_each(|to| effects.send(*to, Message::FenceAsk(request)));
+            unacked.iter().for_each(|to| effects.send(*to, PeerMessage::FenceAsk(request)));
         }
     }
 

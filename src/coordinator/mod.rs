@@ -40,7 +40,8 @@ pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey,
 pub use why::{WhyQuery, WhyReport};
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 
-use crate::message::{Apply, Message, PartialFetch, Recipients};
+use crate::message::{Apply, PartialFetch, Recipients};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use smallvec::smallvec;
 
@@ -48,24 +49,24 @@ use smallvec::smallvec;
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Recipients and messages, in order. Unreachable recipients are skipped; the state machine resends later.
-    pub sends: Vec<(Recipients, Message)>,
+    pub sends: Vec<(Recipients, PeerMessage)>,
     /// Partial fetches and their recipients. They are sent after the messages.
     pub partial_fetches: Vec<(MemberId, PartialFetch)>,
 }
 
 impl Effects {
     /// Sends a message.
-    pub fn send(&mut self, to: MemberId, message: Message) {
+    pub fn send(&mut self, to: MemberId, message: PeerMessage) {
         self.send_to_all(smallvec![to], message);
     }
 
     /// Replicates an entry.
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
-        self.send_to_all(to, Message::Apply(apply));
+        self.send_to_all(to, PeerMessage::Apply(apply));
     }
 
     /// Sends one message to several members.
-    pub fn send_to_all(&mut self, to: Recipients, message: Message) {
+    pub fn send_to_all(&mut self, to: Recipients, message: PeerMessage) {
         self.sends.push((to, message));
     }
 }

@@ -13,7 +13,8 @@
 
 use super::{Effects, Outcome};
 use crate::broken::mutant;
-use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, Message, OperationId, PartialFetch};
+use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, OperationId, PartialFetch};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Path, Selection, Totals, pack, pack_without_values, unpack};
@@ -263,7 +264,7 @@ impl Read {
     fn fetch(&self, member: MemberId, id: OperationId, mode: FetchMode, hash: u64, effects: &mut Effects) {
         let fetch = Fetch { operation: id, key: self.key.clone(), mode, hash: if mode == FetchMode::Dots { hash } else { 0 } };
         match self.selection.clone() {
-            None => effects.send(member, Message::Fetch(fetch)),
+            None => effects.send(member, PeerMessage::Fetch(fetch)),
             Some(selection) => effects.partial_fetches.push((member, PartialFetch { fetch, selection })),
         }
     }
@@ -640,7 +641,7 @@ impl Read {
 
     fn fetch_values(&self, id: OperationId, missing: Vec<Dot>, effects: &mut Effects) {
         let wants_values = |fetch: &Fetch| fetch.operation == id && fetch.mode == FetchMode::Full;
-        let is_value_fetch = |message: &Message| matches!(message, Message::Fetch(fetch) if wants_values(fetch));
+        let is_value_fetch = |message: &PeerMessage| matches!(message, PeerMessage::Fetch(fetch) if wants_values(fetch));
 
         for holder in self.holders(missing) {
             let is_requested = effects.sends.iter().any(|(to, message)| to.contains(&holder.member) && is_value_fetch(message))
@@ -714,7 +715,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
     );
 
     let apply = Apply::new(operation, key.clone(), entry);
-    effects.send_to_all(merged.behind.iter().copied().collect(), Message::Apply(apply));
+    effects.send_to_all(merged.behind.iter().copied().collect(), PeerMessage::Apply(apply));
 }
 
 /// True if an entry has seen all of these dots.

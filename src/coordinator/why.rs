@@ -4,8 +4,9 @@ use super::read::{ReadFilter, Verdict, verdict};
 use super::{Effects, Outcome};
 use crate::limits::WHY_VERSIONS_MAX;
 use crate::message::{
-    Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Manifest, Message, OperationId, ReplicaDiagnostics, Says, Would,
+    Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Manifest, OperationId, ReplicaDiagnostics, Says, Would,
 };
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::version::Version;
 use crate::vclock::{Actor, Dot, DotSet, Entry, Expiries, Kind, Path, Typed, unpack, without_markers};
@@ -98,7 +99,7 @@ impl WhyQuery {
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
         for member in &self.pending {
             let fetch = Fetch { operation: id, key: self.key.clone(), mode: FetchMode::Explain, hash: 0 };
-            effects.send(*member, Message::Fetch(fetch));
+            effects.send(*member, PeerMessage::Fetch(fetch));
         }
     }
 

@@ -18,7 +18,8 @@ use super::{Effects, Outcome};
 use crate::base::prefetch::prefetch;
 use crate::broken::mutant;
 use crate::limits::RESEND_BYTES_MAX;
-use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, Message, OperationId, Recipients, Scope, StoodIn, SyncMode};
+use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, OperationId, Recipients, Scope, StoodIn, SyncMode};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::{Dot, DotSet, Dots, Entry, Path, Timestamp, pack, unpack};
 use bytes::Bytes;
@@ -275,7 +276,7 @@ impl Write {
             if member == me {
                 own_hint = Some(apply);
             } else {
-                effects.send(member, Message::Apply(apply));
+                effects.send(member, PeerMessage::Apply(apply));
             }
         });
         own_hint
@@ -290,7 +291,7 @@ impl Write {
     pub fn send(&mut self, id: OperationId, preference_list: &PreferenceList, effects: &mut Effects) {
         self.require_hints();
         self.send_to_owners(self.tally.missing().collect(), id, effects);
-        self.assign_fallbacks(id, preference_list, false, |member, apply| effects.send(member, Message::Apply(apply)));
+        self.assign_fallbacks(id, preference_list, false, |member, apply| effects.send(member, PeerMessage::Apply(apply)));
     }
 
     /// Sends the entry to the owners that have not acknowledged it, except `me`.
@@ -318,7 +319,7 @@ impl Write {
     /// Sends the entry to newly assigned fallback nodes, after an owner went down or a fallback node rejected it.
     pub fn send_to_new(&mut self, id: OperationId, preference_list: &PreferenceList, effects: &mut Effects) {
         self.require_hints();
-        self.assign_fallbacks(id, preference_list, true, |member, apply| effects.send(member, Message::Apply(apply)));
+        self.assign_fallbacks(id, preference_list, true, |member, apply| effects.send(member, PeerMessage::Apply(apply)));
     }
 
     #[inline]

@@ -70,12 +70,13 @@ impl<const PIECE_BYTES: usize> BulkQueue<PIECE_BYTES> {
 mod tests {
     use super::*;
     use crate::limits::FRAME_BYTES_MAX;
-    use crate::message::{Apply, Message, OperationId};
+    use crate::message::{Apply, OperationId};
+    use crate::peer_message::PeerMessage;
     use crate::wire::{ExtensionKind, Reassembly, encode_message, take_frame};
 
     fn frame(id: u64, bytes: usize) -> Bytes {
         let mut out = BytesMut::new();
-        encode_message(&Message::Apply(Apply::new(OperationId(id), "k".into(), vec![0; bytes].into())), &mut out).unwrap();
+        encode_message(&PeerMessage::Apply(Apply::new(OperationId(id), "k".into(), vec![0; bytes].into())), &mut out).unwrap();
         out.freeze()
     }
 

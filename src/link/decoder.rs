@@ -1,6 +1,6 @@
 //! Turns the frames that arrive on a link into messages.
 
-use crate::peer::PeerMessage;
+use crate::peer_message::PeerMessage;
 use crate::wire::{self, ExtensionError, ExtensionKind, Frame, Reassembly, WireError};
 
 /// The receiving end of one link. Pass each frame to [`Decoder::reassemble`], and the result to [`Decoder::decode`].

@@ -3,9 +3,9 @@
 use super::{BulkQueue, Decoded, Decoder, Priority, SendQueues, send};
 use crate::consensus::ConsensusMessage;
 use crate::limits::{BATCHED_MESSAGE_BYTES_MAX, FRAME_BYTES_MAX};
-use crate::message::forwarding::{ForwardBody, ForwardMessage, PROTOCOL_FORWARDING};
-use crate::message::{Agreed, Apply, FailureKind, Message, OperationId, PlainReply, RequestError};
-use crate::peer::PeerMessage;
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
+use crate::message::{Agreed, Apply, FailureKind, OperationId, PlainReply, RequestError};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::wire::{BatchRecord, ExtensionKind, OpenBatch, WireError, take_frame};
 use bytes::BytesMut;
@@ -30,8 +30,8 @@ fn messages_in_mixed_batches_and_fragments_arrive_once_and_in_the_order_of_their
             let priority = if rng.random_ratio(1, 4) { Priority::Bulk } else { Priority::Urgent };
             send(&mut sender, &[MemberId(0)], &message, priority);
             match priority {
-                Priority::Urgent => urgent.push(Sample::from(message)),
-                Priority::Bulk => bulk.push(Sample::from(message)),
+                Priority::Urgent => urgent.push(message),
+                Priority::Bulk => bulk.push(message),
             }
 
             while rng.random_ratio(1, 3) {
@@ -56,32 +56,15 @@ fn messages_in_mixed_batches_and_fragments_arrive_once_and_in_the_order_of_their
 /// Some of the messages are too large for a batch.
 fn random_message(id: OperationId, rng: &mut ChaCha8Rng) -> PeerMessage {
     match rng.random_range(0..3) {
-        0 => Message::Agreed(Agreed { operation: id, complete: rng.random() }).into(),
+        0 => PeerMessage::Agreed(Agreed { operation: id, complete: rng.random() }),
         1 => {
             let length = rng.random_range(1..2 * BATCHED_MESSAGE_BYTES_MAX);
             let entry = (0..length).map(|_| rng.random::<u8>()).collect();
-            Message::Apply(Apply::new(id, "key".into(), entry)).into()
+            PeerMessage::Apply(Apply::new(id, "key".into(), entry))
         }
         _ => {
             let failure = RequestError::new(FailureKind::Unavailable, "too few owners");
             ForwardMessage::new(id, ForwardBody::Reply(PlainReply::Failed(failure))).into()
-        }
-    }
-}
-
-/// A [`PeerMessage`] that can be compared.
-#[derive(PartialEq, Debug)]
-enum Sample {
-    Data(Box<Message>),
-    Forwarding(Box<ForwardMessage>),
-}
-
-impl From<PeerMessage> for Sample {
-    fn from(message: PeerMessage) -> Sample {
-        match message {
-            PeerMessage::Data(data) => Sample::Data(Box::new(data)),
-            PeerMessage::Forwarding(forward) => Sample::Forwarding(forward),
-            other => panic!("{other:?} was never sent"),
         }
     }
 }
@@ -106,15 +89,11 @@ impl Sender {
 }
 
 impl SendQueues for Sender {
-    fn protocol(&self, _: MemberId) -> Option<u16> {
-        Some(PROTOCOL_FORWARDING)
-    }
-
     fn record_buffer(&mut self) -> &mut BatchRecord {
         &mut self.record
     }
 
-    fn queue_record(&mut self, _: &[MemberId], _: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
+    fn queue_record(&mut self, _: &[MemberId]) {
         self.batch = self.batch.append(&self.record, &mut self.queue);
     }
 
@@ -122,14 +101,10 @@ impl SendQueues for Sender {
         encode(&mut self.queue).unwrap();
     }
 
-    fn queue_extension(&mut self, _: ExtensionKind, to: &[MemberId], encode: &dyn Fn(&mut BytesMut) -> Result<(), WireError>) {
-        self.queue_frame(to, encode);
-    }
-
     fn queue_bulk(&mut self, _: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
         let mut frame = BytesMut::new();
         encode(&mut frame).unwrap();
-        self.bulk.push(frame.freeze(), true);
+        self.bulk.push(frame.freeze());
     }
 
     fn on_queued(&mut self, _: &[MemberId], _: &PeerMessage) {}
@@ -140,7 +115,7 @@ impl SendQueues for Sender {
 struct Receiver {
     decoder: Decoder,
     input: BytesMut,
-    messages: Vec<Sample>,
+    messages: Vec<PeerMessage>,
     is_reassembling: bool,
     mixed_batches: usize,
     frames_between_fragments: usize,
@@ -149,7 +124,7 @@ struct Receiver {
 impl Receiver {
     fn new() -> Receiver {
         Receiver {
-            decoder: Decoder::new(PROTOCOL_FORWARDING),
+            decoder: Decoder::default(),
             input: BytesMut::new(),
             messages: Vec::new(),
             is_reassembling: false,
@@ -171,11 +146,11 @@ impl Receiver {
 
             let Some(whole) = whole else { continue };
             let messages = match self.decoder.decode(&whole).unwrap() {
-                Decoded::Message(message) => vec![Sample::from(message)],
-                Decoded::Batch(batch) => batch.map(|message| Sample::from(message.unwrap())).collect(),
+                Decoded::Message(message) => vec![message],
+                Decoded::Batch(batch) => batch.map(Result::unwrap).collect(),
             };
 
-            let forwards = messages.iter().filter(|message| matches!(message, Sample::Forwarding(_))).count();
+            let forwards = messages.iter().filter(|message| matches!(message, PeerMessage::Forwarding(_))).count();
             self.mixed_batches += usize::from((1..messages.len()).contains(&forwards));
             self.messages.extend(messages);
         }

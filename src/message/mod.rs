@@ -63,8 +63,8 @@ pub(crate) use manifest::{
 };
 #[doc(hidden)]
 pub use peer::{
-    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Lsn, Message, OperationId,
-    OperationOwner, PartialFetch, Recipients, ScanAsk, ScanItem, ScanPage, Scope,
+    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Lsn, OperationId, OperationOwner,
+    PartialFetch, Recipients, ScanAsk, ScanItem, ScanPage, Scope,
 };
 pub(crate) use plain::{FoundMembers, PlainReply, PlainRequest};
 pub(crate) use plain_read::{Part, PlainRead};

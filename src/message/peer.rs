@@ -1,6 +1,6 @@
-//! Peer-to-peer messages.
+//! The messages with which peers replicate, read and list keys.
 
-use super::{ActorAsk, ActorDenial, ExchangeMessage, FenceAsk, FencePromise, Gossip, ReplicaDiagnostics, SyncMode};
+use super::{ReplicaDiagnostics, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Dots, Entry, ExpiresAt, Path, Selection, Timestamp};
 use bytes::Bytes;
@@ -20,41 +20,6 @@ pub struct OperationId(pub u64);
 /// The recipients of a message: usually one member, or the owners of a key.
 pub type Recipients = SmallVec<[MemberId; 3]>;
 
-/// A message from one peer to another.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Message {
-    /// Coordinator to replica: applies an entry.
-    Apply(Apply),
-    /// Replica to coordinator: acks a write, with the durability of the replica's sync mode.
-    Applied(Applied),
-    /// Coordinator to replica: reads a key.
-    Fetch(Fetch),
-    /// Replica to coordinator: the replica's entry for the key.
-    Fetched(Fetched),
-    /// Replica to coordinator: the key's digest matches.
-    Agreed(Agreed),
-    /// Coordinator to replica: a digest read of whole partitions.
-    Confirm(Confirm),
-    /// Replica to coordinator: the result of `Confirm`.
-    Confirmed(Confirmed),
-    /// Coordinator to replica: lists keys.
-    ScanAsk(ScanAsk),
-    /// Replica to coordinator: a page of keys.
-    ScanPage(ScanPage),
-    /// Anti-entropy between two owners.
-    Comparing(Box<ExchangeMessage>),
-    /// Membership and failure detection.
-    Gossip(Box<Gossip>),
-    /// Asks a member to fence an actor's old generations, so that a clock gap can be sealed.
-    FenceAsk(FenceAsk),
-    /// Response to `FenceAsk`: the fence is durable.
-    FencePromise(FencePromise),
-    /// Asks a member whether it owns an unknown actor.
-    ActorAsk(ActorAsk),
-    /// Response to `ActorAsk`: it does not.
-    ActorDenial(ActorDenial),
-}
-
 /// Which side owns the operation IDs in a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OperationOwner {
@@ -62,28 +27,6 @@ pub enum OperationOwner {
     Sender,
     /// The recipient: the message is a response.
     Recipient,
-}
-
-impl Message {
-    /// The message's name and the client operations it belongs to; `None` for background traffic.
-    pub fn client_operations(&self) -> Option<(&'static str, OperationOwner, SmallVec<[OperationId; 1]>)> {
-        use OperationOwner::{Recipient, Sender};
-        let (name, owner, operation) = match self {
-            Message::Apply(apply) => ("apply", Sender, apply.operation),
-            Message::Applied(applied) => return Some(("applied", Recipient, applied.operations.clone())),
-            Message::Fetch(fetch) => ("fetch", Sender, fetch.operation),
-            Message::Fetched(fetched) => ("fetched", Recipient, fetched.operation),
-            Message::Agreed(agreed) => ("agreed", Recipient, agreed.operation),
-            // These serve a batch of reads but carry only the first one's ID.
-            Message::Confirm(confirm) => ("confirm", Sender, confirm.operation),
-            Message::Confirmed(confirmed) => ("confirmed", Recipient, confirmed.operation),
-            Message::ScanAsk(request) => ("scan", Sender, request.operation),
-            Message::ScanPage(page) => ("scanned", Recipient, page.operation),
-            Message::Comparing(_) | Message::Gossip(_) | Message::FenceAsk(_) | Message::FencePromise(_) => return None,
-            Message::ActorAsk(_) | Message::ActorDenial(_) => return None,
-        };
-        Some((name, owner, smallvec![operation]))
-    }
 }
 
 /// Applies an entry at a replica. Writes, retries, read repair and hint delivery all use it.

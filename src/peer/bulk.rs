@@ -3,8 +3,9 @@
 //! Later messages overtake them, so they are chosen by content and never by size: consensus and locks rely on the order of writes.
 
 use super::Peer;
-use crate::message::forwarding::{ForwardBody, ForwardMessage};
-use crate::message::{Message, OperationId, is_chunk_key};
+use crate::message::forwarding::ForwardBody;
+use crate::message::{OperationId, is_chunk_key};
+use crate::peer::PeerMessage;
 use crate::ring::MemberId;
 use std::collections::VecDeque;
 
@@ -35,26 +36,21 @@ impl Peer {
     /// later message that does not. It may change in any release.
     #[doc(hidden)]
     #[inline]
-    pub fn take_is_bulk(&mut self, to: &[MemberId], message: &Message) -> bool {
+    pub fn take_is_bulk(&mut self, to: &[MemberId], message: &PeerMessage) -> bool {
         match message {
-            Message::Comparing(_) => true,
-            Message::Apply(apply) => {
+            PeerMessage::Comparing(_) => true,
+            PeerMessage::Apply(apply) => {
                 is_chunk_key(&apply.key) || (apply.needs_sync() && self.repair.hints.is_delivery(apply.operation))
             }
-            Message::Fetched(fetched) => self.chunk_reads.take(to, fetched.operation),
-            Message::Agreed(agreed) => self.chunk_reads.take(to, agreed.operation),
+            PeerMessage::Fetched(fetched) => self.chunk_reads.take(to, fetched.operation),
+            PeerMessage::Agreed(agreed) => self.chunk_reads.take(to, agreed.operation),
+            PeerMessage::Forwarding(message) => match &message.body {
+                ForwardBody::Request(request, _) => request.key().is_some_and(|key| is_chunk_key(key)),
+                ForwardBody::Reply(_) => self.chunk_reads.take(to, message.id),
+                // Draining needs a message that follows all earlier ones, in both queues.
+                ForwardBody::Drain | ForwardBody::Drained => true,
+            },
             _ => false,
-        }
-    }
-
-    /// Like [`Peer::take_is_bulk`].
-    #[inline]
-    pub(crate) fn take_is_bulk_forwarding(&mut self, to: &[MemberId], message: &ForwardMessage) -> bool {
-        match &message.body {
-            ForwardBody::Request(request, _) => request.key().is_some_and(|key| is_chunk_key(key)),
-            ForwardBody::Reply(_) => self.chunk_reads.take(to, message.id),
-            // Draining needs a message that follows all earlier ones, in both queues.
-            ForwardBody::Drain | ForwardBody::Drained => true,
         }
     }
 }

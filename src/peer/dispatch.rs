@@ -17,7 +17,7 @@ use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::{Direction, FolderAsk};
 use crate::message::lock::LockedCall;
-use crate::message::{Lsn, Message, OperationId, PlainRequest, RequestError};
+use crate::message::{Lsn, OperationId, PlainRequest, RequestError};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -129,20 +129,13 @@ impl Peer {
         outbox: &mut Vec<Effect>,
     ) {
         let is_accepted = match message {
-            PeerMessage::Data(_)
-            | PeerMessage::Writes(_)
-            | PeerMessage::Refusal(_)
-            | PeerMessage::Forwarding(_)
-            | PeerMessage::PartialFetch(_)
-            | PeerMessage::Values(_)
-            | PeerMessage::Feed(_)
-            | PeerMessage::Folders(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
             PeerMessage::Control(_)
             | PeerMessage::Lock(_)
             | PeerMessage::Heartbeat(_)
             | PeerMessage::Retired(_)
             | PeerMessage::Channels(_) => self.env.cluster.is_linked(from, generation),
+            _ => self.accepts_from(from, generation),
         };
         if is_accepted {
             self.on_message(now, from, generation, message, outbox);
@@ -152,46 +145,39 @@ impl Peer {
     /// Handles a message from a link or from the loopback queue.
     fn on_message(&mut self, now: Now, from: MemberId, generation: Generation, message: PeerMessage, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
-        let message = match message {
-            PeerMessage::Data(message) => message,
-            PeerMessage::Writes(writes) => return self.replica.on_writes(cx, from, &writes, &[]),
-            PeerMessage::Refusal(refusal) => return self.on_write_refused(now, from, refusal.operation, &refusal.error, outbox),
-            PeerMessage::Forwarding(mut message) => {
-                return self.on_forwarding(now, from, &mut message, LookupHint::default(), outbox);
-            }
-            PeerMessage::PartialFetch(partial) => return self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
+        match message {
+            PeerMessage::Writes(writes) => self.replica.on_writes(cx, from, &writes, &[]),
+            PeerMessage::Refusal(refusal) => self.on_write_refused(now, from, refusal.operation, &refusal.error, outbox),
+            PeerMessage::Forwarding(mut message) => self.on_forwarding(now, from, &mut message, LookupHint::default(), outbox),
+            PeerMessage::PartialFetch(partial) => self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
             PeerMessage::Consensus(messages) => {
                 for message in messages {
                     if !self.transactions.is_repeated(from, generation, &message) {
                         self.transactions.on_message(cx, &mut self.replica, &mut self.requests, from, message);
                     }
                 }
-                return;
             }
-            PeerMessage::Folders(request) => return self.replica.on_scan_request(cx, from, &request),
-            PeerMessage::Retired(retirements) => return self.on_retirements(now, from, &retirements),
-            PeerMessage::Channels(message) => return self.channels.on_message(cx, from, message),
+            PeerMessage::Folders(request) => self.replica.on_scan_request(cx, from, &request),
+            PeerMessage::Retired(retirements) => self.on_retirements(now, from, &retirements),
+            PeerMessage::Channels(message) => self.channels.on_message(cx, from, message),
             PeerMessage::Feed(message) => {
-                return self.with_feeds(now, outbox, |feeds, cx, services| feeds.on_message(cx, services, from, *message));
+                self.with_feeds(now, outbox, |feeds, cx, services| feeds.on_message(cx, services, from, *message))
             }
-            PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
-            PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.requests, from, *message),
-            PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
-            PeerMessage::Heartbeat(heartbeat) => return self.on_heartbeat(now, from, *heartbeat, outbox),
-        };
-
-        match message {
-            Message::Apply(apply) => self.replica.on_write(cx, from, &apply, None, LookupHint::default()),
-            Message::Fetch(fetch) => {
+            PeerMessage::Control(message) => self.on_control_message(now, from, *message),
+            PeerMessage::Lock(message) => self.locks.on_message(cx, &mut self.requests, from, *message),
+            PeerMessage::Values(message) => self.requests.on_value_message(cx, &mut self.replica, from, message),
+            PeerMessage::Heartbeat(heartbeat) => self.on_heartbeat(now, from, *heartbeat, outbox),
+            PeerMessage::Apply(apply) => self.replica.on_write(cx, from, &apply, None, LookupHint::default()),
+            PeerMessage::Fetch(fetch) => {
                 self.chunk_reads.on_request(from, fetch.operation, &fetch.key);
                 self.replica.on_fetch(cx, from, fetch, None)
             }
-            Message::ScanAsk(scan) => self.replica.on_scan_request(
+            PeerMessage::ScanAsk(scan) => self.replica.on_scan_request(
                 cx,
                 from,
                 &FolderAsk { scan, delimiter: Bytes::new(), wall_ms: now.wall_ms, direction: Direction::Forward },
             ),
-            Message::Applied(applied) => {
+            PeerMessage::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {
                     if !self.repair.hints.on_hint_applied(cx, &mut self.replica, from, *id)
@@ -201,7 +187,7 @@ impl Peer {
                     }
                 }
             }
-            Message::Fetched(fetched) => match self.repair.records.key_of(fetched.operation) {
+            PeerMessage::Fetched(fetched) => match self.repair.records.key_of(fetched.operation) {
                 Some(key_id) => {
                     if self.repair.records.on_response(&key_id, from, &fetched) {
                         self.try_finish_repair(now, &key_id, outbox);
@@ -209,25 +195,25 @@ impl Peer {
                 }
                 None => self.requests.on_fetched(cx, &mut self.replica, from, &fetched),
             },
-            Message::Agreed(agreed) => self.requests.on_digest_match(cx, &mut self.replica, from, agreed),
-            Message::Confirm(confirm) => {
+            PeerMessage::Agreed(agreed) => self.requests.on_digest_match(cx, &mut self.replica, from, agreed),
+            PeerMessage::Confirm(confirm) => {
                 let confirmed = self.requests.hashes.confirm(cx, &self.replica, &confirm);
-                self.replica.respond(cx, from, Message::Confirmed(confirmed), Lsn(0));
+                self.replica.respond(cx, from, PeerMessage::Confirmed(confirmed), Lsn(0));
             }
-            Message::Confirmed(confirmed) => self.requests.on_confirmed(cx, &mut self.replica, from, &confirmed),
-            Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
-            Message::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),
-            Message::FencePromise(promise) => {
+            PeerMessage::Confirmed(confirmed) => self.requests.on_confirmed(cx, &mut self.replica, from, &confirmed),
+            PeerMessage::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
+            PeerMessage::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),
+            PeerMessage::FencePromise(promise) => {
                 for partition in self.repair.anti_entropy.on_fence_promise(cx, from, &promise) {
                     self.transactions.on_fenced(cx, partition);
                 }
             }
-            Message::ActorAsk(request) => on_actor_query(cx, &self.replica, from, request),
-            Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
-            Message::Comparing(exchange) => {
+            PeerMessage::ActorAsk(request) => on_actor_query(cx, &self.replica, from, request),
+            PeerMessage::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
+            PeerMessage::Comparing(exchange) => {
                 self.repair.anti_entropy.on_exchange(cx, &mut self.replica, from, generation, *exchange)
             }
-            Message::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
+            PeerMessage::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
         }
     }
 
@@ -374,7 +360,7 @@ impl Peer {
             self.replica.on_scan_request(&mut self.env.cx(now, outbox), from, &request);
         }
         for (from, generation, message) in self.repair.anti_entropy.take_deferred() {
-            self.handle_message(now, from, generation, PeerMessage::Data(Message::Comparing(Box::new(message))), outbox);
+            self.handle_message(now, from, generation, PeerMessage::Comparing(Box::new(message)), outbox);
         }
     }
 

@@ -1,20 +1,14 @@
 //! The events that a driver passes to a peer, and the effects that it gets back.
 
 use crate::consensus::ConsensusMessage;
-use crate::membership::{AdminReply, AdminRequest, Control};
-use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage};
-use crate::message::channel::{ChannelCall, ChannelEnvelope, ChannelReply, Delivery, SubscriberId};
-use crate::message::folders::FolderAsk;
-use crate::message::forwarding::ForwardMessage;
-use crate::message::heartbeat::Heartbeat;
-use crate::message::key_group::Retirements;
-use crate::message::lock::{LockId, LockMessage, LockedCall};
+use crate::membership::{AdminReply, AdminRequest};
+use crate::message::changes::{ChangesRequest, ChangesResult};
+use crate::message::channel::{ChannelCall, ChannelReply, Delivery, SubscriberId};
+use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
-use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::writes::{ReplicatedWrite, WriteRefusal};
-use crate::message::{
-    Lsn, Message, PartialFetch, PlainReply, PlainRequest, Recipients, RequestError, TransactionRequest, TransactionResult,
-};
+use crate::message::values::BriefReply;
+use crate::message::{Lsn, PlainReply, PlainRequest, Recipients, RequestError, TransactionRequest, TransactionResult};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
@@ -190,40 +184,6 @@ pub enum Response {
     Changes(Box<ChangesResult>),
 }
 
-/// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub enum PeerMessage {
-    /// Replication, reads, repair and gossip.
-    Data(Message),
-    /// Writes for an owner, to apply in order. Never empty.
-    Writes(Vec<ReplicatedWrite>),
-    /// The response to a write that a replica has not stored.
-    Refusal(Box<WriteRefusal>),
-    /// A forwarded request or its reply.
-    Forwarding(Box<ForwardMessage>),
-    /// A read of part of a collection.
-    PartialFetch(PartialFetch),
-    /// Transactions and steps of rounds, in order and of any partitions.
-    Consensus(Vec<ConsensusMessage>),
-    /// A step of a ring change. Like [`Call::Admin`], it must be alone in its batch.
-    Control(Box<Control>),
-    /// Requests for locks, and grants.
-    Lock(Box<LockMessage>),
-    /// A sign of life.
-    Heartbeat(Box<Heartbeat>),
-    /// A batch of reads or its answers.
-    Values(ValueMessage),
-    /// A scan with a delimiter.
-    Folders(Box<FolderAsk>),
-    /// Objects whose chunks are becoming garbage.
-    Retired(Retirements),
-    /// Subscriptions and published messages.
-    Channels(ChannelEnvelope),
-    /// A step of the change feed.
-    Feed(Box<FeedMessage>),
-}
-
 impl Event {
     /// The number of work items in this event: one per replicated write or prefetched key, and at least one.
     #[inline]
@@ -235,41 +195,6 @@ impl Event {
             }
             _ => 1,
         }
-    }
-}
-
-impl PeerMessage {
-    /// True if no request waits for it.
-    #[inline]
-    pub(super) fn is_background(&self) -> bool {
-        matches!(
-            self,
-            PeerMessage::Heartbeat(_)
-                | PeerMessage::Control(_)
-                | PeerMessage::Retired(_)
-                | PeerMessage::Data(
-                    Message::Gossip(_)
-                        | Message::Comparing(_)
-                        | Message::FenceAsk(_)
-                        | Message::FencePromise(_)
-                        | Message::ActorAsk(_)
-                        | Message::ActorDenial(_)
-                )
-        )
-    }
-}
-
-impl From<Message> for PeerMessage {
-    #[inline]
-    fn from(message: Message) -> PeerMessage {
-        PeerMessage::Data(message)
-    }
-}
-
-impl From<ForwardMessage> for PeerMessage {
-    #[inline]
-    fn from(message: ForwardMessage) -> PeerMessage {
-        PeerMessage::Forwarding(Box::new(message))
     }
 }
 

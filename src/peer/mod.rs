@@ -47,10 +47,11 @@ mod tests;
 mod transaction;
 mod update;
 
+pub(crate) use crate::peer_message::PeerMessage;
 pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
 pub(crate) use eviction::EvictionPolicy;
-pub(crate) use interface::{Call, Effect, Event, PeerMessage, Response};
+pub(crate) use interface::{Call, Effect, Event, Response};
 pub use interface::{Now, Origin};
 pub(crate) use outgoing::DurabilityQueue;
 pub use prefetch::LookupHints;
@@ -61,7 +62,7 @@ use crate::consensus::ConsensusMessage;
 use crate::gossip::View;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::heartbeat::Stage;
-use crate::message::{Lsn, MemberRecord, Message, ObjectId, OperationId};
+use crate::message::{Lsn, MemberRecord, ObjectId, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
 use bulk::ChunkReads;
@@ -184,7 +185,7 @@ impl Peer {
         // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
         match event {
             Event::Call { from, call } => self.on_call(now, *from, call, lookup.first().copied().unwrap_or_default(), outbox),
-            Event::Message { from, generation, message: PeerMessage::Data(Message::Apply(apply)) } if is_running => {
+            Event::Message { from, generation, message: PeerMessage::Apply(apply) } if is_running => {
                 if self.accepts_from(*from, *generation) {
                     self.replica.on_write(
                         &mut self.env.cx(now, outbox),

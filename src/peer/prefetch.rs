@@ -5,7 +5,7 @@ use crate::consensus::ConsensusMessage;
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardBody;
 use crate::message::writes::ReplicatedWrite;
-use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, Message, OperationId, PlainRequest, Quorum};
+use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, OperationId, PlainRequest, Quorum};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use crate::vclock::is_general_form;
@@ -48,9 +48,7 @@ impl Peer {
             let before = keys.len();
             let mut add = |key: &'a Bytes, is_read| keys.push(Some((placement.partition(key), &key[..], is_read)));
             match event {
-                Event::Message { message: PeerMessage::Data(Message::Apply(apply)), .. } => {
-                    add(&apply.key, is_general_form(&apply.entry))
-                }
+                Event::Message { message: PeerMessage::Apply(apply), .. } => add(&apply.key, is_general_form(&apply.entry)),
                 Event::Message { message: PeerMessage::Writes(writes), .. } => {
                     for ReplicatedWrite { apply, merged } in writes {
                         // An install does not read the record that it replaces.
@@ -73,9 +71,7 @@ impl Peer {
     #[inline]
     fn key_of<'a>(&'a self, event: &'a Event, placement: &Placement) -> Option<Lookup<'a>> {
         let (key, is_read) = match event {
-            Event::Message { message: PeerMessage::Data(Message::Fetch(Fetch { key, mode, .. })), .. } => {
-                (key, *mode == FetchMode::Full)
-            }
+            Event::Message { message: PeerMessage::Fetch(Fetch { key, mode, .. }), .. } => (key, *mode == FetchMode::Full),
             Event::Call { call: Call::Request(request), .. } => return self.key_of_request(request, placement),
             Event::Message { message: PeerMessage::Forwarding(message), .. } => {
                 return self.key_of_request(message.request()?, placement);
@@ -112,8 +108,8 @@ impl Peer {
 fn answered_operations(event: &Event) -> &[OperationId] {
     let Event::Message { message, .. } = event else { return &[] };
     match message {
-        PeerMessage::Data(Message::Applied(Applied { operations, .. })) => operations,
-        PeerMessage::Data(Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. })) => {
+        PeerMessage::Applied(Applied { operations, .. }) => operations,
+        PeerMessage::Fetched(Fetched { operation, .. }) | PeerMessage::Agreed(Agreed { operation, .. }) => {
             slice::from_ref(operation)
         }
         PeerMessage::Forwarding(message) if matches!(message.body, ForwardBody::Reply(_)) => slice::from_ref(&message.id),

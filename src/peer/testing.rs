@@ -3,12 +3,9 @@
 use super::NodeIdentity;
 pub(super) use super::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig, PeerMessage, Response};
 use crate::membership::PROTOCOL;
-use crate::message::writes::ReplicatedWrite;
-pub(super) use crate::message::{
-    Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
-};
+use crate::message::{Apply, Part, Recipients, TransactionRequest, TransactionResult};
+pub(super) use crate::message::{Body, Failure, Form, Found, Get, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update};
 pub(super) use crate::message::{List, Retry, SyncMode, Value};
-use crate::message::{Part, Recipients, TransactionRequest, TransactionResult};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -22,19 +19,19 @@ pub(super) struct Machine {
     pub files: OpenFiles<MemoryDisk>,
     pub peer: Option<Peer>,
     pub held: Vec<Effect>,
-    /// Partial fetches and consensus messages, until the next `run`.
+    /// The messages that pass no filter, until the next `run`.
     pub extensions: Vec<(Recipients, PeerMessage)>,
     /// The effects of ring changes, for the tests that act on them.
     pub ring_effects: Vec<Effect>,
 }
 
-pub(super) type Filter = Box<dyn Fn(usize, &Message) -> bool>;
+pub(super) type Filter = Box<dyn Fn(usize, &PeerMessage) -> bool>;
 
 /// An in-process test cluster.
 pub(super) struct TestCluster {
     pub now: Now,
     pub machines: Vec<Machine>,
-    pub network: VecDeque<(usize, (MemberId, Generation), Message)>,
+    pub network: VecDeque<(usize, (MemberId, Generation), PeerMessage)>,
     pub replies: BTreeMap<u64, Reply>,
     pub brief_replies: BTreeMap<u64, Vec<crate::message::values::BriefReply>>,
     pub update_replies: BTreeMap<u64, Vec<crate::message::update::UpdateReply>>,
@@ -43,7 +40,7 @@ pub(super) struct TestCluster {
     /// Called with the recipient of each message sent. Returning false drops the message.
     pub filter: Filter,
     /// If `Some`, records every message passed to the filter.
-    pub sent_log: Option<Vec<(usize, Message)>>,
+    pub sent_log: Option<Vec<(usize, PeerMessage)>>,
     /// If `Some`, the size of all messages sent, as debug text: more than their encoded size, and proportional to it.
     pub sent_bytes: Option<u64>,
     /// A peer that gets no heartbeats.
@@ -182,9 +179,9 @@ impl TestCluster {
             let from = (peer.identity().member, peer.identity().start);
             let durable = peer.durable_lsn();
             let mut jobs = Vec::new();
-            for effect in std::mem::take(&mut machine.held).into_iter().flat_map(in_released_form) {
+            for effect in std::mem::take(&mut machine.held) {
                 match effect {
-                    Effect::Send { to, message: PeerMessage::Data(message), after } if after <= durable => {
+                    Effect::Send { to, message, after } if is_filtered(&message) && after <= durable => {
                         for to in to {
                             let is_match = |other: &usize| self.machines[*other].peer.is_some() && self.id(*other) == to;
                             let Some(to) = (0..self.machines.len()).find(is_match) else { continue };
@@ -213,24 +210,10 @@ impl TestCluster {
                         }
                     }
                     Effect::Respond { response: Response::Transaction(reply), .. } => self.transaction_reply = Some(reply),
-                    Effect::Send {
-                        to,
-                        message:
-                            message @ (PeerMessage::PartialFetch(_)
-                            | PeerMessage::Consensus(_)
-                            | PeerMessage::Lock(_)
-                            | PeerMessage::Values(_)
-                            | PeerMessage::Channels(_)
-                            | PeerMessage::Retired(_)
-                            | PeerMessage::Feed(_)
-                            | PeerMessage::Folders(_)
-                            | PeerMessage::Heartbeat(_)),
-                        ..
-                    } => self.machines[node].extensions.push((to, message)),
                     Effect::Send { message: PeerMessage::Control(_), .. } if self.holds_control => {
                         self.machines[node].ring_effects.push(effect)
                     }
-                    Effect::Send { to, message: message @ PeerMessage::Control(_), .. } => {
+                    Effect::Send { to, message, .. } if !is_filtered(&message) => {
                         self.machines[node].extensions.push((to, message))
                     }
                     Effect::Respond { response: Response::Admin(_), .. } | Effect::Removed => {
@@ -260,7 +243,7 @@ impl TestCluster {
     }
 
     /// The messages sent since the last call, including those that the filter dropped.
-    pub fn take_sent(&mut self) -> Vec<(usize, Message)> {
+    pub fn take_sent(&mut self) -> Vec<(usize, PeerMessage)> {
         self.sent_log.replace(Vec::new()).unwrap_or_default()
     }
 
@@ -281,7 +264,7 @@ impl TestCluster {
         self.sent_bytes = self.sent_bytes.map(|bytes| bytes + format!("{message:?}").len() as u64);
     }
 
-    /// Delivers a peer's partial fetches and consensus messages. Returns true if there were any.
+    /// Delivers a peer's messages that pass no filter. Returns true if there were any.
     fn deliver_extensions(&mut self, node: usize) -> bool {
         let Some(peer) = &self.machines[node].peer else { return false };
         let (from, generation) = (peer.store().member(), peer.store().generation());
@@ -291,7 +274,7 @@ impl TestCluster {
                 let is_lost = self.without_heartbeats == Some(other) && matches!(message, PeerMessage::Heartbeat(_));
                 if self.machines[other].peer.is_some() && to.contains(&self.id(other)) && !is_lost {
                     self.count(message);
-                    self.step(other, Event::Message { from, generation, message: as_decoded(message.clone()) });
+                    self.step(other, Event::Message { from, generation, message: message.clone() });
                 }
             }
         }
@@ -366,25 +349,41 @@ impl TestCluster {
     }
 }
 
-/// Makes writes and forwarding a [`Message`], which filters can see.
-fn in_released_form(effect: Effect) -> Vec<Effect> {
-    let Effect::Send { to, message, after } = effect else { return vec![effect] };
-    let messages = match message {
-        PeerMessage::Writes(writes) => ReplicatedWrite::into_released(writes).into_iter().map(PeerMessage::Data).collect(),
-        PeerMessage::Refusal(refusal) => vec![PeerMessage::Data(refusal.into_released())],
-        PeerMessage::Forwarding(message) => {
-            let (announcement, message) = message.into_released();
-            announcement.map(Box::new).map(PeerMessage::Lock).into_iter().chain([PeerMessage::Data(message)]).collect()
-        }
-        other => vec![other],
-    };
-    messages.into_iter().map(|message| Effect::Send { to: to.clone(), message, after }).collect()
+/// True for the messages that tests can drop, record and hold back.
+fn is_filtered(message: &PeerMessage) -> bool {
+    use PeerMessage::{Channels, Consensus, Control, Feed, Folders, Heartbeat, Lock, PartialFetch, Retired, Values};
+    !matches!(
+        message,
+        PartialFetch(_)
+            | Consensus(_)
+            | Lock(_)
+            | Values(_)
+            | Channels(_)
+            | Retired(_)
+            | Feed(_)
+            | Folders(_)
+            | Heartbeat(_)
+            | Control(_)
+    )
 }
 
-/// Translates the proposals of older peers, as a driver does.
-fn as_decoded(message: PeerMessage) -> PeerMessage {
-    let PeerMessage::Consensus(messages) = message else { return message };
-    PeerMessage::Consensus(messages.into_iter().map(crate::consensus::ConsensusMessage::into_current).collect())
+impl PeerMessage {
+    /// The writes that it carries.
+    pub(super) fn applies(&self) -> Vec<&Apply> {
+        match self {
+            PeerMessage::Apply(apply) => vec![apply],
+            PeerMessage::Writes(writes) => writes.iter().map(|write| &write.apply).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self, PeerMessage::Apply(_) | PeerMessage::Writes(_))
+    }
+
+    pub(super) fn is_forwarded_request(&self) -> bool {
+        matches!(self, PeerMessage::Forwarding(message) if message.request().is_some())
+    }
 }
 
 /// Handles an event as a batch of its own.
@@ -397,8 +396,8 @@ pub(super) fn linked(other: &NodeIdentity) -> Event {
     Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL }
 }
 
-pub(super) fn received(from: MemberId, generation: Generation, message: Message) -> Event {
-    Event::Message { from, generation, message: message.into() }
+pub(super) fn received(from: MemberId, generation: Generation, message: PeerMessage) -> Event {
+    Event::Message { from, generation, message }
 }
 
 pub(super) fn requested(from: Origin, request: Request) -> Event {

@@ -162,12 +162,12 @@ impl Connection {
     }
 
     /// Like [`Connection::queue`], for a frame that later ones may overtake. See [`BulkQueue::push`].
-    pub(super) fn queue_bulk(&self, frame: Bytes, may_split: bool) -> bool {
+    pub(super) fn queue_bulk(&self, frame: Bytes) -> bool {
         if self.closed.get() {
             return false;
         }
         self.largest_frame.update(|largest| largest.max(frame.len()));
-        self.bulk.borrow_mut().push(frame, may_split);
+        self.bulk.borrow_mut().push(frame);
         !self.flush_scheduled.replace(true)
     }
 

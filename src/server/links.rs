@@ -26,7 +26,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let link = Link { member, generation: other.start, link_id, protocol };
     connection.keep_buffer_between_bursts();
 
-    let mut decoder = Decoder::new(protocol);
+    let mut decoder = Decoder::default();
     let mut input = LinkInput::new(reader);
     while !connection.is_closed() {
         driver.borrow().apply_zone_delay(member, &mut input);

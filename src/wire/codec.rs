@@ -2,7 +2,8 @@
 
 use super::{Frame, Hello, WireError, encode_hello, encode_message, encode_reply, encode_request, take_frame};
 use crate::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
-use crate::message::{Message, Reply, Request};
+use crate::message::{Reply, Request};
+use crate::peer_message::PeerMessage;
 use bytes::BytesMut;
 use tokio_util::codec::{Decoder, Encoder};
 
@@ -63,10 +64,10 @@ impl Encoder<(u64, &Reply)> for FrameCodec {
     }
 }
 
-impl Encoder<&Message> for FrameCodec {
+impl Encoder<&PeerMessage> for FrameCodec {
     type Error = WireError;
 
-    fn encode(&mut self, message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
+    fn encode(&mut self, message: &PeerMessage, out: &mut BytesMut) -> Result<(), WireError> {
         encode_message(message, out)
     }
 }

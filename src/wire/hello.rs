@@ -187,7 +187,7 @@ fn read_versions(frame: &Frame) -> Result<Versions, WireError> {
 }
 
 fn malformed(what: &str) -> WireError {
-    WireError::Malformed { kind: Kind::Hello, what: what.into() }
+    WireError::Malformed { kind: Kind::Hello.into(), what: what.into() }
 }
 
 impl From<Hello> for HelloBody {

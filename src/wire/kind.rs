@@ -93,17 +93,17 @@ kinds! {
     /// `Reply::Explained`.
     Explained = 41,
 
-    /// `Message::Apply`.
+    /// `PeerMessage::Apply`.
     Apply = 64,
-    /// `Message::Applied`.
+    /// `PeerMessage::Applied`.
     Applied = 65,
-    /// `Message::Fetch`.
+    /// `PeerMessage::Fetch`.
     Fetch = 66,
-    /// `Message::Fetched`.
+    /// `PeerMessage::Fetched`.
     Fetched = 67,
-    /// `Message::ScanAsk`.
+    /// `PeerMessage::ScanAsk`.
     ScanAsk = 68,
-    /// `Message::ScanPage`.
+    /// `PeerMessage::ScanPage`.
     ScanPage = 69,
 
     /// `Gossip::Probe`.
@@ -134,18 +134,18 @@ kinds! {
     Entries = 85,
     /// `ExchangeMessage::Declined`.
     Declined = 86,
-    /// `Message::FenceAsk`.
+    /// `PeerMessage::FenceAsk`.
     FenceAsk = 88,
-    /// `Message::FencePromise`.
+    /// `PeerMessage::FencePromise`.
     FencePromise = 89,
-    /// `Message::ActorAsk`.
+    /// `PeerMessage::ActorAsk`.
     ActorAsk = 90,
-    /// `Message::ActorDenial`.
+    /// `PeerMessage::ActorDenial`.
     ActorDenial = 91,
-    /// `Message::Agreed`.
+    /// `PeerMessage::Agreed`.
     Agreed = 92,
-    /// `Message::Confirm`.
+    /// `PeerMessage::Confirm`.
     Confirm = 93,
-    /// `Message::Confirmed`.
+    /// `PeerMessage::Confirmed`.
     Confirmed = 94,
 }

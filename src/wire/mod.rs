@@ -47,7 +47,7 @@ pub use extension::addresses::{FrontendAddresses, decode_frontend_addresses, enc
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 pub(crate) use extension::changes::{decode_changes_reply, encode_changes_request};
 #[cfg(feature = "server")]
-pub(crate) use extension::changes::{decode_changes_request, decode_feed, encode_changes_reply, encode_feed};
+pub(crate) use extension::changes::{decode_changes_request, decode_feed, encode_changes_reply};
 #[doc(hidden)]
 pub use extension::channels::{decode_channels, encode_channels};
 #[doc(hidden)]

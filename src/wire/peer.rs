@@ -8,9 +8,10 @@ use super::frame::write_frame;
 use super::{Frame, Kind, WireError, exchange, fence, gossip, positional};
 use crate::broken::mutant;
 use crate::message::{
-    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Message, OperationId,
-    ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage, Scope,
+    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, OperationId, ReplicaDiagnostics,
+    ScanAsk, ScanItem, ScanPage, Scope,
 };
+use crate::peer_message::PeerMessage;
 use crate::ring::PartitionId;
 use crate::vclock::Timestamp;
 use bytes::{Bytes, BytesMut};
@@ -28,59 +29,82 @@ const OPERATION_DELTA_BYTES: usize = 2;
 /// Encoded size of a member ID.
 pub(super) const MEMBER_BYTES: usize = 18;
 
-/// Appends a message to a send buffer.
+/// Appends the frame of a message to a send buffer. Consensus messages may take several.
 ///
 /// # Errors
-/// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`; the buffer's contents are unchanged.
+/// `FrameTooLarge` if a frame exceeds `limits::FRAME_BYTES_MAX`; the buffer then has no part of it.
 #[inline]
-pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
-    let (kind, operation) = kind_and_id(message);
-    write_frame(out, kind, operation.0, body_bytes(message), |out| write_body(message, out), payload(message))
+pub fn encode_message(message: &PeerMessage, out: &mut BytesMut) -> Result<(), WireError> {
+    match message {
+        PeerMessage::Writes(writes) => super::encode_writes(writes, out),
+        PeerMessage::Refusal(refusal) => super::encode_refusal(refusal, out),
+        PeerMessage::Forwarding(message) => super::encode_forwarding(message, out),
+        PeerMessage::PartialFetch(fetch) => super::encode_partial_fetch(fetch, out),
+        PeerMessage::Consensus(messages) => {
+            let mut encoded = 0;
+            while encoded < messages.len() {
+                encoded += super::encode_rounds(&messages[encoded..], out)?;
+            }
+            Ok(())
+        }
+        PeerMessage::Control(message) => super::encode_control(message, out),
+        PeerMessage::Lock(message) => super::encode_lock(message, out),
+        PeerMessage::Heartbeat(heartbeat) => super::encode_heartbeat(heartbeat, out),
+        PeerMessage::Values(message) => super::encode_values(message, out),
+        PeerMessage::Folders(scan) => super::encode_folders(scan, out),
+        PeerMessage::Retired(retirements) => super::encode_retired(retirements, out),
+        PeerMessage::Channels(envelope) => super::encode_channels(envelope, out),
+        PeerMessage::Feed(message) => super::extension::changes::encode_feed(message, out),
+        _ => {
+            let (kind, operation) = kind_and_id(message).expect("the extensions are listed above");
+            write_frame(out, kind, operation.0, body_bytes(message), |out| write_body(message, out), payload(message))
+        }
+    }
 }
 
-/// Decodes a message. Keys and entries are slices of the frame.
+/// Decodes a frame that has a [`Kind`]. Keys and entries are slices of the frame.
 ///
 /// # Errors
 /// `UnknownKind` or `Malformed`. Both peers agreed on a protocol version, so the caller must close the link.
 #[inline]
-pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
+pub fn decode_message(frame: &Frame) -> Result<PeerMessage, WireError> {
     read_message(frame.id(), &Contents::from_frame(frame, EXPECTED)?)
 }
 
-pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<Message, WireError> {
+pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<PeerMessage, WireError> {
     let operation = OperationId(id);
     Ok(match contents.kind {
-        Kind::Apply => Message::Apply(contents.read(4, |body| read_apply(operation, body, contents))?),
-        Kind::Applied => Message::Applied(contents.read_without_payload(5, |body| read_applied(operation, body))?),
-        Kind::Fetch => Message::Fetch(contents.read_without_payload(3, |body| read_fetch(operation, body))?),
-        Kind::Fetched => Message::Fetched(contents.read(3, |body| {
+        Kind::Apply => PeerMessage::Apply(contents.read(4, |body| read_apply(operation, body, contents))?),
+        Kind::Applied => PeerMessage::Applied(contents.read_without_payload(5, |body| read_applied(operation, body))?),
+        Kind::Fetch => PeerMessage::Fetch(contents.read_without_payload(3, |body| read_fetch(operation, body))?),
+        Kind::Fetched => PeerMessage::Fetched(contents.read(3, |body| {
             let mode = read_mode(body)?;
             let complete = body.flag("complete")?;
             let holding = body.option(read_diagnostics)?.map(Box::new);
             Ok(Fetched { operation, entry: contents.payload(), mode, complete, holding })
         })?),
-        Kind::Agreed => {
-            Message::Agreed(contents.read_without_payload(1, |body| Ok(Agreed { operation, complete: body.flag("complete")? }))?)
-        }
-        Kind::Confirm => Message::Confirm(contents.read_without_payload(1, |body| read_confirm(operation, body))?),
-        Kind::Confirmed => Message::Confirmed(contents.read_without_payload(1, |body| {
+        Kind::Agreed => PeerMessage::Agreed(
+            contents.read_without_payload(1, |body| Ok(Agreed { operation, complete: body.flag("complete")? }))?,
+        ),
+        Kind::Confirm => PeerMessage::Confirm(contents.read_without_payload(1, |body| read_confirm(operation, body))?),
+        Kind::Confirmed => PeerMessage::Confirmed(contents.read_without_payload(1, |body| {
             Ok(Confirmed { operation, others: body.list("others", 1, |body| body.number("others"))? })
         })?),
         Kind::ScanAsk => {
             let ScanAskBody { partitions, prefix, after, limit } = contents.read_positional()?;
-            Message::ScanAsk(ScanAsk { operation, partitions, prefix, after, limit })
+            PeerMessage::ScanAsk(ScanAsk { operation, partitions, prefix, after, limit })
         }
         Kind::ScanPage => {
             let ScanPageBody { items, more, complete, incomplete } = contents.read_positional()?;
-            Message::ScanPage(ScanPage { operation, items, more, complete, incomplete })
+            PeerMessage::ScanPage(ScanPage { operation, items, more, complete, incomplete })
         }
-        kind if gossip::is_gossip(kind) => Message::Gossip(Box::new(gossip::read(id, contents)?)),
-        Kind::FenceAsk => Message::FenceAsk(contents.read_positional::<FenceAskBody>()?.with_operation(operation)),
-        Kind::FencePromise => Message::FencePromise(contents.read_positional::<FencePromiseBody>()?.with_operation(operation)),
-        Kind::ActorAsk => Message::ActorAsk(contents.read_positional::<ActorBody>()?.into_request()),
-        Kind::ActorDenial => Message::ActorDenial(contents.read_positional::<ActorBody>()?.into_denial()),
+        kind if gossip::is_gossip(kind) => PeerMessage::Gossip(Box::new(gossip::read(id, contents)?)),
+        Kind::FenceAsk => PeerMessage::FenceAsk(contents.read_positional::<FenceAskBody>()?.with_operation(operation)),
+        Kind::FencePromise => PeerMessage::FencePromise(contents.read_positional::<FencePromiseBody>()?.with_operation(operation)),
+        Kind::ActorAsk => PeerMessage::ActorAsk(contents.read_positional::<ActorBody>()?.into_request()),
+        Kind::ActorDenial => PeerMessage::ActorDenial(contents.read_positional::<ActorBody>()?.into_denial()),
         _ => match exchange::read(operation, contents)? {
-            Some(exchange) => Message::Comparing(Box::new(exchange)),
+            Some(exchange) => PeerMessage::Comparing(Box::new(exchange)),
             None => return Err(contents.unexpected(EXPECTED)),
         },
     })
@@ -88,62 +112,64 @@ pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<Message, 
 
 pub(super) const EXPECTED: &str = "message between peers";
 
+/// `None` if the message travels in an extension frame.
 #[inline]
-pub(super) fn kind_and_id(message: &Message) -> (Kind, OperationId) {
-    match message {
-        Message::Apply(apply) => (Kind::Apply, apply.operation),
-        Message::Applied(applied) => (Kind::Applied, applied.operations[0]),
-        Message::Fetch(fetch) => (Kind::Fetch, fetch.operation),
-        Message::Fetched(fetched) => (Kind::Fetched, fetched.operation),
-        Message::Agreed(agreed) => (Kind::Agreed, agreed.operation),
-        Message::Confirm(confirm) => (Kind::Confirm, confirm.operation),
-        Message::Confirmed(confirmed) => (Kind::Confirmed, confirmed.operation),
-        Message::ScanAsk(ask) => (Kind::ScanAsk, ask.operation),
-        Message::ScanPage(page) => (Kind::ScanPage, page.operation),
-        Message::Comparing(exchange) => (exchange::kind_of(exchange), exchange.pull()),
-        Message::Gossip(gossip) => gossip::kind_and_id(gossip),
-        Message::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
-        Message::FencePromise(promise) => (Kind::FencePromise, promise.operation),
+pub(super) fn kind_and_id(message: &PeerMessage) -> Option<(Kind, OperationId)> {
+    Some(match message {
+        PeerMessage::Apply(apply) => (Kind::Apply, apply.operation),
+        PeerMessage::Applied(applied) => (Kind::Applied, applied.operations[0]),
+        PeerMessage::Fetch(fetch) => (Kind::Fetch, fetch.operation),
+        PeerMessage::Fetched(fetched) => (Kind::Fetched, fetched.operation),
+        PeerMessage::Agreed(agreed) => (Kind::Agreed, agreed.operation),
+        PeerMessage::Confirm(confirm) => (Kind::Confirm, confirm.operation),
+        PeerMessage::Confirmed(confirmed) => (Kind::Confirmed, confirmed.operation),
+        PeerMessage::ScanAsk(ask) => (Kind::ScanAsk, ask.operation),
+        PeerMessage::ScanPage(page) => (Kind::ScanPage, page.operation),
+        PeerMessage::Comparing(exchange) => (exchange::kind_of(exchange), exchange.pull()),
+        PeerMessage::Gossip(gossip) => gossip::kind_and_id(gossip),
+        PeerMessage::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
+        PeerMessage::FencePromise(promise) => (Kind::FencePromise, promise.operation),
         // No operation waits for the response, which is matched by its actor instead.
-        Message::ActorAsk(_) => (Kind::ActorAsk, OperationId(0)),
-        Message::ActorDenial(_) => (Kind::ActorDenial, OperationId(0)),
-    }
+        PeerMessage::ActorAsk(_) => (Kind::ActorAsk, OperationId(0)),
+        PeerMessage::ActorDenial(_) => (Kind::ActorDenial, OperationId(0)),
+        _ => return None,
+    })
 }
 
 /// The raw bytes that follow the body.
 #[inline]
-pub(super) fn payload(message: &Message) -> &[u8] {
+pub(super) fn payload(message: &PeerMessage) -> &[u8] {
     match message {
-        Message::Apply(Apply { entry, .. }) | Message::Fetched(Fetched { entry, .. }) => entry,
+        PeerMessage::Apply(Apply { entry, .. }) | PeerMessage::Fetched(Fetched { entry, .. }) => entry,
         _ => &[],
     }
 }
 
 /// Estimated body size.
 #[inline]
-fn body_bytes(message: &Message) -> usize {
+fn body_bytes(message: &PeerMessage) -> usize {
     let variable_bytes = match message {
-        Message::Apply(apply) => {
+        PeerMessage::Apply(apply) => {
             let filter_dots = if let DotReport::Of(filter) = &apply.naming { filter.dots.len() } else { 0 };
             apply.key.len() + filter_dots * DOT_BYTES + apply.owed.len() * MEMBER_BYTES
         }
-        Message::Applied(applied) => applied.uncovered.len() * DOT_BYTES + applied.operations.len() * OPERATION_DELTA_BYTES,
-        Message::Fetch(fetch) => fetch.key.len(),
-        Message::Confirm(confirm) => confirm.sums.len() * PARTITION_HASH_BYTES,
-        Message::Confirmed(confirmed) => confirmed.others.len() * 5,
-        Message::Comparing(exchange) => exchange.approx_bytes() as usize,
-        Message::Gossip(gossip) => gossip::body_bytes(gossip),
+        PeerMessage::Applied(applied) => applied.uncovered.len() * DOT_BYTES + applied.operations.len() * OPERATION_DELTA_BYTES,
+        PeerMessage::Fetch(fetch) => fetch.key.len(),
+        PeerMessage::Confirm(confirm) => confirm.sums.len() * PARTITION_HASH_BYTES,
+        PeerMessage::Confirmed(confirmed) => confirmed.others.len() * 5,
+        PeerMessage::Comparing(exchange) => exchange.approx_bytes() as usize,
+        PeerMessage::Gossip(gossip) => gossip::body_bytes(gossip),
         _ => 0,
     };
     SMALL_FIELDS_BYTES + variable_bytes
 }
 
-pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
+pub(super) fn write_body(message: &PeerMessage, out: &mut BytesMut) {
     match message {
-        Message::Apply(apply) => BodyWriter::write(out, |out| write_apply(apply, out)),
-        Message::Applied(applied) => BodyWriter::write(out, |out| write_applied(applied, out)),
-        Message::Fetch(fetch) => BodyWriter::write(out, |out| write_fetch(fetch, out)),
-        Message::Fetched(fetched) => {
+        PeerMessage::Apply(apply) => BodyWriter::write(out, |out| write_apply(apply, out)),
+        PeerMessage::Applied(applied) => BodyWriter::write(out, |out| write_applied(applied, out)),
+        PeerMessage::Fetch(fetch) => BodyWriter::write(out, |out| write_fetch(fetch, out)),
+        PeerMessage::Fetched(fetched) => {
             BodyWriter::write(out, |out| {
                 out.array(3);
                 out.number(mode_number(fetched.mode));
@@ -155,11 +181,11 @@ pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
                 });
             });
         }
-        Message::Agreed(agreed) => BodyWriter::write(out, |out| {
+        PeerMessage::Agreed(agreed) => BodyWriter::write(out, |out| {
             out.array(1);
             write_complete(agreed.complete, out);
         }),
-        Message::Confirm(confirm) => BodyWriter::write(out, |out| {
+        PeerMessage::Confirm(confirm) => BodyWriter::write(out, |out| {
             out.array(1);
             out.list(&confirm.sums, |out, (partition, hash)| {
                 out.array(2);
@@ -167,28 +193,29 @@ pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
                 out.number(*hash);
             });
         }),
-        Message::Confirmed(confirmed) => BodyWriter::write(out, |out| {
+        PeerMessage::Confirmed(confirmed) => BodyWriter::write(out, |out| {
             out.array(1);
             out.list(&confirmed.others, |out, index| out.number(*index));
         }),
-        Message::ScanAsk(ScanAsk { operation: _, partitions, prefix, after, limit }) => {
+        PeerMessage::ScanAsk(ScanAsk { operation: _, partitions, prefix, after, limit }) => {
             let partitions = partitions.clone();
             let prefix = prefix.clone();
             let after = after.clone();
             positional::write(out, &ScanAskBody { partitions, prefix, after, limit: *limit });
         }
-        Message::ScanPage(ScanPage { operation: _, items, more, complete, incomplete }) => {
+        PeerMessage::ScanPage(ScanPage { operation: _, items, more, complete, incomplete }) => {
             positional::write(
                 out,
                 &ScanPageBody { items: items.clone(), more: *more, complete: *complete, incomplete: incomplete.clone() },
             );
         }
-        Message::FenceAsk(ask) => fence::write_request(ask, out),
-        Message::FencePromise(promise) => fence::write_promise(promise, out),
-        Message::ActorAsk(ask) => fence::write_actor(ask.actor, out),
-        Message::ActorDenial(denial) => fence::write_actor(denial.actor, out),
-        Message::Comparing(exchange) => exchange::write_body(exchange, out),
-        Message::Gossip(gossip) => BodyWriter::write(out, |out| gossip::write(gossip, out)),
+        PeerMessage::FenceAsk(ask) => fence::write_request(ask, out),
+        PeerMessage::FencePromise(promise) => fence::write_promise(promise, out),
+        PeerMessage::ActorAsk(ask) => fence::write_actor(ask.actor, out),
+        PeerMessage::ActorDenial(denial) => fence::write_actor(denial.actor, out),
+        PeerMessage::Comparing(exchange) => exchange::write_body(exchange, out),
+        PeerMessage::Gossip(gossip) => BodyWriter::write(out, |out| gossip::write(gossip, out)),
+        _ => unreachable!("only a message with a kind has its body written here"),
     }
 }
 

@@ -142,7 +142,8 @@ pub fn decode_proof(frame: &Frame) -> Result<[u8; PROOF_BYTES], WireError> {
     if frame.kind() != Kind::Proof as u8 {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: "proof, which is required" });
     }
-    let malformed = || WireError::Malformed { kind: Kind::Proof, what: format!("a proof has {PROOF_BYTES} bytes and no payload") };
+    let malformed =
+        || WireError::Malformed { kind: Kind::Proof.into(), what: format!("a proof has {PROOF_BYTES} bytes and no payload") };
     if !frame.payload().is_empty() {
         return Err(malformed());
     }

@@ -205,7 +205,7 @@ pub(super) fn write_found(found: &Found, out: &mut BodyWriter<'_>) {
 }
 
 #[inline]
-pub(super) fn read_found(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Found, WireError> {
+pub(super) fn read_found(body: &mut BodyReader<'_>, contents: &Contents<'_, impl Copy + Into<u8>>) -> Result<Found, WireError> {
     let value = match body.option(|body| body.number("format"))? {
         Some(format) => Some(value(body, format, contents.payload())?),
         None => {

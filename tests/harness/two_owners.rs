@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use henge::membership::PROTOCOL;
-use henge::message::{Apply, DotReport, ExchangeMessage, Form, Message, OperationId, Request, SyncMode};
+use henge::message::{Apply, DotReport, ExchangeMessage, Form, OperationId, Request, SyncMode};
 use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use henge::server::file_disk::FileDisk;
@@ -32,7 +32,7 @@ struct Node {
 pub struct TwoOwners {
     dir: PathBuf,
     nodes: Vec<Node>,
-    in_flight: VecDeque<(usize, Message)>,
+    in_flight: VecDeque<(usize, PeerMessage)>,
     now: Now,
     cost: Cost,
     dots: u64,
@@ -103,7 +103,9 @@ impl TwoOwners {
             let write = node.peer.take_log_write(self.now).map(Effect::Disk);
             for effect in outbox.into_iter().chain(write) {
                 match effect {
-                    Effect::Send { message: PeerMessage::Data(message), .. } => self.send(1 - index, &message),
+                    // The owners need no heartbeats, and never change their ring.
+                    Effect::Send { message: PeerMessage::Heartbeat(_) | PeerMessage::Control(_), .. } => {}
+                    Effect::Send { message, .. } => self.send(1 - index, &message),
                     Effect::Disk(job) => {
                         let node = &mut self.nodes[index];
                         events.push_back(Event::Disk(execute(&node.disk, &mut node.files, job)));
@@ -115,10 +117,10 @@ impl TwoOwners {
         }
     }
 
-    fn send(&mut self, to: usize, message: &Message) {
+    fn send(&mut self, to: usize, message: &PeerMessage) {
         let mut frame = BytesMut::new();
         wire::encode_message(message, &mut frame).expect("the message fits a frame");
-        if matches!(message, Message::Comparing(exchange) if !matches!(**exchange, ExchangeMessage::Declined(_))) {
+        if matches!(message, PeerMessage::Comparing(exchange) if !matches!(**exchange, ExchangeMessage::Declined(_))) {
             self.cost.bytes += frame.len();
             self.cost.frames += 1;
         }
@@ -126,9 +128,9 @@ impl TwoOwners {
         self.in_flight.push_back((to, wire::decode_message(&frame).expect("an encoded frame decodes")));
     }
 
-    fn message(&mut self, to: usize, message: Message) {
+    fn message(&mut self, to: usize, message: PeerMessage) {
         let from = &self.nodes[1 - to].peer.identity();
-        self.step(to, Event::Message { from: from.member, generation: from.start, message: PeerMessage::Data(message) });
+        self.step(to, Event::Message { from: from.member, generation: from.start, message });
     }
 
     /// Overwrites a key on the given owners.
@@ -152,7 +154,7 @@ impl TwoOwners {
             let key = Bytes::copy_from_slice(key.as_bytes());
             let apply =
                 Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: Vec::new(), relief: false };
-            self.message(*index, Message::Apply(apply));
+            self.message(*index, PeerMessage::Apply(apply));
         }
     }
 

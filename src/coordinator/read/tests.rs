@@ -55,8 +55,8 @@ impl Scenario {
 
     /// Drains the dots-only requests as (recipient, digest).
     fn hashes(&mut self) -> Vec<(u128, u64)> {
-        let hash = |(to, message): (Recipients, Message)| match message {
-            Message::Fetch(Fetch { hash, mode: FetchMode::Dots, .. }) => (to[0].0, hash),
+        let hash = |(to, message): (Recipients, PeerMessage)| match message {
+            PeerMessage::Fetch(Fetch { hash, mode: FetchMode::Dots, .. }) => (to[0].0, hash),
             other => panic!("expected a dots-only fetch: {other:?}"),
         };
         self.effects.sends.drain(..).map(hash).collect()
@@ -70,7 +70,7 @@ impl Scenario {
     /// Drains the requests as (recipient, mode).
     fn queried(&mut self) -> Vec<(u128, FetchMode)> {
         let queried = self.effects.sends.drain(..).map(|(to, message)| match message {
-            Message::Fetch(fetch) => (to[0].0, fetch.mode),
+            PeerMessage::Fetch(fetch) => (to[0].0, fetch.mode),
             other => panic!("a read sends only fetches: {other:?}"),
         });
         queried.collect()

@@ -8,7 +8,8 @@ use super::{Effects, Outcome};
 use crate::broken::mutant;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::{Direction, FolderAsk, ScanRange};
-use crate::message::{Message, OperationId, ScanAsk, ScanPage};
+use crate::message::{OperationId, ScanAsk, ScanPage};
+use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use bytes::Bytes;
 use listing::{Candidate, Listing, merge, share_of};
@@ -144,7 +145,7 @@ impl Scan {
     /// Sends the request to all members that have not responded.
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
         for (member, request) in self.requests(id) {
-            effects.send(member, Message::ScanAsk(request.scan));
+            effects.send(member, PeerMessage::ScanAsk(request.scan));
         }
     }
 

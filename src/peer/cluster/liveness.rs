@@ -4,7 +4,8 @@ use super::Cluster;
 use crate::broken::mutant;
 use crate::gossip::{ClockReading, Event, GossipConfig, GossipOutput, MemberState, Swim, View};
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX};
-use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank, RetiredActor, ViewState};
+use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Rank, RetiredActor, ViewState};
+use crate::peer::PeerMessage;
 use crate::peer::{Effect, Now, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
@@ -219,7 +220,7 @@ impl Cluster {
         let mut out = GossipOutput::default();
         input(&mut self.gossip.swim, clock_reading(now), &mut out);
         for (to, message) in out.sends {
-            outbox.push(Effect::send(to, Message::Gossip(Box::new(message)), Lsn(0)));
+            outbox.push(Effect::send(to, PeerMessage::Gossip(Box::new(message)), Lsn(0)));
         }
 
         // This peer's own address is persisted along with the first record learned from others.

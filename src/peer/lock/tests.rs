@@ -71,7 +71,7 @@ fn increment_to(cluster: &mut TestCluster, node: usize, count: i128) -> bool {
     cluster.take_sent();
     let id = begin_increment(cluster, node);
     assert_eq!(cluster.update_replies[&id][0].result, Ok(Outcome::Number(count)));
-    cluster.take_sent().iter().any(|(_, message)| matches!(message, Message::Fetch(_) | Message::Confirm(_)))
+    cluster.take_sent().iter().any(|(_, message)| matches!(message, PeerMessage::Fetch(_) | PeerMessage::Confirm(_)))
 }
 
 fn unlock(cluster: &mut TestCluster, node: usize, id: u64) {
@@ -112,7 +112,7 @@ fn long_queue_keeps_its_order_while_it_moves() {
 fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
     let (mut cluster, [a, b, ..]) = cluster();
     for (is_stale, count) in [(false, 1), (true, 3)] {
-        cluster.filter = Box::new(move |to, message| !is_stale || to != b || message.applies().is_empty());
+        cluster.filter = Box::new(move |to, message| !is_stale || to != b || !message.is_write());
         increment_to(&mut cluster, a, count);
         cluster.filter = Box::new(|_, _| true);
         assert_eq!(increment_to(&mut cluster, b, count + 1), is_stale);

@@ -1,7 +1,7 @@
 //! Write acks. Within a batch, compatible acks for the same coordinator are coalesced into one message.
 
 use crate::message::writes::WriteRefusal;
-use crate::message::{Applied, Lsn, Message};
+use crate::message::{Applied, Lsn};
 use crate::peer::{Effect, PeerMessage};
 use crate::ring::MemberId;
 
@@ -36,14 +36,14 @@ impl PendingAcks {
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
         if class != AckClass::Alone
             && let Some(last) = self.0.iter_mut().rfind(|last| last.to == to)
-            && let PeerMessage::Data(Message::Applied(earlier)) = &mut last.message
+            && let PeerMessage::Applied(earlier) = &mut last.message
             && last.class == class
             && earlier.complete == applied.complete
         {
             earlier.operations.push(applied.operations[0]);
             last.after = last.after.max(after);
         } else {
-            self.0.push(PendingAck { to, message: PeerMessage::Data(Message::Applied(applied)), after, class });
+            self.0.push(PendingAck { to, message: PeerMessage::Applied(applied), after, class });
         }
     }
 

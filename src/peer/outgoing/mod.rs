@@ -23,7 +23,7 @@ use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardMessage;
 use crate::message::lock::LockId;
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Lsn, Message, OperationId, PlainRequest, Recipients};
+use crate::message::{Lsn, OperationId, PlainRequest, Recipients};
 use crate::ring::MemberId;
 use acks::PendingAcks;
 use sends::Queued;
@@ -102,11 +102,11 @@ impl Outgoing {
 
     /// Sends a response to this peer itself, once the WAL is durable up to `after`.
     #[inline]
-    pub fn send_loopback(&mut self, message: Message, after: Lsn, durable: Lsn) {
+    pub fn send_loopback(&mut self, message: PeerMessage, after: Lsn, durable: Lsn) {
         if after <= durable {
-            self.loopback.push_back(PeerMessage::Data(message));
+            self.loopback.push_back(message);
         } else {
-            self.held_loopback.push(after, PeerMessage::Data(message));
+            self.held_loopback.push(after, message);
         }
     }
 

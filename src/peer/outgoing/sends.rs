@@ -3,7 +3,7 @@
 use super::Outgoing;
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::writes::ReplicatedWrite;
-use crate::message::{Apply, DotReport, Fetch, Lsn, Message, OperationId, Recipients, is_chunk_key};
+use crate::message::{Apply, DotReport, Fetch, Lsn, OperationId, Recipients, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::latency::LatencyTracker;
 use crate::peer::{Effect, PeerMessage};
@@ -19,7 +19,7 @@ const LOOKBACK_MAX: usize = 32;
 
 #[derive(Debug)]
 pub(super) enum Queued {
-    Message(Message),
+    Message(PeerMessage),
     Writes(Vec<ReplicatedWrite>),
 }
 
@@ -45,9 +45,9 @@ impl Outgoing {
             match earlier {
                 Queued::Writes(writes) if *earlier_to == to && writes.len() < WRITES_MAX => return writes.push(write),
                 Queued::Writes(writes) if *earlier_to == to || writes.iter().any(|earlier| earlier.apply.key == *key) => break,
-                Queued::Message(Message::Apply(Apply { key: earlier, .. }) | Message::Fetch(Fetch { key: earlier, .. }))
-                    if earlier == key =>
-                {
+                Queued::Message(
+                    PeerMessage::Apply(Apply { key: earlier, .. }) | PeerMessage::Fetch(Fetch { key: earlier, .. }),
+                ) if earlier == key => {
                     break;
                 }
                 _ => {}
@@ -75,22 +75,21 @@ impl Outgoing {
 
             for member in &to {
                 match &queued {
-                    Queued::Message(Message::Fetch(_) | Message::Confirm(_)) => latency.on_read_sent(*member, now_ms),
+                    Queued::Message(PeerMessage::Fetch(_) | PeerMessage::Confirm(_)) => latency.on_read_sent(*member, now_ms),
                     // A read repair is not acknowledged, and an optional hint need not be.
-                    Queued::Message(Message::Apply(apply)) if apply.operation == OperationId(0) || apply.is_optional_hint() => {}
-                    Queued::Message(Message::Apply(_)) | Queued::Writes(_) => latency.on_write_sent(*member, now_ms),
+                    Queued::Message(PeerMessage::Apply(apply)) if apply.operation == OperationId(0) || apply.is_optional_hint() => {
+                    }
+                    Queued::Message(PeerMessage::Apply(_)) | Queued::Writes(_) => latency.on_write_sent(*member, now_ms),
                     Queued::Message(_) => {}
                 }
             }
 
             let send = |to, message| Effect::Send { to, message, after: Lsn(0) };
             match queued {
-                Queued::Message(message) if to.is_empty() => {
-                    self.loopback.extend(includes_self.then_some(PeerMessage::Data(message)))
-                }
+                Queued::Message(message) if to.is_empty() => self.loopback.extend(includes_self.then_some(message)),
                 Queued::Message(message) => {
-                    self.loopback.extend(includes_self.then(|| PeerMessage::Data(message.clone())));
-                    outbox.push(send(to, PeerMessage::Data(message)));
+                    self.loopback.extend(includes_self.then(|| message.clone()));
+                    outbox.push(send(to, message));
                 }
                 Queued::Writes(_) if to.is_empty() => {}
                 Queued::Writes(writes) => outbox.push(send(to, PeerMessage::Writes(writes))),

@@ -11,7 +11,8 @@
 use super::AntiEntropy;
 use crate::anti_entropy::{ClockGap, find_open_gaps};
 use crate::broken::mutant;
-use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Lsn, Message};
+use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Lsn};
+use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -86,7 +87,7 @@ impl AntiEntropy {
 
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != cx.cluster.me()).collect();
         for (to, actor) in self.orphans.track(&candidates, &others) {
-            cx.outgoing.messages().send(to, Message::ActorAsk(ActorAsk { actor }));
+            cx.outgoing.messages().send(to, PeerMessage::ActorAsk(ActorAsk { actor }));
         }
     }
 
@@ -220,7 +221,7 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
 
     let lsn = replica.store_mut().raise_fence(actor, member, below);
     let hinted = hinted_partitions(replica, actor, below);
-    let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
+    let promise = PeerMessage::FencePromise(FencePromise { operation, actor, below, hinted });
     replica.respond(cx, from, promise, lsn);
 }
 
@@ -229,7 +230,7 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
 pub(in crate::peer) fn on_actor_query(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, request: ActorAsk) {
     let ActorAsk { actor } = request;
     if cx.cluster.placement().is_some() && actor != replica.store().actor() && !cx.cluster.is_active_actor(actor) {
-        cx.outbox.push(Effect::send(from, Message::ActorDenial(ActorDenial { actor }), Lsn(0)));
+        cx.outbox.push(Effect::send(from, PeerMessage::ActorDenial(ActorDenial { actor }), Lsn(0)));
     }
 }
 

@@ -1,8 +1,9 @@
 //! Corruption repair: a corrupt record is rebuilt from other replicas while the tasks for its key wait. Hints are repaired in the
 //! same way as owned keys.
 
-use crate::message::{Fetch, FetchMode, Fetched, Message, OperationId};
+use crate::message::{Fetch, FetchMode, Fetched, OperationId};
 use crate::peer::Now;
+use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
@@ -175,7 +176,7 @@ impl RecordRepairs {
             // Non-owners may hold a hint for the key.
             let others = cx.cluster.members().iter().map(|member| member.member);
             for member in others.filter(|member| *member != cx.cluster.me()) {
-                cx.outgoing.messages().send(member, Message::Fetch(fetch.clone()));
+                cx.outgoing.messages().send(member, PeerMessage::Fetch(fetch.clone()));
             }
 
             if cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS {

@@ -2,8 +2,9 @@
 
 use crate::broken::mutant;
 use crate::hinted_handoff::{Delivery, Handoff, delivery_message};
-use crate::message::{DebtStatus, Lsn, Message, OperationId, RequestError};
+use crate::message::{DebtStatus, Lsn, OperationId, RequestError};
 use crate::peer::Now;
+use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
@@ -95,7 +96,7 @@ impl HintSender {
 
         match delivery_message(replica.store_mut(), id, &delivery)? {
             Some(apply) => {
-                replica.respond(cx, delivery.member, Message::Apply(apply), Lsn(0));
+                replica.respond(cx, delivery.member, PeerMessage::Apply(apply), Lsn(0));
                 mutant!(HintDropped, self.on_hint_delivered(replica, delivery.member, id));
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.

@@ -6,9 +6,7 @@ use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
-use crate::message::{
-    Applied, Apply, DotReport, FailureKind, Lsn, Message, OperationId, RequestError, is_internal_key, may_use_reserve,
-};
+use crate::message::{Applied, Apply, DotReport, FailureKind, Lsn, OperationId, RequestError, is_internal_key, may_use_reserve};
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -343,7 +341,7 @@ impl Replica {
             return;
         }
         if to == cx.cluster.me() && after <= self.store.durable() {
-            self.send_loopback(cx, Message::Applied(applied), after);
+            self.send_loopback(cx, PeerMessage::Applied(applied), after);
             return;
         }
 

@@ -4,7 +4,8 @@ use super::{Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::LocalRead;
 use crate::message::folders::FolderAsk;
-use crate::message::{Agreed, Fetch, FetchMode, Fetched, Lsn, Message, OperationId, ReplicaDiagnostics, ScanItem, ScanPage};
+use crate::message::{Agreed, Fetch, FetchMode, Fetched, Lsn, OperationId, ReplicaDiagnostics, ScanItem, ScanPage};
+use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
@@ -155,7 +156,7 @@ impl Replica {
 
         let page = ScanPage { operation: request.scan.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.ack_barrier(store.appended());
-        self.respond(cx, from, Message::ScanPage(page), after);
+        self.respond(cx, from, PeerMessage::ScanPage(page), after);
     }
 
     /// Serves a read, in order with the other tasks for its key.
@@ -202,7 +203,7 @@ impl Replica {
         };
         if let Some(lsn) = digest_match {
             let agreed = Agreed { operation: fetch.operation, complete };
-            self.respond(cx, from, Message::Agreed(agreed), self.read_barrier(lsn));
+            self.respond(cx, from, PeerMessage::Agreed(agreed), self.read_barrier(lsn));
             return Ok(());
         }
 
@@ -227,7 +228,7 @@ impl Replica {
             FetchMode::Dots => pack_without_values(&entry),
         };
         let fetched = Fetched { operation: fetch.operation, entry, mode: fetch.mode, complete, holding };
-        self.respond(cx, from, Message::Fetched(fetched), after);
+        self.respond(cx, from, PeerMessage::Fetched(fetched), after);
         Ok(())
     }
 
@@ -244,6 +245,6 @@ impl Replica {
     /// Responds with empty bytes, which mean that the key exists but is unreadable.
     pub fn reject_fetch(&self, cx: &mut Cx<'_>, to: MemberId, operation: OperationId, mode: FetchMode) {
         let fetched = Fetched { operation, entry: Bytes::new(), mode, complete: false, holding: None };
-        self.respond(cx, to, Message::Fetched(fetched), Lsn(0));
+        self.respond(cx, to, PeerMessage::Fetched(fetched), Lsn(0));
     }
 }

@@ -23,7 +23,8 @@ use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::membership::paxos::Ballot;
 use crate::message::folders::FolderAsk;
-use crate::message::{Apply, FailureKind, Fetch, Lsn, Message, OperationId, RequestError, is_internal_key};
+use crate::message::{Apply, FailureKind, Fetch, Lsn, OperationId, RequestError, is_internal_key};
+use crate::peer::PeerMessage;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{CheckedTime, DotSet, Selection};
@@ -320,7 +321,7 @@ impl Replica {
     }
 
     /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
-    pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: Message, after: Lsn) {
+    pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: PeerMessage, after: Lsn) {
         if to == cx.cluster.me() {
             self.send_loopback(cx, message, after);
         } else {
@@ -329,7 +330,7 @@ impl Replica {
     }
 
     /// Queues a loopback message for delivery once the WAL is durable up to `after`.
-    pub fn send_loopback(&self, cx: &mut Cx<'_>, message: Message, after: Lsn) {
+    pub fn send_loopback(&self, cx: &mut Cx<'_>, message: PeerMessage, after: Lsn) {
         cx.outgoing.send_loopback(message, after, self.store.durable());
     }
 

@@ -8,7 +8,8 @@ use super::Requests;
 use super::operation::Machine;
 use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
 use crate::limits::READ_FALLBACKS_MAX;
-use crate::message::{Fetch, FetchMode, Message, OperationId};
+use crate::message::{Fetch, FetchMode, OperationId};
+use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
@@ -117,7 +118,7 @@ pub(super) fn probe_slow_owners(cx: &mut Cx<'_>, key: &Bytes, owners: &[(MemberI
     for (owner, _) in owners.iter().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Slow) {
         if cx.latency.take_probe(*owner, cx.now.monotonic_ms) {
             let fetch = Fetch { operation: OperationId(0), key: key.clone(), mode: FetchMode::Dots, hash: 0 };
-            cx.outgoing.messages().send(*owner, Message::Fetch(fetch));
+            cx.outgoing.messages().send(*owner, PeerMessage::Fetch(fetch));
         }
     }
 }

@@ -176,7 +176,7 @@ impl Requests {
             || (matches!(operation.to, ReplyTo::Write(_)) && lacks_context()) || !read.is_current(cx.cluster.me(), merged);
         if options.precedes_write && partial.is_none() && is_stale() {
             let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
-            replica.apply_all(cx, cx.cluster.me(), &[apply], &[]);
+            replica.on_write(cx, cx.cluster.me(), &apply, None, LookupHint::default());
         }
 
         match operation.to {

@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Outcome, Scan, ScanStep};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::Direction;
-use crate::message::{FailureKind, List, Listed, Lsn, Message, OperationId, PlainReply, RequestError, ScanPage, key_name};
+use crate::message::{FailureKind, List, Listed, Lsn, OperationId, PlainReply, RequestError, ScanPage, key_name};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -178,7 +178,7 @@ impl Requests {
 pub(super) fn send_scan(cx: &mut Cx<'_>, id: OperationId, scan: &Scan) {
     for (member, request) in scan.requests(id) {
         if request.delimiter.is_empty() && request.direction == Direction::Forward {
-            cx.outgoing.messages().send(member, Message::ScanAsk(request.scan));
+            cx.outgoing.messages().send(member, PeerMessage::ScanAsk(request.scan));
         } else if member == cx.cluster.me() {
             cx.outgoing.loopback.push_back(PeerMessage::Folders(Box::new(request)));
         } else {

@@ -7,7 +7,8 @@ use crate::broken::mutant;
 use crate::coordinator::update::Answer;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
 use crate::message::writes::{MergeResult, ReplicatedWrite};
-use crate::message::{Applied, Apply, Attempt, FailureReason, Lsn, Message, OperationId, PlainReply, RequestError};
+use crate::message::{Applied, Apply, Attempt, FailureReason, Lsn, OperationId, PlainReply, RequestError};
+use crate::peer::PeerMessage;
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::{Incoming, Method, Replica, Task};
@@ -63,7 +64,10 @@ impl Requests {
         // Register first: the local ack below may complete the write at once.
         self.register(cx.now, id, is_resumed, operation);
 
-        mutant!(FoldsUnseen, local.take().into_iter().for_each(|it| replica.send_loopback(cx, Message::Apply(it.clone()), Lsn(0))));
+        mutant!(
+            FoldsUnseen,
+            local.take().into_iter().for_each(|it| replica.send_loopback(cx, PeerMessage::Apply(it.clone()), Lsn(0)))
+        );
         let mut durable_ack = None;
         if let Some(apply) = local {
             match replica.apply_in_order(cx, me, &Incoming { apply, merged: merged.as_deref(), dedup_entry, lookup }, Method::Any) {
@@ -130,7 +134,7 @@ impl Requests {
             Ok((mut entry, _)) => {
                 entry.fill(replica.store().clock(partition));
                 if write.dots().iter().all(|dot| entry.has_seen(*dot)) {
-                    cx.outgoing.messages().send(to, Message::Apply(Apply::new(id, key, pack(&entry))));
+                    cx.outgoing.messages().send(to, PeerMessage::Apply(Apply::new(id, key, pack(&entry))));
                 }
             }
             Err(blocked) => {

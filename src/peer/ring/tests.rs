@@ -223,7 +223,7 @@ fn a_cancel_completes_a_write_that_waits_for_the_joiners_once_it_is_durable() {
     let mut ring = Ring::new(1, 2);
     ring.commit(0, ring.reshape(&[0, 1, 2]));
     ring.until(|ring| ring.config(0).phase() == Some(Phase::DualWrite));
-    ring.cluster.filter = Box::new(|to, message| to == 0 || message.applies().is_empty());
+    ring.cluster.filter = Box::new(|to, message| to == 0 || !message.is_write());
     let write = ring.cluster.begin(0, put("k0", "9", &NONE));
     ring.cluster.run();
     assert!(!ring.cluster.replies.contains_key(&write));

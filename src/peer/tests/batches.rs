@@ -16,7 +16,7 @@ fn write_sees_earlier_writes_of_the_same_batch() {
     assert_eq!(written(second).covered, written(first).dots);
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
     let is_second_round =
-        |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == DotReport::Nothing);
+        |(_, message): &(usize, PeerMessage)| message.applies().iter().any(|apply| apply.naming == DotReport::Nothing);
     assert!(!cluster.take_sent().iter().any(is_second_round), "no second round was needed");
 }
 
@@ -49,7 +49,7 @@ fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
         let ids = submit_batch(&mut cluster, 0, keys.map(|key| get(key, "")));
         assert!(ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))));
         let sent = cluster.take_sent();
-        let fetches = sent.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+        let fetches = sent.iter().filter(|(_, message)| matches!(message, PeerMessage::Fetch(_)));
         let to: Vec<usize> = fetches.map(|(to, _)| *to).collect();
         assert_eq!(to, [to[0]; 8]);
         queried[to[0]] += 1;
@@ -67,12 +67,12 @@ fn put_bytes(key: &str, value: &str) -> Request {
 fn writes_of_a_batch_share_one_message_and_one_ack() {
     let mut cluster = TestCluster::new(3);
     cluster.sent_log = Some(Vec::new());
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::ApplyAll(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Writes(_)));
     submit_batch(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
     let coordinator = cluster.peer(0).identity();
     let (from, start) = (coordinator.member, coordinator.start);
     let mut sent = cluster.take_sent();
-    sent.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
+    sent.retain(|(_, message)| message.is_write());
     assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
     let event = received(from, start, sent[0].1.clone());
     assert_eq!(event.parts(), 3);
@@ -80,7 +80,7 @@ fn writes_of_a_batch_share_one_message_and_one_ack() {
     let replica = cluster.machines[1].peer.as_mut().expect("the peer is up");
     step(replica, now, event, &mut outbox);
     let acknowledged = outbox.iter().filter_map(|effect| match effect {
-        Effect::Send { to, message: PeerMessage::Data(Message::Applied(applied)), .. } => Some((to[0], applied.operations.len())),
+        Effect::Send { to, message: PeerMessage::Applied(applied), .. } => Some((to[0], applied.operations.len())),
         _ => None,
     });
     assert_eq!(acknowledged.collect::<Vec<_>>(), [(from, 3)]);
@@ -92,14 +92,14 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     cluster.put(0, "held", "0", &NONE);
     // Siblings that the coordinator has not seen force the replicas off the fast path.
     let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("expected a miss") };
-    cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(|to, message| !(to == 0 && message.is_write()));
     ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
     // One replica receives the writes in a batch with other events, the other on their own.
-    cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, Message::ApplyAll(_))));
+    cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, PeerMessage::Writes(_))));
     cluster.sent_log = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
     let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
-    let sent = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
+    let sent = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, PeerMessage::Writes(_)));
     let (_, message) = sent.expect("they were sent in one batch");
     let NodeIdentity { member: from, start, .. } = cluster.peer(0).identity();
     let request = |number, key| requested(Origin { client: 2, request: number }, put_bytes(key, "8"));
@@ -164,7 +164,7 @@ fn patch_that_names_many_paths_has_a_message_of_its_own() {
         step(cluster.peer_mut(0), now, requested(Origin { client: 1, request: 1 }, removal(paths)), &mut outbox);
         let form = outbox.iter().find_map(|effect| match effect {
             Effect::Send { message: PeerMessage::Writes(_), .. } => Some(true),
-            Effect::Send { message: PeerMessage::Data(Message::Apply(_)), .. } => Some(false),
+            Effect::Send { message: PeerMessage::Apply(_), .. } => Some(false),
             _ => None,
         });
         assert_eq!(form, Some(is_shared));

@@ -1,7 +1,8 @@
 //! Which messages may be overtaken on a link, and what background work learns about clients.
 
 use super::*;
-use crate::message::{Apply, Fetch, FetchMode, Forward, Forwarded, Manifest, ObjectId, OperationId};
+use crate::message::forwarding::ForwardMessage;
+use crate::message::{Apply, Fetch, FetchMode, Manifest, ObjectId, OperationId};
 
 #[test]
 fn chunks_repair_and_drain_notices_are_bulk_but_no_write_is_because_of_its_size() {
@@ -9,24 +10,22 @@ fn chunks_repair_and_drain_notices_are_bulk_but_no_write_is_because_of_its_size(
     let (id, content_type) = (ObjectId::new(b"k", 0), String::new());
     let chunk = Manifest { length: 1, checksum: 0, content_type, ..Manifest::empty(id, 1, 1) }.chunk_key(0);
     let (other, generation) = (cluster.id(1), cluster.peer(1).store().generation());
-    let is_bulk = |cluster: &mut TestCluster, message: &Message| cluster.peer_mut(0).take_is_bulk(&[other], message);
+    let is_bulk = |cluster: &mut TestCluster, message: &PeerMessage| cluster.peer_mut(0).take_is_bulk(&[other], message);
     for (key, expected) in [(chunk, true), (bytes("k"), false)] {
         let entry = Bytes::from(vec![0; if expected { 1 } else { 1 << 20 }]);
-        assert_eq!(is_bulk(&mut cluster, &Message::Apply(Apply::synced(OperationId(5), key.clone(), entry))), expected);
+        assert_eq!(is_bulk(&mut cluster, &PeerMessage::Apply(Apply::synced(OperationId(5), key.clone(), entry))), expected);
         cluster.take_sent();
         let fetch = Fetch { operation: OperationId(6), key, mode: FetchMode::Full, hash: 0 };
-        cluster.step(0, received(other, generation, Message::Fetch(fetch)));
-        let [(1, response @ Message::Fetched(_))] = &cluster.take_sent()[..] else { panic!("no response") };
+        cluster.step(0, received(other, generation, PeerMessage::Fetch(fetch)));
+        let [(1, response @ PeerMessage::Fetched(_))] = &cluster.take_sent()[..] else { panic!("no response") };
         assert_eq!(is_bulk(&mut cluster, response), expected);
     }
-    let notice = Message::Forward(Box::new(Forward { operation: OperationId(0), request: Request::Ring }));
-    let acknowledgement = Message::Forwarded(Box::new(Forwarded { operation: OperationId(0), reply: Reply::Formed }));
-    assert!(is_bulk(&mut cluster, &notice) && is_bulk(&mut cluster, &acknowledgement));
+    assert!(is_bulk(&mut cluster, &ForwardMessage::DRAIN.into()) && is_bulk(&mut cluster, &ForwardMessage::DRAINED.into()));
     cluster.put(0, "k", "1", &NONE);
     cluster.wait(10_000);
     let sent = cluster.take_sent();
-    assert!(sent.iter().all(|(_, message)| is_bulk(&mut cluster, message) == matches!(message, Message::Comparing(_))));
-    assert!(sent.iter().any(|(_, message)| matches!(message, Message::Comparing(_))));
+    assert!(sent.iter().all(|(_, message)| is_bulk(&mut cluster, message) == matches!(message, PeerMessage::Comparing(_))));
+    assert!(sent.iter().any(|(_, message)| matches!(message, PeerMessage::Comparing(_))));
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! Forwarded requests while their owner stops and restarts.
 
 use super::*;
-use crate::message::{Forward, KeyOperation, OperationId, Transaction};
+use crate::message::forwarding::ForwardMessage;
+use crate::message::{KeyOperation, Transaction};
 
 #[test]
 fn a_draining_owner_finishes_forwarded_writes_and_gets_no_new_ones() {
     let mut cluster = TestCluster::new(5);
     let [owner, _, _, outsider, _] = cluster.owners("k")[..] else { unreachable!() };
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Applied(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Applied(_)));
     let in_flight = cluster.begin(outsider, put("k", "1", &NONE));
     cluster.peer_mut(owner).begin_drain();
     cluster.wait(100);
@@ -52,7 +53,6 @@ fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch(
     let owners = cluster.owners("k");
     let (owner, now) = (cluster.peer(owners[0]).identity(), cluster.now);
     let call = Call::Transaction(Transaction::new([KeyOperation::new("k")]).into());
-    let notice = Message::Forward(Box::new(Forward { operation: OperationId(0), request: Request::Ring }));
     let (peer, mut outbox) = (cluster.peer_mut(owners[3]), Vec::new());
     peer.handle_event(
         now,
@@ -60,7 +60,7 @@ fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch(
         &mut LookupHints::default(),
         &mut outbox,
     );
-    step(peer, now, received(owner.member, owner.start, notice), &mut outbox);
+    step(peer, now, received(owner.member, owner.start, ForwardMessage::DRAIN.into()), &mut outbox);
     let sent = outbox.iter().filter_map(|effect| match effect {
         Effect::Send { to, message, .. } if to[..] == [owner.member] => Some(message),
         _ => None,

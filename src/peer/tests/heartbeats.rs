@@ -75,7 +75,7 @@ fn a_forwarded_write_does_not_run_after_its_sender_has_given_up() {
     let (mut cluster, [a, b, _, x]) = cluster();
     cluster.step(x, requested(Origin { client: 1, request: 0 }, put("k", "2", &NONE)));
     let (backlog, paused) = (std::mem::take(&mut cluster.network), cluster.machines[a].peer.take());
-    assert!(backlog.iter().any(|(to, _, message)| *to == a && matches!(message, Message::Forward(_))));
+    assert!(backlog.iter().any(|(to, _, message)| *to == a && message.is_forwarded_request()));
     cluster.wait(REQUEST_DEADLINE_MS - 100);
     assert!(!cluster.replies.contains_key(&0));
     cluster.wait(400);

@@ -63,7 +63,7 @@ fn digest_reads_and_matching_merkle_hashes_do_not_load_a_partition() {
 #[test]
 fn anti_entropy_repairs_an_unloaded_partition() {
     let mut cluster = TestCluster::unloaded();
-    cluster.filter = Box::new(|to, message| !(to == 2 && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(|to, message| !(to == 2 && message.is_write()));
     cluster.put(0, "k5", "\"new\"", &NONE);
     cluster.wait(10_000);
     assert_eq!(cluster.loaded(2), 0);

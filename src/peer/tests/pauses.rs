@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::limits::STALE_MS;
-use crate::message::{FailureKind, Forward, OperationId};
+use crate::message::forwarding::{ForwardBody, ForwardMessage};
+use crate::message::{FailureKind, OperationId};
 use crate::peer::cluster::latency::LatencyTracker;
 
 /// Drops all messages to a member.
@@ -64,8 +65,8 @@ fn unresponsive_owner_is_avoided_until_it_recovers() {
     assert!(recovered > 50, "{recovered} of 200 reads queried it");
 }
 
-fn is_fetch(owner: usize, to: usize, message: &Message) -> bool {
-    owner == to && matches!(message, Message::Fetch(_) | Message::Confirm(_))
+fn is_fetch(owner: usize, to: usize, message: &PeerMessage) -> bool {
+    owner == to && matches!(message, PeerMessage::Fetch(_) | PeerMessage::Confirm(_))
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
         (reads, _) = (reads + 1, cluster.begin(owners[0], get("k", "")));
         advance(&mut cluster, 1, &[]);
         for (to, message) in cluster.take_sent() {
-            queried += usize::from(to != owners[0] && matches!(message, Message::Fetch(_)));
+            queried += usize::from(to != owners[0] && matches!(message, PeerMessage::Fetch(_)));
             if to == owners[1] {
                 late.push_back((ms + 20, message));
             }
@@ -115,7 +116,7 @@ fn finished_read_leaves_no_hedge_timer() {
 /// The targets of the requests forwarded since the last call.
 fn forward_targets(cluster: &mut TestCluster) -> Vec<usize> {
     let sent = cluster.take_sent().into_iter();
-    sent.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
+    sent.filter(|(_, message)| message.is_forwarded_request()).map(|(to, _)| to).collect()
 }
 
 #[test]
@@ -187,7 +188,7 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
             .map(|(owner, _)| owner)
             .collect::<Vec<_>>()
     };
-    cluster.filter = Box::new(move |to, message| to != second || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to != second || !message.is_write());
     cluster.put(first, "k", "1", &NONE);
     advance(&mut cluster, 300, &[]);
     assert_eq!(slow(&cluster), [cluster.id(second)]);
@@ -196,7 +197,7 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     assert_eq!(slow(&cluster), []);
     cluster.take_sent();
     (0..20).for_each(|_| _ = cluster.found(first, "k"));
-    let is_repair = |(to, message): &(usize, Message)| *to == second && matches!(message, Message::Apply(_));
+    let is_repair = |(to, message): &(usize, PeerMessage)| *to == second && message.is_write();
     assert_eq!(cluster.take_sent().iter().filter(|sent| is_repair(sent)).count(), 1);
     advance(&mut cluster, 300, &[]);
     assert_eq!(slow(&cluster), []);
@@ -207,7 +208,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let first = owners[0];
-    cluster.filter = Box::new(move |to, message| to != first || !matches!(message, Message::Applied(_)));
+    cluster.filter = Box::new(move |to, message| to != first || !matches!(message, PeerMessage::Applied(_)));
     cluster.take_sent();
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
@@ -215,7 +216,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     // The coordinator is paused while the acks wait in its socket buffer.
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 10_000, wall_ms: cluster.now.wall_ms + 10_000 };
     let other = cluster.peer(owners[1]).identity();
-    let acks = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
+    let acks = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, PeerMessage::Applied(_)));
     for (_, message) in acks {
         cluster.step(first, received(other.member, other.start, message));
     }
@@ -228,7 +229,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
 fn short_pause_fails_no_operation() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Applied(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Applied(_)));
     let id = cluster.begin(owners[0], put("k", "1", &NONE));
     cluster.filter = Box::new(|_, _| true);
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 3_000, wall_ms: cluster.now.wall_ms + 3_000 };
@@ -241,12 +242,11 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Effect>) {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let (from, to) = (cluster.peer(owners[1]).identity(), owners[0]);
-    let forward = Forward { operation: OperationId(5), request: put("k", "1", &NONE) };
+    let forward = ForwardMessage::new(OperationId(5), ForwardBody::Request(put("k", "1", &NONE).into(), None));
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + pause_ms, wall_ms: cluster.now.wall_ms + pause_ms };
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[to].peer.as_mut().expect("the peer is up");
-    let message = Message::Forward(Box::new(forward));
-    step(peer, now, received(from.member, from.start, message), &mut outbox);
+    step(peer, now, received(from.member, from.start, forward.into()), &mut outbox);
     (cluster, outbox)
 }
 

@@ -56,7 +56,7 @@ impl Driver {
     }
 
     fn send_token_sync(&mut self, to: Vec<MemberId>, message: &TokenSync) {
-        self.queue_extension(ExtensionKind::TokenSync, &to, &|out| wire::encode_token_sync(message, out));
+        self.queue_frame(&to, |out| wire::encode_token_sync(message, out));
         self.signals.request_flush();
     }
 }

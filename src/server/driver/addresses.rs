@@ -6,7 +6,7 @@ use crate::ring::{MemberId, MemberInfo};
 use crate::server::address::check_http_address;
 use crate::server::port::RedisPort;
 use crate::server::succession::PROTOCOL_RANKS;
-use crate::wire::{self, ExtensionKind, FrontendAddresses};
+use crate::wire::{self, FrontendAddresses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -46,7 +46,7 @@ impl Driver {
             serial_rank: if link.protocol >= PROTOCOL_RANKS { self.ranks.own } else { None },
             has_referred: self.redis.unreported_referrals.remove(&to),
         };
-        self.queue_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_frontend_addresses(&addresses, out));
+        self.queue_frame(&[to], |out| wire::encode_frontend_addresses(&addresses, out));
     }
 
     pub(super) fn announce_addresses_to_all(&mut self) {

@@ -3,9 +3,9 @@
 use super::{Driver, NATIVE, Phase};
 use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits;
+use crate::message::OperationOwner;
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::ValueMessage;
-use crate::message::{Message, OperationOwner};
 use crate::peer::{Effect, Event, LookupHints, PeerMessage};
 use crate::ring::MemberId;
 use crate::server::metrics::RequestId;
@@ -29,9 +29,9 @@ impl Driver {
             _ => event.parts(),
         };
         self.batch_responses += match &event {
-            Event::Message { message: PeerMessage::Data(Message::Applied(applied)), .. } => applied.operations.len(),
+            Event::Message { message: PeerMessage::Applied(applied), .. } => applied.operations.len(),
             // It serves some of the reads of one batch.
-            Event::Message { message: PeerMessage::Data(Message::Confirmed(_)), .. } => limits::INPUTS_PER_BATCH_MAX / 2,
+            Event::Message { message: PeerMessage::Confirmed(_), .. } => limits::INPUTS_PER_BATCH_MAX / 2,
             Event::Message { message: PeerMessage::Values(ValueMessage::Answers(_, answers)), .. } => answers.len(),
             _ => 0,
         };
@@ -126,24 +126,13 @@ impl Driver {
     /// Logs a message that belongs to a client request, under the coordinator's request ID.
     fn trace(&self, from: MemberId, message: &PeerMessage) {
         match message {
-            PeerMessage::Data(message) => self.trace_data(from, message),
-            PeerMessage::Writes(writes) => writes.iter().for_each(|it| self.trace_data(from, &Message::Apply(it.apply.clone()))),
-            PeerMessage::Refusal(refusal) => self.trace_data(from, &refusal.clone().into_released()),
             PeerMessage::Forwarding(message) => self.trace_forwarding(from, message),
-            PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(messages) => messages.iter().for_each(|message| self.trace_consensus(from, message)),
-            PeerMessage::Control(_)
-            | PeerMessage::Lock(_)
-            | PeerMessage::Heartbeat(_)
-            | PeerMessage::Values(_)
-            | PeerMessage::Channels(_)
-            | PeerMessage::Retired(_)
-            | PeerMessage::Feed(_)
-            | PeerMessage::Folders(_) => {}
+            _ => self.trace_data(from, message),
         }
     }
 
-    fn trace_data(&self, from: MemberId, message: &Message) {
+    fn trace_data(&self, from: MemberId, message: &PeerMessage) {
         let Some((kind, coordinator, operations)) = message.client_operations() else { return };
         let member = if coordinator == OperationOwner::Sender { from } else { self.me };
         for operation in operations {

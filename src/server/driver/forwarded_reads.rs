@@ -40,7 +40,7 @@ impl Driver {
         {
             // The others must not wait with a large read.
             for read in Vec::from_iter(messages.extract_if(.., |message| self.peer.proposes_large_read(message))) {
-                self.on_link_message(from, generation, read.into());
+                self.on_link_message(from, generation, PeerMessage::Consensus(vec![read]));
             }
         }
 
@@ -57,9 +57,9 @@ impl Driver {
     /// Calls [`Driver::end_forwarded_read`] for the transactions that these messages answer.
     #[inline]
     pub(super) fn end_proposed_reads(&mut self, to: &[MemberId], messages: &[ConsensusMessage]) {
-        use ConsensusMessage::{Declined, Failed, Forwarded, Moved};
+        use ConsensusMessage::{Failed, Forwarded, Moved};
         for message in messages {
-            if let Forwarded { id, .. } | Declined { id, .. } | Failed(FailedProposal { id, .. }) | Moved { id } = message {
+            if let Forwarded { id, .. } | Failed(FailedProposal { id, .. }) | Moved { id } = message {
                 self.end_forwarded_read(to, *id);
             }
         }

@@ -3,33 +3,22 @@
 use super::{Driver, LinkState};
 use crate::consensus::ConsensusMessage;
 use crate::link::SendQueues;
-use crate::message::Message;
 use crate::message::forwarding::ForwardBody;
 use crate::peer::PeerMessage;
 use crate::ring::MemberId;
 use crate::server::connection::{Connection, queue_for_all};
-use crate::wire::{BatchRecord, ExtensionKind, WireError};
+use crate::wire::{BatchRecord, WireError};
 use bytes::BytesMut;
 
 impl SendQueues for Driver {
-    #[inline]
-    fn protocol(&self, member: MemberId) -> Option<u16> {
-        self.links.get(&member).map(|link| link.protocol)
-    }
-
     #[inline]
     fn record_buffer(&mut self) -> &mut BatchRecord {
         &mut self.record
     }
 
-    fn queue_record(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        for (member, LinkState { connection, protocol, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
-            let needs_flush = if ExtensionKind::Batch.is_in(*protocol) {
-                connection.queue_record(&self.record)
-            } else {
-                connection.queue(|out| report_oversized(to, encode(out)))
-            };
-            if needs_flush {
+    fn queue_record(&mut self, to: &[MemberId]) {
+        for (member, LinkState { connection, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
+            if connection.queue_record(&self.record) {
                 self.unflushed.push(connection.clone());
             }
             self.close_if_overflowing(*member, connection);
@@ -41,28 +30,29 @@ impl SendQueues for Driver {
         report_oversized(to, encode(&mut frame));
         let frame = frame.freeze();
         for link in to.iter().filter_map(|member| self.links.get(member)) {
-            if link.connection.queue_bulk(frame.clone(), ExtensionKind::Fragment.is_in(link.protocol)) {
+            if link.connection.queue_bulk(frame.clone()) {
                 self.unflushed.push(link.connection.clone());
             }
         }
         self.close_overflowing_links(to);
     }
 
+    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
     fn queue_frame(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        self.send_frame(to, |_| true, encode);
-    }
-
-    /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer's last event.
-    fn queue_extension(&mut self, kind: ExtensionKind, to: &[MemberId], encode: &dyn Fn(&mut BytesMut) -> Result<(), WireError>) {
-        self.send_frame(to, |protocol| kind.is_in(protocol), encode);
+        queue_for_all(
+            to.iter().filter_map(|member| Some(&self.links.get(member)?.connection)),
+            |out| report_oversized(to, encode(out)),
+            |connection| self.unflushed.push(connection.clone()),
+        );
+        self.close_overflowing_links(to);
     }
 
     #[inline]
     fn on_queued(&mut self, to: &[MemberId], message: &PeerMessage) {
-        match message {
-            PeerMessage::Forwarding(reply) if matches!(reply.body, ForwardBody::Reply(_)) => self.end_forwarded_read(to, reply.id),
-            PeerMessage::Data(Message::Forwarded(reply)) => self.end_forwarded_read(to, reply.operation),
-            _ => {}
+        if let PeerMessage::Forwarding(reply) = message
+            && matches!(reply.body, ForwardBody::Reply(_))
+        {
+            self.end_forwarded_read(to, reply.id);
         }
     }
 
@@ -73,21 +63,6 @@ impl SendQueues for Driver {
 }
 
 impl Driver {
-    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
-    fn send_frame(
-        &mut self,
-        to: &[MemberId],
-        is_in: impl Fn(u16) -> bool,
-        encode: impl Fn(&mut BytesMut) -> Result<(), WireError>,
-    ) {
-        queue_for_all(
-            to.iter().filter_map(|member| Some(&self.links.get(member).filter(|link| is_in(link.protocol))?.connection)),
-            |out| report_oversized(to, encode(out)),
-            |connection| self.unflushed.push(connection.clone()),
-        );
-        self.close_overflowing_links(to);
-    }
-
     #[inline]
     fn close_overflowing_links(&self, to: &[MemberId]) {
         for (member, link) in to.iter().filter_map(|member| self.links.get_key_value(member)) {

@@ -2,8 +2,8 @@
 
 use super::requests::{LatencyHistogram, database_of, display_key};
 use crate::limits::LONG_STEP_MS;
+use crate::message::PlainRequest;
 use crate::message::values::ValueMessage;
-use crate::message::{Message, PlainRequest};
 use crate::peer::{Call, Event, PeerMessage};
 use std::time::{Duration, Instant};
 
@@ -49,37 +49,37 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call: Call::Transaction(_), .. } => "transaction",
         Event::Call { call: Call::Reads(_), .. } => "read",
         Event::Call { call: Call::Updates(_), .. } => "write",
-        Event::Message { message: PeerMessage::Folders(_), .. } => "scan",
         Event::Call { call: Call::Channels(_), .. } => "channels",
-        Event::Call { call: Call::Changes(_), .. } | Event::Message { message: PeerMessage::Feed(_), .. } => "scan",
+        Event::Call { call: Call::Changes(_), .. } => "scan",
         Event::Call { call, .. } => match call.request() {
             Some(PlainRequest::Read(_)) => "read",
             Some(PlainRequest::Write(_)) => "write",
             Some(PlainRequest::Scan { .. }) => "scan",
             _ => "other call",
         },
-        Event::Message { message: PeerMessage::Data(message), .. } => match message {
-            Message::Apply(_) | Message::ApplyAll(_) => "replicated write",
-            Message::Fetch(_) | Message::Confirm(_) => "replica read",
-            Message::Fetched(_) | Message::Agreed(_) | Message::Confirmed(_) => "read response",
-            Message::Applied(_) => "acknowledgement",
-            Message::ScanAsk(_) | Message::ScanPage(_) => "scan",
-            Message::Comparing(_) => "anti-entropy",
+        Event::Message { message, .. } => match message {
+            PeerMessage::Apply(_) | PeerMessage::Writes(_) => "replicated write",
+            PeerMessage::Applied(_) | PeerMessage::Refusal(_) => "acknowledgement",
+            PeerMessage::Fetch(_)
+            | PeerMessage::PartialFetch(_)
+            | PeerMessage::Confirm(_)
+            | PeerMessage::Values(ValueMessage::Queries(..)) => "replica read",
+            PeerMessage::Fetched(_)
+            | PeerMessage::Agreed(_)
+            | PeerMessage::Confirmed(_)
+            | PeerMessage::Values(ValueMessage::Answers(..)) => "read response",
+            PeerMessage::ScanAsk(_) | PeerMessage::ScanPage(_) | PeerMessage::Folders(_) | PeerMessage::Feed(_) => "scan",
+            PeerMessage::Comparing(_) => "anti-entropy",
+            PeerMessage::Forwarding(_) => "forwarded request",
+            PeerMessage::Consensus(_) => "consensus",
+            PeerMessage::Control(_) => "ring change",
+            PeerMessage::Lock(_) => "lock",
+            PeerMessage::Heartbeat(_) => "heartbeat",
+            PeerMessage::Channels(_) => "channels",
             _ => "other message",
         },
-        Event::Message { message: PeerMessage::PartialFetch(_) | PeerMessage::Values(ValueMessage::Queries(..)), .. } => {
-            "replica read"
-        }
-        Event::Message { message: PeerMessage::Values(ValueMessage::Answers(..)), .. } => "read response",
-        Event::Message { message: PeerMessage::Refusal(_), .. } => "acknowledgement",
-        Event::Message { message: PeerMessage::Writes(_), .. } => "replicated write",
-        Event::Message { message: PeerMessage::Forwarding(_), .. } => "forwarded request",
-        Event::Message { message: PeerMessage::Consensus(_), .. } => "consensus",
-        Event::Message { message: PeerMessage::Control(_), .. } => "ring change",
-        Event::Message { message: PeerMessage::Lock(_), .. } | Event::Unlock(_) => "lock",
-        Event::Message { message: PeerMessage::Heartbeat(_), .. } => "heartbeat",
-        Event::Message { message: PeerMessage::Retired(_), .. } => "other message",
-        Event::Message { message: PeerMessage::Channels(_), .. } | Event::SubscriberGone(_) => "channels",
+        Event::Unlock(_) => "lock",
+        Event::SubscriberGone(_) => "channels",
         Event::LinkUp { .. } | Event::LinkDown { .. } => "link change",
         Event::Disk(_) => "disk job",
         Event::Wake => "timer",

@@ -3,8 +3,8 @@
 
 use super::{ExtensionKind, forwarding};
 use crate::limits::{BATCHED_MESSAGE_BYTES_MAX, INPUTS_PER_BATCH_MAX};
-use crate::message::forwarding::ForwardMessage;
-use crate::message::{Message, OperationId};
+use crate::message::OperationId;
+use crate::peer_message::PeerMessage;
 use crate::wire::contents::Contents;
 use crate::wire::frame::{LENGTH_BYTES, write_numbered_frame};
 use crate::wire::{Frame, Kind, WireError, peer};
@@ -52,16 +52,14 @@ fn is_batched(kind: Kind) -> bool {
 impl BatchRecord {
     /// Replaces the contents. False if the message needs a frame of its own.
     #[inline]
-    pub fn encode(&mut self, message: &Message) -> bool {
-        let (kind, operation) = peer::kind_and_id(message);
-        is_batched(kind) && self.fill(kind as u8, operation, |out| peer::write_body(message, out), peer::payload(message))
-    }
+    pub fn encode(&mut self, message: &PeerMessage) -> bool {
+        if let PeerMessage::Forwarding(message) = message {
+            let write_body = |out: &mut BytesMut| forwarding::write_body(message, out);
+            return self.fill(ExtensionKind::Forwarding as u8, message.id, write_body, forwarding::payload(message));
+        }
 
-    /// Like [`BatchRecord::encode`], for a link of protocol 7.
-    #[inline]
-    pub(crate) fn encode_forwarding(&mut self, message: &ForwardMessage) -> bool {
-        let write_body = |out: &mut BytesMut| forwarding::write_body(message, out);
-        self.fill(ExtensionKind::Forwarding as u8, message.id, write_body, forwarding::payload(message))
+        let Some((kind, operation)) = peer::kind_and_id(message) else { return false };
+        is_batched(kind) && self.fill(kind as u8, operation, |out| peer::write_body(message, out), peer::payload(message))
     }
 
     #[inline]
@@ -118,37 +116,14 @@ impl OpenBatch {
 /// Decodes the messages of a batch frame one by one. Keys and entries are slices of the frame. After an error there is no further
 /// item, and the caller must close the link.
 #[inline]
-pub fn decode_batch(frame: &Frame) -> impl Iterator<Item = Result<Message, WireError>> {
-    decode_records(frame, move |record| record.read_message(frame))
-}
-
-/// Like [`decode_batch`], but also decodes the forwarding of protocol 7, if the link has that.
-#[inline]
-pub(crate) fn decode_mixed_batch<T: From<Message> + From<ForwardMessage>>(
-    frame: &Frame,
-    protocol: u16,
-) -> impl Iterator<Item = Result<T, WireError>> {
-    decode_records(frame, move |record| {
-        if record.kind == ExtensionKind::Forwarding as u8 && ExtensionKind::Forwarding.is_in(protocol) {
-            forwarding::read(frame, record.id, record.body, record.payload).map(T::from)
-        } else {
-            record.read_message(frame).map(T::from)
-        }
-    })
-}
-
-#[inline]
-fn decode_records<T>(
-    frame: &Frame,
-    read: impl Fn(Record<'_>) -> Result<T, WireError>,
-) -> impl Iterator<Item = Result<T, WireError>> {
+pub fn decode_batch(frame: &Frame) -> impl Iterator<Item = Result<PeerMessage, WireError>> {
     let (_, mut rest) = frame.parts();
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
         }
 
-        let message = take_record(frame, &mut rest).and_then(&read);
+        let message = take_record(frame, &mut rest).and_then(|record| record.read_message(frame));
         if message.is_err() {
             rest = &[];
         }
@@ -172,7 +147,11 @@ fn take_record<'a>(frame: &'a Frame, rest: &mut &'a [u8]) -> Result<Record<'a>, 
 
 impl Record<'_> {
     #[inline]
-    fn read_message(&self, frame: &Frame) -> Result<Message, WireError> {
+    fn read_message(&self, frame: &Frame) -> Result<PeerMessage, WireError> {
+        if self.kind == ExtensionKind::Forwarding as u8 {
+            return forwarding::read(frame, self.id, self.body, self.payload).map(PeerMessage::from);
+        }
+
         let contents = Contents::within(frame, self.kind, self.body, self.payload, EXPECTED)?;
         if is_batched(contents.kind) { peer::read_message(self.id, &contents) } else { Err(contents.unexpected(EXPECTED)) }
     }
@@ -190,7 +169,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     /// Encodes messages as a link does.
-    fn send(messages: impl IntoIterator<Item = Message>) -> BytesMut {
+    fn send(messages: impl IntoIterator<Item = PeerMessage>) -> BytesMut {
         let (mut out, mut record, mut batch) = (BytesMut::new(), BatchRecord::default(), OpenBatch::default());
         for message in messages {
             if record.encode(&message) {
@@ -203,7 +182,7 @@ mod tests {
     }
 
     /// The messages of each frame.
-    fn receive(mut input: BytesMut) -> Vec<Vec<Message>> {
+    fn receive(mut input: BytesMut) -> Vec<Vec<PeerMessage>> {
         let decode = |frame: Frame| {
             if frame.kind() != ExtensionKind::Batch as u8 {
                 return vec![decode_message(&frame).unwrap()];
@@ -213,8 +192,8 @@ mod tests {
         std::iter::from_fn(|| take_frame(&mut input, FRAME_BYTES_MAX).unwrap()).map(decode).collect()
     }
 
-    fn agreed(id: u64) -> Message {
-        Message::Agreed(Agreed { operation: OperationId(id), complete: true })
+    fn agreed(id: u64) -> PeerMessage {
+        PeerMessage::Agreed(Agreed { operation: OperationId(id), complete: true })
     }
 
     #[test]

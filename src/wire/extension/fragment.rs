@@ -48,7 +48,8 @@ impl Reassembly {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Fetch, FetchMode, Message, OperationId};
+    use crate::message::{Fetch, FetchMode, OperationId};
+    use crate::peer_message::PeerMessage;
     use crate::wire::{decode_message, encode_message};
 
     fn push(reassembly: &mut Reassembly, piece: &[u8]) -> Result<Option<Frame>, WireError> {
@@ -59,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_frame_survives_every_fragment_size_and_excess_bytes_are_refused() {
-        let message = Message::Fetch(Fetch { operation: OperationId(7), key: "key".into(), mode: FetchMode::Full, hash: 0 });
+        let message = PeerMessage::Fetch(Fetch { operation: OperationId(7), key: "key".into(), mode: FetchMode::Full, hash: 0 });
         let (mut encoded, reassembly) = (BytesMut::new(), &mut Reassembly::default());
         encode_message(&message, &mut encoded).unwrap();
         for size in 1..=encoded.len() {

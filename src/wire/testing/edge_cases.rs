@@ -120,13 +120,13 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         all.push(Sample::Reply(1, Reply::Failed(Failure { kind, ..failure() })));
     }
     let operation = OperationId(u64::MAX);
-    all.push(Sample::Message(Message::Applied(Applied {
+    all.push(Sample::Message(PeerMessage::Applied(Applied {
         operations: smallvec![operation, OperationId(7), OperationId(6)],
         sync: SyncMode::Interval(u32::MAX),
         uncovered: Default::default(),
         complete: false,
     })));
-    all.push(Sample::Message(Message::Apply(Apply {
+    all.push(Sample::Message(PeerMessage::Apply(Apply {
         operation,
         key: empty.clone(),
         entry: empty,

@@ -7,6 +7,7 @@ pub(super) use edge_cases::{all, typed};
 
 use super::*;
 use crate::message::*;
+use crate::peer_message::PeerMessage;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Path, Timestamp};
 use bytes::{Bytes, BytesMut};
@@ -22,7 +23,7 @@ pub(super) enum Sample {
     Refused(Refused),
     Request(u64, Request),
     Reply(u64, Reply),
-    Message(Message),
+    Message(PeerMessage),
 }
 
 pub(super) fn encode(sample: &Sample) -> BytesMut {
@@ -356,7 +357,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         reply(Reply::Formed),
         reply(Reply::Failed(failure())),
         reply(Reply::Explained(Box::new(explained()))),
-        Sample::Message(Message::Apply(Apply {
+        Sample::Message(PeerMessage::Apply(Apply {
             operation,
             key: key.clone(),
             entry: Bytes::from_static(b"packed"),
@@ -372,28 +373,28 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             owed: vec![member(3)],
             relief: true,
         })),
-        Sample::Message(Message::Applied(Applied {
+        Sample::Message(PeerMessage::Applied(Applied {
             operations: smallvec![operation],
             sync: SyncMode::Always,
             uncovered: vec![dot(1)].into(),
             complete: true,
         })),
-        Sample::Message(Message::Fetch(Fetch { operation, key, mode: FetchMode::Dots, hash: 0x0123_4567_89ab_cdef })),
-        Sample::Message(Message::Fetched(Fetched {
+        Sample::Message(PeerMessage::Fetch(Fetch { operation, key, mode: FetchMode::Dots, hash: 0x0123_4567_89ab_cdef })),
+        Sample::Message(PeerMessage::Fetched(Fetched {
             operation,
             entry: Bytes::from_static(b"packed"),
             mode: FetchMode::Explain,
             complete: true,
             holding: Some(Box::new(ReplicaDiagnostics { context_intervals: 2, owed: vec![member(3)] })),
         })),
-        Sample::Message(Message::ScanAsk(ScanAsk {
+        Sample::Message(PeerMessage::ScanAsk(ScanAsk {
             operation,
             partitions: vec![0, 7, 255],
             prefix: Bytes::from_static(b"user"),
             after: Bytes::new(),
             limit: 100,
         })),
-        Sample::Message(Message::ScanPage(ScanPage {
+        Sample::Message(PeerMessage::ScanPage(ScanPage {
             operation,
             items: vec![ScanItem { key: Bytes::from_static(b"user7"), hash: u64::MAX, hidden_ms: 0 }],
             more: false,

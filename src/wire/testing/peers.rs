@@ -4,23 +4,28 @@ use super::*;
 
 pub(super) fn fences(operation: OperationId) -> Vec<Sample> {
     vec![
-        Sample::Message(Message::FenceAsk(FenceAsk { operation, actor: dot(1).actor, member: member(2), below: attempt().start })),
-        Sample::Message(Message::FencePromise(FencePromise {
+        Sample::Message(PeerMessage::FenceAsk(FenceAsk {
+            operation,
+            actor: dot(1).actor,
+            member: member(2),
+            below: attempt().start,
+        })),
+        Sample::Message(PeerMessage::FencePromise(FencePromise {
             operation,
             actor: dot(1).actor,
             below: attempt().start,
             hinted: vec![7, 255],
         })),
-        Sample::Message(Message::ActorAsk(ActorAsk { actor: dot(1).actor })),
-        Sample::Message(Message::ActorDenial(ActorDenial { actor: dot(1).actor })),
-        Sample::Message(Message::Agreed(Agreed { operation, complete: true })),
-        Sample::Message(Message::Confirm(Confirm { operation, sums: vec![(PartitionId(7), 0), (PartitionId(255), u64::MAX)] })),
-        Sample::Message(Message::Confirmed(Confirmed { operation, others: vec![1] })),
+        Sample::Message(PeerMessage::ActorAsk(ActorAsk { actor: dot(1).actor })),
+        Sample::Message(PeerMessage::ActorDenial(ActorDenial { actor: dot(1).actor })),
+        Sample::Message(PeerMessage::Agreed(Agreed { operation, complete: true })),
+        Sample::Message(PeerMessage::Confirm(Confirm { operation, sums: vec![(PartitionId(7), 0), (PartitionId(255), u64::MAX)] })),
+        Sample::Message(PeerMessage::Confirmed(Confirmed { operation, others: vec![1] })),
     ]
 }
 
 pub(super) fn exchange(exchange: ExchangeMessage) -> Sample {
-    Sample::Message(Message::Comparing(Box::new(exchange)))
+    Sample::Message(PeerMessage::Comparing(Box::new(exchange)))
 }
 
 /// The messages of a pull, in the order of their kinds.
@@ -74,7 +79,7 @@ pub(super) fn pull() -> Vec<ExchangeMessage> {
 }
 
 pub(super) fn gossip(message: Gossip) -> Sample {
-    Sample::Message(Message::Gossip(Box::new(message)))
+    Sample::Message(PeerMessage::Gossip(Box::new(message)))
 }
 
 pub(super) fn probe(news: Vec<MemberUpdate>) -> Probe {

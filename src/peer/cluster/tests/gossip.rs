@@ -16,7 +16,7 @@ fn link(cluster: &mut TestCluster, a: usize, b: usize) {
 
 fn send_record(cluster: &mut TestCluster, node: usize, from: usize, record: MemberRecord) {
     let NodeIdentity { member, start, .. } = cluster.peer(from).identity();
-    let message = Message::Gossip(Box::new(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(record))] }));
+    let message = PeerMessage::Gossip(Box::new(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(record))] }));
     cluster.step(node, received(member, start, message));
 }
 
@@ -202,7 +202,7 @@ fn clock_skew_is_reported() {
     assert_eq!(cluster.peer(0).clock_skew_warning(), None);
     cluster.now.wall_ms = before.wall_ms + 7_000;
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    let empty = Message::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
+    let empty = PeerMessage::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
     cluster.step(0, received(from, start, empty));
     assert!(
         cluster.peer(0).clock_skew_warning().is_some_and(|skew| skew.contains("is 120 s behind")),

@@ -72,14 +72,14 @@ fn is_sealed(cluster: &TestCluster, node: usize) -> bool {
 }
 
 /// Queries a peer about the orphaned actor and returns its immediate denial, if any.
-fn denial_from(cluster: &mut TestCluster, node: usize) -> Option<Message> {
+fn denial_from(cluster: &mut TestCluster, node: usize) -> Option<PeerMessage> {
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    let query = Message::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
+    let query = PeerMessage::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
     step(peer, now, received(from, start, query), &mut outbox);
     outbox.into_iter().find_map(|effect| match effect {
-        Effect::Send { message: PeerMessage::Data(message @ Message::ActorDenial(_)), .. } => Some(message),
+        Effect::Send { message: message @ PeerMessage::ActorDenial(_), .. } => Some(message),
         _ => None,
     })
 }
@@ -109,8 +109,9 @@ fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
         let mut cluster = with_orphan();
         // Simulates a member that restarted as this actor while its old link still appears to be up. Such a member neither denies
         // the actor nor queries others about it.
-        cluster.filter =
-            Box::new(move |to, message| to != unresponsive || !matches!(message, Message::ActorAsk(_) | Message::ActorDenial(_)));
+        cluster.filter = Box::new(move |to, message| {
+            to != unresponsive || !matches!(message, PeerMessage::ActorAsk(_) | PeerMessage::ActorDenial(_))
+        });
         cluster.wait(90_000);
         assert!(
             (0..3).all(|node| cluster.peer(node).store().clock(PartitionId(0)).intervals(ORPHAN).len() == 1),
@@ -160,17 +161,15 @@ fn actor_known_to_be_in_use_is_never_denied() {
     (record.actor, record.start) = (ORPHAN, restarted);
     let gossip = crate::message::Gossip::Tell { news: vec![crate::message::MemberUpdate::Record(Box::new(record))] };
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    cluster.step(0, received(from, start, Message::Gossip(Box::new(gossip))));
+    cluster.step(0, received(from, start, PeerMessage::Gossip(Box::new(gossip))));
     assert_eq!(denial_from(&mut cluster, 0), None);
     // A peer never denies its own actor.
     let own = cluster.peer(0).store().actor();
-    let query = Message::ActorAsk(crate::message::ActorAsk { actor: own });
+    let query = PeerMessage::ActorAsk(crate::message::ActorAsk { actor: own });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     step(peer, now, received(from, start, query), &mut outbox);
-    assert!(
-        !outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::Data(Message::ActorDenial(_)), .. }))
-    );
+    assert!(!outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::ActorDenial(_), .. })));
 }
 
 #[test]

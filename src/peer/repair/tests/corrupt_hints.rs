@@ -18,7 +18,7 @@ fn with_fallback(value: &str) -> (TestCluster, Vec<usize>, usize) {
 
 /// Blocks anti-entropy, which would mask the effect of hint delivery.
 fn block_anti_entropy(cluster: &mut TestCluster) {
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
 }
 
 fn start_later(cluster: &mut TestCluster, node: usize) {
@@ -66,7 +66,7 @@ fn write_to_a_corrupt_hint_waits_for_repair_and_survives_a_restart() {
 #[test]
 fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     let (mut cluster, owners, fallback) = with_fallback("\"needle\"");
-    let old = Box::new(move |to, message: &Message| to != fallback || !matches!(message, Message::Apply(_)));
+    let old = Box::new(move |to, message: &PeerMessage| to != fallback || !message.is_write());
     cluster.filter = old;
     cluster.put(owners[0], "key", "\"new\"", &NONE);
     let dots = |cluster: &mut TestCluster, node: usize| {
@@ -93,7 +93,7 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     let owners = cluster.owners("key");
     let fallback = owners[3];
     owners[..3].iter().for_each(|owner| cluster.kill(*owner));
-    cluster.filter = Box::new(move |to, message| to == fallback || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to == fallback || !message.is_write());
     let Request::Put(base) = put("key", "\"needle\"", &NONE) else { unreachable!() };
     written(cluster.request(fallback, Request::Put(Put { w: Quorum::Exactly(1), ..base })));
     block_anti_entropy(&mut cluster);

@@ -67,7 +67,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     assert_eq!(moved.len(), intact.len(), "nothing is deleted");
 
     // The peer reports its partitions as incomplete, and reads stay correct. Block anti-entropy so that it does not recover.
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     cluster.connect(0);
     let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("expected a status") };
     assert_eq!((status.member.incomplete_partitions, status.member.comparisons_needed), (8, 16));
@@ -222,7 +222,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     let (path, offset) = record_in_mid_wal(&cluster, 0);
     cluster.machines[0].disk.flip(&path, offset);
     start_with_quarantine(&mut cluster, 0);
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     cluster.connect(0);
     let (one, two, now) = (cluster.id(1), cluster.id(2), cluster.now);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
@@ -260,7 +260,7 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
         (identity.actor, identity.start, identity.member)
     };
     let request =
-        |below| Message::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
+        |below| PeerMessage::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
     let from = (cluster.id(1), cluster.peer(1).identity().start);
     cluster.step(0, received(from.0, from.1, request(Generation(start.0 + 1))));
     cluster.run();
@@ -451,7 +451,7 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
     cluster.put(1, "key", "\"needle-old\"", &NONE);
     cluster.filter = Box::new(|to, _| to != 0);
     cluster.put(1, "key", "\"new\"", &NONE);
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-old");
     let Reply::Found(found) = read_with_r1(&mut cluster, 0, "key") else { panic!("expected a value") };
     assert_eq!((found.value, found.conflicts), (json("\"new\""), vec![]));
@@ -464,7 +464,7 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     cluster.filter = Box::new(|to, _| to == 0);
     let Request::Put(base) = put("key", "\"needle-alone\"", &NONE) else { unreachable!() };
     cluster.request(0, Request::Put(Put { w: Quorum::Exactly(1), ..base }));
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.kill(2);
     read_with_r1(&mut cluster, 0, "key");
@@ -503,8 +503,7 @@ fn with_corrupt_document(change: &str, has_unreplicated_leaf: bool) -> TestClust
         _ => drop(written(cluster.request(1, set("key", "d", "2", &receipt.context)))),
     }
     cluster.kill(2);
-    cluster.filter =
-        Box::new(|to, message| !matches!(message, Message::Comparing(_)) && (to != 0 || !matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(|to, message| !matches!(message, PeerMessage::Comparing(_)) && (to != 0 || !message.is_write()));
     cluster.start(0);
     // Reads use the last copy in the WAL.
     flip_last(&cluster, b"needle");

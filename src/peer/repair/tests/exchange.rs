@@ -8,14 +8,14 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 /// Messages that a filter has seen.
 #[derive(Clone, Default)]
-struct Tapped(Arc<RwLock<Vec<(usize, Message)>>>);
+struct Tapped(Arc<RwLock<Vec<(usize, PeerMessage)>>>);
 
 impl Tapped {
-    fn record(&self, to: usize, message: &Message) {
+    fn record(&self, to: usize, message: &PeerMessage) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).push((to, message.clone()));
     }
 
-    fn take(&self) -> Vec<(usize, Message)> {
+    fn take(&self) -> Vec<(usize, PeerMessage)> {
         std::mem::take(&mut *self.0.write().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -49,9 +49,9 @@ impl TestCluster {
         let start = self.peer((node + 1) % self.machines.len()).identity().start;
         let operation = OperationId(u64::MAX);
         let fetch = Fetch { operation, key: bytes(key), mode: FetchMode::Dots, hash: 0 };
-        self.step(node, received(other, start, Message::Fetch(fetch)));
-        let entry_of = |envelope: &(usize, (MemberId, Generation), Message)| match &envelope.2 {
-            Message::Fetched(fetched) if fetched.operation == operation => Some(fetched.entry.clone()),
+        self.step(node, received(other, start, PeerMessage::Fetch(fetch)));
+        let entry_of = |envelope: &(usize, (MemberId, Generation), PeerMessage)| match &envelope.2 {
+            PeerMessage::Fetched(fetched) if fetched.operation == operation => Some(fetched.entry.clone()),
             _ => None,
         };
         let index = self.network.iter().position(|envelope| entry_of(envelope).is_some()).expect("an owner answers");
@@ -113,7 +113,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
 fn periodic_round_repairs_dropped_writes() {
     let mut cluster = TestCluster::new(3);
     let stale = cluster.owners("k")[2];
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     let owner = cluster.owners("k")[0];
     cluster.put(owner, "k", "1", &NONE);
     cluster.put(owner, "l", "1", &NONE);
@@ -156,7 +156,7 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let tapped = Tapped::default();
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {
-        let is_apply = matches!(message, Message::Apply(_));
+        let is_apply = message.is_write();
         if is_apply {
             tap.record(to, message);
         }
@@ -171,7 +171,7 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let (from, start) = (cluster.id(b), cluster.peer(b).identity().start);
     // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter = Box::new(move |to, message| {
-        !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, ExchangeMessage::Walked(_))))
+        !(to == a && matches!(message, PeerMessage::Comparing(c) if matches!(**c, ExchangeMessage::Walked(_))))
     });
     let peer = cluster.machines[a].peer.as_mut().expect("the peer is up");
     let ticket = peer.repair.anti_entropy.scheduler.request(partition, from);
@@ -200,11 +200,11 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         ((8, 8), all),
         "test precondition"
     );
-    cluster.filter = Box::new(move |to, message| !(to == a && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == a && message.is_write()));
     cluster.put(b, "{g}different", "1", &NONE);
     // The pulls from both partners find the difference, but do not receive the entries.
     cluster.filter = Box::new(move |to, message| {
-        !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, ExchangeMessage::Entries(_))))
+        !(to == a && matches!(message, PeerMessage::Comparing(c) if matches!(**c, ExchangeMessage::Entries(_))))
     });
     for partner in [b, 2] {
         let partner = cluster.id(partner);
@@ -240,13 +240,13 @@ fn contexts_that_exceed_one_response_are_paged() {
             owed: Vec::new(),
             relief: false,
         };
-        cluster.step(b, received(from, start, Message::Apply(apply)));
+        cluster.step(b, received(from, start, PeerMessage::Apply(apply)));
     }
     assert_eq!(cluster.peer(b).store().contexts(), 9_000);
     let tapped = Tapped::default();
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {
-        if to == a && matches!(message, Message::Comparing(_)) {
+        if to == a && matches!(message, PeerMessage::Comparing(_)) {
             tap.record(to, message);
         }
         true
@@ -257,7 +257,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     assert!(cluster.peer(a).repair.anti_entropy.scheduler.finished(partition, from) >= ticket);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
     let pages = tapped.take().into_iter().filter(|(_, message)| {
-        matches!(message, Message::Comparing(c) if matches!(&**c, ExchangeMessage::Compared(compared) if !compared.contexts.is_empty()))
+        matches!(message, PeerMessage::Comparing(c) if matches!(&**c, ExchangeMessage::Compared(compared) if !compared.contexts.is_empty()))
     });
     let pages = pages.count();
     assert!(pages >= 2, "{pages} pages");
@@ -281,7 +281,7 @@ fn nemesis_run(seed: u64) {
     let tapped = Tapped::default();
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {
-        if matches!(message, Message::Apply(_)) {
+        if message.is_write() {
             tap.record(to, message);
         }
         true
@@ -363,7 +363,7 @@ fn nemesis_run(seed: u64) {
     assert_eq!(cluster.differences(), [""; 0], "seed {seed}");
     let mut merged: BTreeMap<Bytes, Entry> = BTreeMap::new();
     for (_, message) in tapped.take() {
-        let Message::Apply(apply) = message else { continue };
+        let [apply] = message.applies()[..] else { continue };
         merged.entry(apply.key).or_default().merge(unpack(&apply.entry).expect("a packed entry"));
     }
     let dots = |entry: &Entry| entry.dots().collect::<DotSet>();
@@ -409,7 +409,7 @@ fn a_pull_holds_few_of_the_keys_that_a_short_response_stands_for() {
     // The keys that are fetched between two walk requests were all pending at once.
     let mut runs = vec![0];
     for (_, message) in cluster.take_sent().into_iter().filter(|(to, _)| *to == 0) {
-        let Message::Comparing(exchange) = message else { continue };
+        let PeerMessage::Comparing(exchange) = message else { continue };
         match *exchange {
             ExchangeMessage::Walk(_) => runs.push(0),
             ExchangeMessage::FetchEntries(fetch) => *runs.last_mut().unwrap() += fetch.keys.len(),

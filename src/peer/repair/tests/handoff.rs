@@ -88,7 +88,7 @@ fn slow_owner_gets_no_fallback() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let slow = owners[2];
-    cluster.filter = Box::new(move |to, message| !(to == slow && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == slow && message.is_write()));
     assert_eq!(cluster.put(owners[0], "k", "1", &NONE).stood_in, []);
     cluster.wait(1_000);
     assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![], vec![]));
@@ -99,7 +99,7 @@ fn owner_that_fails_during_a_write_gets_a_fallback_immediately() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let first = owners[0];
-    cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(apply) if apply.owed.is_empty()));
+    cluster.filter = Box::new(move |to, message| to == first || message.applies().iter().all(|apply| !apply.owed.is_empty()));
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
     cluster.kill(owners[1]);
@@ -136,7 +136,7 @@ fn fallback_and_its_hint_target_count_once() {
     let owners = cluster.owners("k");
     let (first, unresponsive, down) = (owners[0], owners[1], owners[2]);
     cluster.kill(down);
-    cluster.filter = Box::new(move |to, message| to != unresponsive || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to != unresponsive || !message.is_write());
     let Request::Put(all) = put("k", "1", &NONE) else { unreachable!() };
     let id = cluster.begin(first, Request::Put(Put { w: Quorum::All, ..all }));
     // The owner returns mid-write and receives both the write and the hint. That makes three acks, but only two copies.
@@ -202,7 +202,7 @@ fn hint_updated_during_delivery_is_not_lost() {
     cluster.put(owners[0], "k", "1", &NONE);
     let fallback = if cluster.pending_hints(owners[3]).is_empty() { owners[4] } else { owners[3] };
     // The hint is delivered but its ack is lost. Meanwhile the fallback node adds a second version to it.
-    cluster.filter = Box::new(move |to, message| !(to == fallback && matches!(message, Message::Applied(_))));
+    cluster.filter = Box::new(move |to, message| !(to == fallback && matches!(message, PeerMessage::Applied(_))));
     cluster.restart(down);
     assert_eq!((cluster.live_dots(down, "k"), cluster.pending_hints(fallback)), (1, vec![(down, 1)]));
     let hint_targets = vec![cluster.id(down)];
@@ -218,7 +218,7 @@ fn hint_updated_during_delivery_is_not_lost() {
     };
     let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
-    cluster.step(fallback, received(from, start, Message::Apply(apply)));
+    cluster.step(fallback, received(from, start, PeerMessage::Apply(apply)));
     cluster.filter = Box::new(|_, _| true);
     cluster.wait_for_hint_delivery();
     assert_eq!(cluster.live_dots(down, "k"), 2, "both versions have arrived");
@@ -323,7 +323,7 @@ fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
     let count = std::cell::Cell::new(0);
     cluster.filter = Box::new(move |_, message| {
         count.set(count.get() + 1);
-        !(matches!(message, Message::Apply(_)) && count.get() % 3 == 0)
+        !(message.is_write() && count.get() % 3 == 0)
     });
     cluster.restart(down);
     cluster.kill(down);

@@ -23,9 +23,9 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     let mut cluster = TestCluster::new(3);
     let lost = unreplicated_first_attempt(&mut cluster, "key", "\"needle-alone\"", 1);
     let kept = unreplicated_first_attempt(&mut cluster, "other", "\"sound\"", 2);
-    cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, PeerMessage::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     read_with_r1(&mut cluster, 0, "key");
     cluster.wait(7_000);
     assert_eq!(alarms(&mut cluster, 0).len(), 1, "the data was declared lost");

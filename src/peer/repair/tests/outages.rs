@@ -73,7 +73,7 @@ fn a_hint_that_is_needed_for_w_costs_what_its_change_costs() {
     let bytes = (cluster.peer(fallback).store().work().log_bytes - before) / 1_000;
     assert!(bytes < 400, "{bytes}");
 
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     cluster.kill(fallback);
     [fallback, down].into_iter().for_each(|node| restart(&mut cluster, node));
     cluster.wait(1_000);
@@ -90,7 +90,7 @@ fn a_costly_hint_is_stored_if_the_write_needs_it() {
         if is_second_owner_known_down {
             cluster.kill(second);
         } else {
-            cluster.filter = Box::new(move |to, message| to != second || message.applies().is_empty());
+            cluster.filter = Box::new(move |to, message| to != second || !message.is_write());
         }
         let id = cluster.begin(owner, add(2_000..2_001));
         assert_eq!(cluster.replies.contains_key(&id), is_second_owner_known_down);
@@ -101,7 +101,7 @@ fn a_costly_hint_is_stored_if_the_write_needs_it() {
         let receipt = written(cluster.replies.remove(&id).expect("the hint completes the write"));
         assert_eq!(receipt.stood_in[0].member, cluster.id(fallback));
         cluster.kill(owner);
-        cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+        cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
         restart(&mut cluster, down);
         cluster.wait(1_000);
         assert!(matches!(local_value(&mut cluster, down), Value::Set(members) if members.len() == 2_001));

@@ -80,7 +80,7 @@ fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
     let forwards = Arc::new(AtomicUsize::new(0));
     let count = forwards.clone();
     cluster.filter = Box::new(move |_, message| {
-        count.fetch_add(usize::from(matches!(message, Message::Forward(_))), Ordering::Relaxed);
+        count.fetch_add(usize::from(message.is_forwarded_request()), Ordering::Relaxed);
         true
     });
     for (node, first) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
@@ -133,7 +133,7 @@ fn retry_fails_while_the_forwarding_target_is_unreachable() {
     let full = owners[0];
     fill(&mut cluster, full);
     // The write reaches only its coordinator, which then crashes.
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|_, message| !message.is_write());
     cluster.begin(full, write_one(None));
     cluster.filter = Box::new(|_, _| true);
     let holder = (1..3).find(|n| holds(&mut cluster, owners[*n], "k")).expect("one of them coordinates it");

@@ -199,7 +199,7 @@ fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_in_its_budget_and_f
     cluster.fill_cache(300..600, &[0, 1], |_| ());
 
     // The writes outrun its pulls.
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     cluster.start(2);
     cluster.make_cache(2);
     cluster.connect(2);

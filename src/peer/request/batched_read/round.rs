@@ -2,7 +2,8 @@
 
 use crate::broken::mutant;
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
-use crate::message::{Confirm, Lsn, Message, OperationId};
+use crate::message::{Confirm, Lsn, OperationId};
+use crate::peer::PeerMessage;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::Part;
 use crate::peer::replica::Replica;
@@ -105,7 +106,7 @@ impl Round {
 
         let sums = reads.clone().map(|read| Some((read.partition, read.partition_hash()?)));
         if let Some(sums) = sums.collect() {
-            cx.outgoing.messages().send(target.member, Message::Confirm(Confirm { operation: self.id, sums }));
+            cx.outgoing.messages().send(target.member, PeerMessage::Confirm(Confirm { operation: self.id, sums }));
             return;
         }
 

@@ -35,7 +35,7 @@ fn assert_siblings(cluster: &mut TestCluster, path: &str, expected: [&str; 2]) {
 
 /// Runs a request whose write does not reach one replica.
 fn request_without(cluster: &mut TestCluster, stale: usize, node: usize, request: Request) -> Reply {
-    cluster.filter = Box::new(move |to, message| to != stale || message.applies().is_empty());
+    cluster.filter = Box::new(move |to, message| to != stale || !message.is_write());
     let reply = cluster.request(node, request);
     cluster.filter = Box::new(|_, _| true);
     reply

@@ -43,9 +43,9 @@ fn a_count_and_a_page_cost_the_same_in_any_collection() {
 #[test]
 fn replicas_that_differ_are_merged_and_repaired_before_they_are_counted() {
     let mut cluster = filled(100);
-    cluster.filter = Box::new(|to, message| to != 2 || message.applies().is_empty());
+    cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, add([100, 101])));
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     let whole = cardinality(&mut cluster, 2, "set", PageRequest::default());
     assert!(whole.cardinality().is_none() && matches!(whole.value, Some(Value::Set(members)) if members.len() == 102));
     assert_eq!(cardinality(&mut cluster, 2, "set", PageRequest::default()).cardinality().unwrap().members, 102);
@@ -157,10 +157,10 @@ fn repairs_of_collections_that_evict_each_other_end() {
     cluster.connect(2);
     cluster.wait(2_000);
 
-    cluster.filter = Box::new(|to, message| to != 2 || message.applies().is_empty());
+    cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, add([2_000])));
     written(cluster.request(0, set("doc", "new", "1", &NONE)));
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     cluster.peer_mut(2).replica.store_mut().set_step_budget(100);
     for key in ["set", "doc"] {
         let Request::Get(get) = get(key, "") else { unreachable!() };

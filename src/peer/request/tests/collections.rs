@@ -224,9 +224,9 @@ fn a_sample_has_the_expiry_of_the_whole_set_and_no_context() {
 #[test]
 fn a_partial_read_repairs_the_whole_key_and_equal_replicas_end_with_equal_hashes() {
     let mut cluster = filled(100);
-    cluster.filter = Box::new(|to, message| to != 2 || message.applies().is_empty());
+    cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, merge(r#"{"7":null,"8":"new","9":"new"}"#.into())));
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     assert_eq!(found(cluster.request(2, get("doc", "8"))).value, json("\"new\""));
     let partition = cluster.peer(0).env.cluster.partition_of(b"doc");
     let mut versions = |node| cluster.peer_mut(node).replica.store_mut().read(partition, b"doc").unwrap().0.split().0;
@@ -243,7 +243,7 @@ fn a_collection_survives_lost_messages_and_crashes_and_its_replicas_converge() {
     let mut model: BTreeMap<u64, u64> = (0..40).map(|n| (n, n)).collect();
     for round in 0..24 {
         let deaf = rng.random_range(0..3);
-        cluster.filter = Box::new(move |to, message| to != deaf || message.applies().is_empty());
+        cluster.filter = Box::new(move |to, message| to != deaf || !message.is_write());
         for value in 12 * round..12 * (round + 1) {
             cluster.wait(50);
             let (node, field) = ((deaf + rng.random_range(1..3)) % 3, rng.random_range(1..50));
@@ -286,7 +286,7 @@ fn a_replica_that_misses_an_increment_of_a_field_counts_none_twice() {
     written(cluster.request(owners[0], Request::Update(Update::increment(bytes("doc"), "n", 1))));
 
     for (amount, sum) in [(10, 11), (100, 111), (1_000, 1_111)] {
-        cluster.filter = Box::new(move |to, message| amount != 100 || to != lagging || message.applies().is_empty());
+        cluster.filter = Box::new(move |to, message| amount != 100 || to != lagging || !message.is_write());
         let outcome = outcome_of(&mut cluster, owners[0], operation::Operation::AddToField(bytes("n"), amount));
         assert_eq!(outcome, Outcome::Number(sum));
     }

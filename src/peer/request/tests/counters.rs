@@ -94,7 +94,7 @@ fn retried_increment_counts_once() {
     });
     written(cluster.request(owners[0], compacting("k", "", 100)));
     // The increment reaches no other replica.
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|_, message| !message.is_write());
     let failure = failed(cluster.request(owners[0], with_retry(compacting("k", "", 7), 1, None)));
     assert_eq!(failure.kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
@@ -112,7 +112,7 @@ fn session_reads_its_increments_after_compaction() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let lagging = owners[2];
-    cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
+    cluster.filter = Box::new(move |to, message| !message.is_write() || to != lagging);
     let receipts: Vec<Receipt> = (1..=3).map(|n| written(cluster.request(owners[0], compacting("k", "", n)))).collect();
     cluster.filter = Box::new(|_, _| true);
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
@@ -128,7 +128,7 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let lagging = owners[2];
-    cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
+    cluster.filter = Box::new(move |to, message| !message.is_write() || to != lagging);
     let context = written(cluster.request(owners[0], compacting("k", "", 1))).context;
     let Request::Update(update) = compacting("k", "", 10) else { unreachable!() };
     let attempt = |first| with_retry(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
@@ -152,7 +152,7 @@ fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
     // A compacting increment reaches one other owner, and its coordinator loses it in a power failure.
     let other = owners[1];
     let before = cluster.machines[node].disk.clone_files();
-    cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
+    cluster.filter = Box::new(move |to, message| !message.is_write() || to == other);
     written(cluster.request(node, compacting("k", "", 10)));
     cluster.filter = Box::new(|_, _| true);
     cluster.kill(node);
@@ -214,12 +214,12 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
     for n in 0..2 {
         written(cluster.request(owners[0], with_w(compacting("k", "", 1), Quorum::All)));
         // The first compaction reaches no other replica.
-        cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
+        cluster.filter = Box::new(|_, message| !message.is_write());
         let lost = failed(cluster.request(owners[0], with_retry(compacting("k", "", 10), n, None)));
         assert_eq!(lost.kind, FailureKind::Unknown);
         // The second compaction includes the first, and reaches one other replica.
         let other = owners[1];
-        cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
+        cluster.filter = Box::new(move |to, message| !message.is_write() || to == other);
         written(cluster.request(owners[0], compacting("k", "", 100)));
         cluster.filter = Box::new(|_, _| true);
         // The amount on the replica that missed both must not be added to the compacted total.
@@ -253,7 +253,7 @@ fn an_increment_past_the_i64_range_is_refused() {
 #[test]
 fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
     let mut cluster = TestCluster::new(3);
-    cluster.filter = Box::new(|to, message| to == 2 || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|to, message| to == 2 || !message.is_write());
     for node in 0..2 {
         written(cluster.request(node, compacting("k", "", i64::MAX)));
     }
@@ -270,7 +270,7 @@ fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
 fn stale_or_expired_amounts_cause_no_overflow_error() {
     let mut cluster = TestCluster::new(3);
     written(cluster.request(0, increment("k", "", i64::MAX)));
-    cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, increment("k", "", -5)));
     cluster.filter = Box::new(|_, _| true);
     written(cluster.request(2, Request::Update(Update { ttl_ms: 100, ..Update::increment(bytes("k"), "", 5) })));
@@ -325,7 +325,7 @@ fn delete_with_a_context_leaves_exactly_the_later_increments() {
 #[test]
 fn an_owner_that_has_missed_a_counter_also_refuses_a_context_from_before_its_compaction() {
     let mut cluster = TestCluster::new(3);
-    cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     let seen = written(cluster.request(0, increment("k", "", 100))).context;
     for _ in 0..AMOUNTS_KEPT {
         written(cluster.request(0, increment("k", "", 1)));
@@ -346,10 +346,10 @@ fn only_the_delete_of_a_counter_waits_for_every_owner() {
     restart(&mut cluster, 0);
     cluster.wait(5_000);
 
-    cluster.filter = Box::new(|to, message| to != 0 || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|to, message| to != 0 || !message.is_write());
     written(cluster.request(1, increment("not received", "", 1)));
 
-    cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     for (key, waits) in [("not received", true), ("on disk", true), ("collection", true), ("value", false)] {
         let began_ms = cluster.now.monotonic_ms;
         written(cluster.request(0, remove(key, "", &NONE)));
@@ -444,8 +444,7 @@ fn an_owner_that_missed_a_change_of_the_ttl_does_not_reclaim_the_counter() {
         for key in ["k", "text"] {
             written(cluster.request(0, Request::Expire(Expire::of(bytes(key), expiry_ms))));
         }
-        cluster.filter =
-            Box::new(|to, message| to != 2 || !matches!(message, Message::Comparing(_)) && message.applies().is_empty());
+        cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, PeerMessage::Comparing(_)) && !message.is_write());
         written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), 0))));
         cluster.wait(EXPIRY_GRACE_MS + 10_000);
         assert_eq!(cluster.peer(2).store().keys(), 2, "nothing is reclaimed without a pull");

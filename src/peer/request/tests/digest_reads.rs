@@ -12,9 +12,9 @@ fn make_quiescent(cluster: &mut TestCluster, node: usize, key: &str) {
 
 fn digest_requests(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
     let sent = cluster.take_sent();
-    assert!(!sent.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is fetched");
-    let size_of_request = |(to, message): &(usize, Message)| match message {
-        Message::Confirm(confirm) => Some((*to, confirm.sums.len())),
+    assert!(!sent.iter().any(|(_, message)| matches!(message, PeerMessage::Fetch(_))), "no key is fetched");
+    let size_of_request = |(to, message): &(usize, PeerMessage)| match message {
+        PeerMessage::Confirm(confirm) => Some((*to, confirm.sums.len())),
         _ => None,
     };
     sent.iter().filter_map(size_of_request).collect()
@@ -49,13 +49,13 @@ fn digest_mismatch_reveals_a_missed_write() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     make_quiescent(&mut cluster, 0, "k");
-    cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(|to, message| !(to == 0 && message.is_write()));
     cluster.put(1, "k", "2", &NONE);
     cluster.filter = Box::new(|_, _| true);
     cluster.sent_log = Some(Vec::new());
     let found = cluster.found(0, "k");
     assert_eq!(found.value, json("2"));
-    let is_confirm = |(_, message): &(usize, Message)| matches!(message, Message::Confirm(_));
+    let is_confirm = |(_, message): &(usize, PeerMessage)| matches!(message, PeerMessage::Confirm(_));
     assert!(cluster.take_sent().iter().any(is_confirm), "a digest request was sent first");
     // Read repair has changed the partition, so the next read skips the fast path.
     assert_eq!(cluster.found(0, "k").agreed, 2);
@@ -67,7 +67,7 @@ fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     make_quiescent(&mut cluster, 0, "k");
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Confirm(_)));
     let timed_out = cluster.begin(0, get("k", ""));
     assert_eq!((cluster.replies.contains_key(&timed_out), cluster.peer(0).load().operations), (false, 1));
     let due = cluster.peer(0).next_wake().expect("the round has a timer");
@@ -94,7 +94,7 @@ fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
     make_quiescent(&mut cluster, 0, "k");
     for lost in 0..150 {
         (0..24).for_each(|_| assert_eq!(cluster.found(0, "k").agreed, 2));
-        cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
+        cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Confirm(_)));
         let id = cluster.begin(0, get("k", ""));
         advance(&mut cluster, 10, &[]);
         assert!(matches!(cluster.replies.remove(&id), Some(Reply::Found(_))), "lost request {lost}");
@@ -112,14 +112,14 @@ fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let hash = cluster.peer(1).store().summary(partition).1;
     let hashes = vec![(partition, hash), (partition, hash ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
     cluster.sent_log = Some(Vec::new());
-    let message = Message::Confirm(Confirm { operation: OperationId(7), sums: hashes });
+    let message = PeerMessage::Confirm(Confirm { operation: OperationId(7), sums: hashes });
     cluster.step(1, received(from, start, message));
-    let response = Message::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
+    let response = PeerMessage::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
     assert_eq!(cluster.take_sent(), [(0, response)]);
     // Responses with an unknown id and an out-of-range index are ignored.
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     for operation in [OperationId(0), OperationId(u64::MAX)] {
-        let message = Message::Confirmed(Confirmed { operation, others: vec![u32::MAX] });
+        let message = PeerMessage::Confirmed(Confirmed { operation, others: vec![u32::MAX] });
         cluster.step(0, received(from, start, message));
     }
 }

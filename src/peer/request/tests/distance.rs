@@ -13,7 +13,7 @@ fn cluster() -> (TestCluster, [usize; 4]) {
     (cluster, nodes)
 }
 
-fn recipients(cluster: &mut TestCluster, is_counted: fn(&Message) -> bool) -> Vec<usize> {
+fn recipients(cluster: &mut TestCluster, is_counted: fn(&PeerMessage) -> bool) -> Vec<usize> {
     let mut recipients =
         Vec::from_iter(cluster.take_sent().into_iter().filter(|(_, message)| is_counted(message)).map(|(to, _)| to));
     recipients.dedup();
@@ -26,7 +26,7 @@ fn requests_are_forwarded_to_the_nearest_owner_that_is_up() {
     for nearest in [c, b] {
         cluster.found(x, "k");
         cluster.put(x, "k", "2", &NONE);
-        assert_eq!(recipients(&mut cluster, |message| matches!(message, Message::Forward(_))), [nearest]);
+        assert_eq!(recipients(&mut cluster, |message| message.is_forwarded_request()), [nearest]);
         cluster.kill(nearest);
     }
 }
@@ -38,7 +38,7 @@ fn an_owner_completes_its_quorum_with_the_nearest_other() {
         cluster.set_round_trip(a, near, 30);
         cluster.set_round_trip(a, far, 90);
         (0..20).for_each(|_| drop(cluster.found(a, "k")));
-        assert_eq!(recipients(&mut cluster, |message| matches!(message, Message::Fetch(_) | Message::Confirm(_))), [near]);
+        assert_eq!(recipients(&mut cluster, |message| matches!(message, PeerMessage::Fetch(_) | PeerMessage::Confirm(_))), [near]);
     }
 }
 
@@ -48,7 +48,7 @@ fn owners_at_a_similar_distance_share_the_reads() {
     cluster.set_round_trip(a, b, 58);
     cluster.set_round_trip(a, c, 71);
     (0..50).for_each(|_| drop(cluster.found(a, "k")));
-    let asked = recipients(&mut cluster, |message| matches!(message, Message::Fetch(_) | Message::Confirm(_)));
+    let asked = recipients(&mut cluster, |message| matches!(message, PeerMessage::Fetch(_) | PeerMessage::Confirm(_)));
     assert!(asked.contains(&b) && asked.contains(&c));
 }
 
@@ -57,6 +57,6 @@ fn a_scan_leaves_out_the_farthest_owner() {
     let (mut cluster, [a, _, _, x]) = cluster();
     let list = List { prefix: NONE, after: NONE, limit: 10, r: Quorum::Default, deadline_ms: 0 };
     assert!(matches!(cluster.request(x, Request::List(list)), Reply::Listed(page) if page.keys == ["k"]));
-    let asked = recipients(&mut cluster, |message| matches!(message, Message::ScanAsk(_)));
+    let asked = recipients(&mut cluster, |message| matches!(message, PeerMessage::ScanAsk(_)));
     assert!(!asked.is_empty() && !asked.contains(&a));
 }

@@ -33,13 +33,13 @@ fn request_with_hints(cluster: &mut TestCluster, node: usize, request: Request, 
     let owners: Vec<usize> = cluster.owners("k")[..3].to_vec();
     cluster.filter = Box::new({
         let owners = owners.clone();
-        move |to, message| owners.contains(&to) || !matches!(message, Message::Fetch(_))
+        move |to, message| owners.contains(&to) || !matches!(message, PeerMessage::Fetch(_))
     });
     cluster.take_sent();
     let id = cluster.begin(node, request);
     for _ in 0..10 {
         for (fallback, message) in cluster.take_sent() {
-            let Message::Fetch(fetch) = message else { continue };
+            let PeerMessage::Fetch(fetch) = message else { continue };
             if owners.contains(&fallback) {
                 continue;
             }
@@ -47,7 +47,7 @@ fn request_with_hints(cluster: &mut TestCluster, node: usize, request: Request, 
             let fetched =
                 Fetched { operation: fetch.operation, entry: pack(hint), mode: fetch.mode, complete: false, holding: None };
             let (from, start) = (identity.member, identity.start);
-            cluster.step(node, received(from, start, Message::Fetched(fetched)));
+            cluster.step(node, received(from, start, PeerMessage::Fetched(fetched)));
         }
         cluster.run();
     }
@@ -131,7 +131,7 @@ fn fallbacks_are_not_queried_while_r_owners_are_live() {
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)));
     cluster.kill(order[2]);
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)), "two complete owners confirm it");
-    let queried = cluster.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+    let queried = cluster.take_sent().into_iter().filter(|(_, message)| matches!(message, PeerMessage::Fetch(_)));
     let queried: Vec<usize> = queried.map(|(to, _)| to).collect();
     assert!(!queried.is_empty() && queried.iter().all(|to| order[..3].contains(to)), "{queried:?}");
 }
@@ -144,7 +144,7 @@ fn session_reads_an_undelivered_hint_after_all_owners_return() {
     let receipt = cluster.put(order[3], "k", "1", &NONE);
     assert_eq!(receipt.acks.len(), 2, "both are fallback nodes");
     // Drop the hint deliveries.
-    cluster.filter = Box::new(move |to, message| !(owners.contains(&to) && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(owners.contains(&to) && message.is_write()));
     for owner in &order[..3] {
         cluster.start(*owner);
         cluster.connect(*owner);

@@ -15,7 +15,7 @@ fn retransmissions_stay_within_budget_until_a_link_reconnects() {
     let mut cluster = TestCluster::new(3);
     cluster.sent_log = Some(Vec::new());
     // Simulates messages stuck in long queues.
-    cluster.filter = Box::new(|to, message| to == 0 || message.applies().is_empty());
+    cluster.filter = Box::new(|to, message| to == 0 || !message.is_write());
     let ids: Vec<u64> = (0..REQUESTS).map(|n| cluster.begin(0, put(&format!("k{n}"), "1", &NONE))).collect();
     assert_eq!(sent(&mut cluster), 2 * REQUESTS);
     cluster.wait(1_000);

@@ -6,7 +6,7 @@ fn read_repairs_stale_replicas() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let stale = owners[2];
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
     let Request::Get(all) = get("k", "") else { unreachable!() };
@@ -24,7 +24,7 @@ fn a_value_that_only_the_other_replica_holds_is_fetched() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let stale = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     cluster.put(owners[1], "k", r#"{"a":1,"b":"two"}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
     assert_eq!(cluster.found(stale, "k").value, json(r#"{"a":1,"b":"two"}"#));
@@ -58,7 +58,7 @@ fn session_reads_its_own_writes() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let stale = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     let receipt = cluster.put(owners[1], "k", "1", &NONE);
     let session = |context: &Bytes| {
         let Request::Get(base) = get("k", "") else { unreachable!() };
@@ -115,7 +115,7 @@ fn scan_finds_keys_missing_from_one_replica() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let stale = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.filter = Box::new(|_, _| true);
     let list = List { prefix: NONE, after: NONE, limit: 10, r: Quorum::Default, deadline_ms: 0 };

@@ -43,10 +43,10 @@ fn a_small_limit_takes_no_more_round_trips_over_expired_keys() {
 fn a_scan_fails_over_when_an_owner_goes_down() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::ScanAsk(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::ScanAsk(_)));
     cluster.take_sent();
     let id = cluster.begin(0, list(NONE, 10));
-    let (queried, _) = cluster.take_sent().into_iter().find(|(_, message)| matches!(message, Message::ScanAsk(_))).unwrap();
+    let (queried, _) = cluster.take_sent().into_iter().find(|(_, message)| matches!(message, PeerMessage::ScanAsk(_))).unwrap();
     cluster.filter = Box::new(|_, _| true);
     cluster.kill(queried);
     assert!(matches!(&cluster.replies[&id], Reply::Listed(page) if page.keys == ["k"]));

@@ -142,7 +142,7 @@ fn expire_at_a_stale_owner_sees_acknowledged_writes() {
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
     let lagging = owners[2];
-    cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
+    cluster.filter = Box::new(move |to, message| !message.is_write() || to != lagging);
     cluster.put(owners[0], "k", "2", &NONE);
     cluster.filter = Box::new(|_, _| true);
     let expiry_ms = cluster.now.wall_ms + 10_000;

@@ -78,7 +78,7 @@ fn owner_compares_keys_until_their_partition_is_idle() {
     for is_idle in [false, true] {
         let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
         assert_eq!(matches!(queries(&cluster, 0).concat()[..], [ValueQuery::Digest(_)]), !is_idle);
-        assert_eq!(cluster.network.iter().any(|(.., message)| matches!(message, Message::Confirm(_))), is_idle);
+        assert_eq!(cluster.network.iter().any(|(.., message)| matches!(message, PeerMessage::Confirm(_))), is_idle);
         assert_eq!(finish(&mut cluster, id), values(&keys));
         cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
     }
@@ -93,7 +93,7 @@ fn read_is_not_failed_by_a_write_that_follows_its_query() {
 
     cluster.sent_log = Some(Vec::new());
     assert_eq!(finish(&mut cluster, id), values(&keys));
-    assert!(!cluster.take_sent().iter().any(|(_, message)| matches!(message, Message::Fetch(_))));
+    assert!(!cluster.take_sent().iter().any(|(_, message)| matches!(message, PeerMessage::Fetch(_))));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn stale_owner_is_outvoted_at_every_peer() {
         let (stale, writer) = (nodes[stale], nodes[(stale + 1) % 3]);
         let old = begin_writes(&mut cluster, writer, &keys, |_| "old".into(), 0);
         finish_writes(&mut cluster, old);
-        cluster.filter = Box::new(move |to, message| to != stale || message.applies().is_empty());
+        cluster.filter = Box::new(move |to, message| to != stale || !message.is_write());
         write(&mut cluster, writer, &keys);
         for _ in 0..8 {
             assert_eq!(read(&mut cluster, nodes[reader], &keys), values(&keys));

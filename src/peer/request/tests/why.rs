@@ -50,7 +50,7 @@ fn unresponsive_owner_is_reported_without_state_at_the_deadline() {
     let mut cluster = TestCluster::new(3);
     let order = cluster.owners("k");
     let unresponsive = order[2];
-    cluster.filter = Box::new(move |to, message| to != unresponsive || matches!(message, Message::Gossip(_)));
+    cluster.filter = Box::new(move |to, message| to != unresponsive || matches!(message, PeerMessage::Gossip(_)));
     let report = explained(cluster.request(order[0], why("k", "")));
     assert!(report.replicas[2].is_live && report.replicas[2].held.is_none());
     assert!(report.versions.is_empty());

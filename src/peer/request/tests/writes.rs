@@ -36,7 +36,7 @@ fn write_without_context_supersedes_versions_the_coordinator_missed() {
     // A write that reaches only the second and third owner.
     cluster.filter = Box::new({
         let first = owners[0];
-        move |to, message| !(to == first && matches!(message, Message::Apply(_)))
+        move |to, message| !(to == first && message.is_write())
     });
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.filter = Box::new(|_, _| true);
@@ -126,7 +126,7 @@ fn requests_are_unavailable_with_too_few_owners() {
 fn a_write_that_gets_too_few_acknowledgements_is_unknown() {
     let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
-    cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to == first || !message.is_write());
     let failure = failed(cluster.request(first, put("k", "1", &NONE)));
     assert_eq!(failure.kind, FailureKind::Unknown);
 }
@@ -135,7 +135,7 @@ fn a_write_that_gets_too_few_acknowledgements_is_unknown() {
 fn a_lost_message_is_sent_again() {
     let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
-    cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to == first || !message.is_write());
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
     cluster.filter = Box::new(|_, _| true);
@@ -208,7 +208,7 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
         Request::Update(crate::message::Update { retry: Some(retry), ..update })
     };
     // An earlier write reaches only its own coordinator at first, and later the coordinator of the retried write.
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|_, message| !message.is_write());
     cluster.begin(owners[1], set("k", "b", "1", &NONE));
     cluster.now.wall_ms += 1_000;
     cluster.begin(owners[0], attempt_with(retry));
@@ -246,7 +246,7 @@ fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.now.wall_ms -= 118_000;
     // The first attempt reaches no other replica, and the client retries as if its connection had failed.
-    cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to == coordinator || !message.is_write());
     let first = cluster.begin(coordinator, blind_delete(1, None));
     let again = cluster.begin(coordinator, blind_delete(1, attempt(&cluster, coordinator)));
     let forwarded = cluster.begin(owners[1], blind_delete(1, attempt(&cluster, coordinator)));
@@ -294,7 +294,7 @@ fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let coordinator = owners[0];
-    cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to == coordinator || !message.is_write());
     assert_eq!(failed(cluster.request(coordinator, blind_delete(1, None))).kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     cluster.now.wall_ms -= 60_000;
@@ -311,7 +311,7 @@ fn stale_coordinator_catches_up_with_the_context_before_patching() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let stale = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
     let Reply::Found(found) = cluster.request(owners[1], get("k", "")) else { panic!("expected a value") };
     cluster.filter = Box::new(|_, _| true);
@@ -330,7 +330,7 @@ fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
     let seen = cluster.found(owners[1], "k").context;
     // The patch of `b` does not reach this owner, a later one of `a` does.
-    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     let first = written(cluster.request(owners[1], set("k", "b", "2", &seen)));
     cluster.filter = Box::new(|_, _| true);
     let second = written(cluster.request(owners[1], set("k", "a", "2", &first.context)));
@@ -367,7 +367,7 @@ fn chained_writes_through_different_coordinators_create_no_siblings() {
 fn retransmitted_write_is_logged_once() {
     let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
-    cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(move |to, message| to == first || !message.is_write());
     let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Some(Retry { session: 5, number: 1, first: None });
     cluster.begin(first, Request::Put(Put { retry, ..put }));
@@ -383,7 +383,7 @@ fn concurrent_writes_without_context_do_not_both_get_superseded() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     // Each write reaches only its own coordinator at first, and the other replicas on retransmission.
-    cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|_, message| !message.is_write());
     let first = cluster.begin(owners[0], put("k", "1", &NONE));
     let second = cluster.begin(owners[1], put("k", "2", &NONE));
     cluster.filter = Box::new(|_, _| true);
