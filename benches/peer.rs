@@ -231,7 +231,7 @@ fn main() {
     let keys: Vec<Bytes> = (0..key_count).map(|n| Bytes::from(format!("user:{n:08}"))).collect();
     let key = |n: u64| keys[(n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % key_count) as usize].clone();
     let put = |key: Bytes, body: Body| {
-        Request::Put(Put {
+        Request::from(Put {
             key,
             body,
             context: Bytes::new(),
@@ -245,7 +245,7 @@ fn main() {
     };
     let get = |key: Bytes| {
         let (path, session) = (String::new(), Bytes::new());
-        Request::Get(Get { key, path, r: Quorum::Default, session, last_writer_wins: false, deadline_ms: 0, wants_context: false })
+        Request::from(Get { key, path, r: Quorum::Default, session, last_writer_wins: false, deadline_ms: 0, wants_context: false })
     };
     let document =
         Bytes::from_static(br#"{"name":"Ada","born":1815,"city":"London","tags":["a","b"],"address":{"street":"x","no":12}}"#);

@@ -112,9 +112,9 @@ fn main() {
     measure("(framing only)", |_, out| out.extend_from_slice(&empty_frame), |_| {});
     let operation = OperationId(0x6553_f100_0000_0007);
 
-    let whole_put = request("put, 100 bytes", Request::Put(put.clone())) + reply("written, 2 acks", Reply::Written(receipt));
-    request("put, 100 bytes, with a session for retries", Request::Put(Put { retry, ..put }));
-    let whole_get = request("get", Request::Get(get)) + reply("found, 100 bytes", Reply::Found(found));
+    let whole_put = request("put, 100 bytes", Request::from(put.clone())) + reply("written, 2 acks", Reply::Written(receipt));
+    request("put, 100 bytes, with a session for retries", Request::from(Put { retry, ..put }));
+    let whole_get = request("get", Request::from(get)) + reply("found, 100 bytes", Reply::Found(found));
     message(
         "apply",
         PeerMessage::Apply(Apply {

@@ -9,7 +9,7 @@ pub use crate::cli::load::redis::{notifications::parse_notified_key, slots::pars
 #[cfg(feature = "cli")]
 pub use crate::cli::redis_reply::count_replies;
 pub use crate::consensus::receipts::reencode_receipts;
-pub use crate::message::RequestError;
+pub use crate::message::Failure;
 pub use crate::message::browse::{BrowseQuery, BrowseRequest};
 pub use crate::message::channel::{
     ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic,
@@ -24,7 +24,7 @@ pub use crate::message::transaction_request::{TransactionRequest, TransactionRes
 pub use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
 pub use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 pub use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
-pub use crate::message::{PlainReply, PlainRequest};
+pub use crate::message::{Reply, Request};
 pub use crate::ops::journal::JournalSettings;
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{

@@ -142,7 +142,7 @@ async fn a_peer_that_wakes_runs_nothing_of_a_native_pipeline_that_hides_its_clos
 
     for (connection, key) in [(&mut abandoned, "abandoned"), (&mut patient, "awaited")] {
         for number in 0..REQUESTS {
-            connection.send(&henge::message::Request::Put(put(&format!("{key}{number}"), bytes(&[b'x'; 2_000])))).unwrap();
+            connection.send(&henge::message::Request::from(put(&format!("{key}{number}"), bytes(&[b'x'; 2_000])))).unwrap();
         }
     }
     // The sockets may not hold all of it.
@@ -168,7 +168,7 @@ async fn a_peer_that_wakes_runs_no_http_s3_or_native_write_whose_client_has_clos
     let http = cluster.peers[0].address_of(Frontend::Http).to_string();
     freeze(&mut cluster.peers[0]).await;
 
-    native.send(&henge::message::Request::Put(put("native", bytes(b"old")))).unwrap();
+    native.send(&henge::message::Request::from(put("native", bytes(b"old")))).unwrap();
     native.flush().await.unwrap();
     drop(native);
 

@@ -249,7 +249,7 @@ fn status_request(id: u64) -> BytesMut {
 async fn assert_unaffected(client: &Client, address: &str, round: usize) {
     let key = format!("undisturbed:{round}");
     let one = Put { w: Quorum::All, ..put(&key, bytes(b"value")) };
-    let written = client.request_at(address, Request::Put(one)).await;
+    let written = client.request_at(address, Request::from(one)).await;
     assert!(matches!(written, henge::message::Reply::Written(_)), "{written:?}");
     assert_eq!(read(client, &key).await.value, Some(henge::message::Value::Bytes("value".into())));
 }
@@ -302,7 +302,7 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
     frame[4] = 99;
     invalid.send(&frame).await;
     let mut malformed = BytesMut::new();
-    encode_request(6, &Request::Get(get("key")), &mut malformed).expect("the message fits a frame");
+    encode_request(6, &Request::from(get("key")), &mut malformed).expect("the message fits a frame");
     malformed[17] = 0xc1;
     invalid.send(&malformed).await;
     invalid.send(&status_request(7)).await;

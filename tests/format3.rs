@@ -54,7 +54,7 @@ fn object() -> Vec<(Bytes, Entry)> {
     let chunks = FILM_DATA.chunks(manifest.chunk_bytes as usize).zip((0..).step_by(manifest.chunk_bytes as usize));
     values.extend(chunks.map(|(chunk, offset)| (manifest.chunk_key(offset), Kind::Bytes, chunk.into())));
     let to_entry = |((key, kind, value), number)| {
-        (key, Entry::of([Version { kind, value, ..entry(number).live()[0].clone() }], DotSet::new()))
+        (key, Entry::new([Version { kind, value, ..entry(number).live()[0].clone() }], DotSet::new()))
     };
     values.into_iter().zip(100..).map(to_entry).collect()
 }

@@ -31,7 +31,7 @@ fn dedup_entry() -> DedupEntry {
 }
 
 fn patch(driver: &mut Driver, name: u64, added: Range<u64>, removed: &[u64], dedup_entry: Option<&DedupEntry>) {
-    let patch = pack(&Entry::of(fields(added), removed.iter().copied().map(dot).collect()));
+    let patch = pack(&Entry::new(fields(added), removed.iter().copied().map(dot).collect()));
     driver.with_reads(|store| store.apply_patch(PARTITION, (&key(name), &Selection::default()), &patch, dedup_entry, 0));
 }
 

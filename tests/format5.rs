@@ -17,7 +17,7 @@ fn change(added: Range<u64>, removed: Range<u64>) -> Entry {
         kind: Kind::Scalar,
         ..entry(number).live()[0].clone()
     };
-    Entry::of(Vec::from_iter(added.map(field)), removed.map(|number| field(number).dot).collect())
+    Entry::new(Vec::from_iter(added.map(field)), removed.map(|number| field(number).dot).collect())
 }
 
 /// Returns the number of bytes logged.

@@ -51,7 +51,7 @@ async fn an_export_with_a_peer_down_loads_into_another_cluster_unchanged() {
         client.put(put).await.unwrap();
     }
     client.update(Update::increment("counter".into(), "", -7)).await.unwrap();
-    assert!(matches!(client.request(Request::Expire(Expire::of("counter".into(), EXPIRY_MS))).await, Reply::Written(_)));
+    assert!(matches!(client.request(Request::from(Expire::of("counter".into(), EXPIRY_MS))).await, Reply::Written(_)));
     add_to_set(&client, "set", "", &[b"a", b"\xff"]).await;
     source.peers[0].kill().await;
 

@@ -308,7 +308,7 @@ fn commands_judge_no_expiry_by_the_clock_of_their_machine() {
 #[test]
 fn the_core_imports_no_released_request_type() {
     let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody"];
-    let others = ["Transaction", "KeyOperation", "Mutation", "TransactionReply", "Failure"];
+    let others = ["Transaction", "KeyOperation", "Mutation", "TransactionResult", "Failure"];
     let is_released = |name: &&str| plain.contains(name) || others.contains(name);
 
     for module in CORE.iter().chain(&["ops"]).filter(|module| !["message", "wire"].contains(module)) {

@@ -21,7 +21,7 @@ async fn a_native_client_that_is_late_to_read_holds_few_replies() {
     const READS: u64 = 400;
     let budget = with_large_value("memory-native").await;
     let peer = &budget.cluster.peers[0];
-    let read = |id| frame(|out| wire::encode_request(id, &message::Request::Get(get("k")), out));
+    let read = |id| frame(|out| wire::encode_request(id, &message::Request::from(get("k")), out));
 
     let load = async {
         let (mut late, _) = client(peer).await;

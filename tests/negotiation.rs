@@ -196,7 +196,7 @@ async fn a_leaver_redirects_its_clients_and_stays_stopped() {
     let members = vec![inspect(&joiner).await.me];
     commit(leaver, Command::Reshape(members.clone())).await;
 
-    let read = frame(|out| wire::encode_request(1, &Request::Get(get("key")), out));
+    let read = frame(|out| wire::encode_request(1, &Request::from(get("key")), out));
     let failure = until("a redirection", async || match call(&mut raw, &read).await {
         Reply::Failed(failure) => Some(failure),
         _ => None,

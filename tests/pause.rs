@@ -53,7 +53,7 @@ async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
     let options = Options::default();
     let open = || Connection::open(&address, &options);
     let put_with_max_timeout =
-        |key: &str| Request::Put(Put { deadline_ms: REQUEST_DEADLINE_MS_MAX as u32, ..put(key, bytes(b"value")) });
+        |key: &str| Request::from(Put { deadline_ms: REQUEST_DEADLINE_MS_MAX as u32, ..put(key, bytes(b"value")) });
     let mut connections = Vec::new();
     for number in 0..REQUESTS_IN_FLIGHT_MAX / CLIENT_IN_FLIGHT_MAX {
         let mut connection = open().await.expect("the peer accepts connections");

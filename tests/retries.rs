@@ -12,7 +12,7 @@ async fn open(cluster: &Cluster) -> Connection {
 
 async fn send(connection: &mut Connection, patch: PatchBody, number: u64, first: Option<Attempt>) -> Result<(), FailureKind> {
     let update = Update { patch, retry: Some(Retry { session: 9, number, first }), ..Update::increment("k".into(), "", 0) };
-    match connection.request(&Request::Update(update)).await.expect("a response") {
+    match connection.request(&Request::from(update)).await.expect("a response") {
         Reply::Written(_) => Ok(()),
         Reply::Failed(failure) => Err(failure.kind),
         other => panic!("{other:?}"),

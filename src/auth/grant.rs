@@ -7,7 +7,7 @@ use crate::message::changes::Subject;
 use crate::message::journal_key::JournalKey;
 use crate::message::library_key::is_library_key;
 use crate::message::reserved_channels::is_notification_channel;
-use crate::message::{DatabaseId, KeyStep, PlainRead, PlainRequest, Why, database_suffix, key_name, prefix_covers};
+use crate::message::{DatabaseId, KeyStep, PlainRead, Request, Why, database_suffix, key_name, prefix_covers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -154,13 +154,13 @@ fn governed_by(key: &[u8]) -> Option<Vec<u8>> {
 // No wildcard arms: a new request must not compile until it has an action.
 impl<'a> Action<'a> {
     /// The action of a request. `Describe` is harmless once its reply is redacted.
-    pub(crate) fn of_plain_request(request: &'a PlainRequest) -> Action<'a> {
+    pub(crate) fn of_plain_request(request: &'a Request) -> Action<'a> {
         match request {
-            PlainRequest::Write(write) => Action::Write(&write.key),
-            PlainRequest::Read(PlainRead { key, .. }) | PlainRequest::Why(Why { key, .. }) => Action::Read(key),
-            PlainRequest::Scan { list, .. } => Action::Scan(&list.prefix),
-            PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe => Action::Status,
-            PlainRequest::Form(_) => Action::Peer,
+            Request::Write(write) => Action::Write(&write.key),
+            Request::Read(PlainRead { key, .. }) | Request::Why(Why { key, .. }) => Action::Read(key),
+            Request::Scan { list, .. } => Action::Scan(&list.prefix),
+            Request::Ring | Request::Status | Request::Describe => Action::Status,
+            Request::Form(_) => Action::Peer,
         }
     }
 

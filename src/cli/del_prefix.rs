@@ -5,7 +5,7 @@ use super::scan::PATIENCE;
 use super::{Exit, output};
 use crate::client::Client;
 use crate::gateway::text::plural;
-use crate::message::{DatabaseId, RequestError};
+use crate::message::{DatabaseId, Failure};
 use crate::ops::{DeletedPage, PrefixDelete, Retry};
 use crate::system::SystemRuntime;
 use serde_json::json;
@@ -63,7 +63,7 @@ impl Deletion<'_> {
         }
     }
 
-    async fn walk(&self, pass: Pass, total: &mut Total) -> Result<(), RequestError> {
+    async fn walk(&self, pass: Pass, total: &mut Total) -> Result<(), Failure> {
         let mut first = PrefixDelete::of(self.database, self.prefix.as_bytes())?;
         first.scan.deadline_ms = self.deadline_ms;
         let mut rest = Some(first);
@@ -92,7 +92,7 @@ impl Deletion<'_> {
         Ok(())
     }
 
-    async fn page(&self, pass: Pass, position: &PrefixDelete) -> Result<DeletedPage, RequestError> {
+    async fn page(&self, pass: Pass, position: &PrefixDelete) -> Result<DeletedPage, Failure> {
         match pass {
             Pass::Count => Ok(position.preview(self.client).await?.1),
             Pass::Delete => position.page(self.client).await,

@@ -5,7 +5,7 @@ use super::layout::nonzero;
 use super::output::{eprint_line, print_line};
 use super::patience::Patience;
 use crate::client::Client;
-use crate::message::{Failure, FailureKind, Quorum, RequestError, RestoreMode};
+use crate::message::{Failure, FailureKind, Quorum, RestoreMode};
 use crate::ops::libraries::{self, Libraries};
 use crate::ops::redis::script::functions::{install, library_name};
 use crate::wire::escaped;
@@ -72,7 +72,7 @@ impl LibraryReport {
 
             match libraries::swap(client, &version, &after).await {
                 Ok(true) => Ok(report),
-                Ok(false) => Err(RequestError::new(FailureKind::Overloaded, "other clients keep changing the function libraries")),
+                Ok(false) => Err(Failure::new(FailureKind::Overloaded, "other clients keep changing the function libraries")),
                 Err(failure) if failure.is_permission_denied() => Ok(report.undone(&LibraryResult::Skipped)),
                 Err(failure) if failure.kind == FailureKind::BadRequest => {
                     Ok(report.undone(&LibraryResult::Rejected(failure.to_string())))

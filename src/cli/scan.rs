@@ -7,7 +7,7 @@ use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::Direction;
-use crate::message::{Found, Manifest, RequestError, Value, key_name};
+use crate::message::{Failure, Found, Manifest, Value, key_name};
 use crate::ops::{Entries, Filter, Page, Range, Read, Retry, Scan};
 use crate::system::SystemRuntime;
 use crate::vclock::SignedContext;
@@ -124,7 +124,7 @@ struct Lines {
     next: Option<Scan>,
 }
 
-async fn fetch_lines(range: &Range, args: &Args, client: &Client, json: bool) -> Result<Lines, RequestError> {
+async fn fetch_lines(range: &Range, args: &Args, client: &Client, json: bool) -> Result<Lines, Failure> {
     let mut text = Vec::new();
     if !args.values && args.conditions.is_empty() {
         let Page { keys, next } = range.scan.page(client).await?;

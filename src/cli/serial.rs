@@ -6,7 +6,7 @@ use super::patience::Patience;
 use crate::client::{Admin, Client};
 use crate::membership::paxos::Ballot;
 use crate::membership::{AdminReply, AdminRequest};
-use crate::message::{DatabaseId, Failure, Quorum, RequestError, RestoreMode, Restored};
+use crate::message::{DatabaseId, Failure, Quorum, RestoreMode, Restored};
 use crate::ops::journal::{CatchUpError, Journal};
 use crate::serial::{Dataset, FormatError, Replay};
 use bytes::Bytes;
@@ -77,7 +77,7 @@ impl SerialSource<'_> {
     }
 
     /// Reads a journal's keys, and adds the last entries from the registers, since no round can commit those.
-    async fn read_without_majority(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<Damage>), RequestError> {
+    async fn read_without_majority(&self, database: DatabaseId, r: Quorum) -> Result<(Dataset, Option<Damage>), Failure> {
         // Entries move from the registers to the keys, so the opposite order could miss one.
         let tail = newest_tail(self.request_tails(database).await);
         let salvage = Journal::new(self.client, database).salvage(r, tail.as_ref().ok()).await?;

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::gateway::http::EventJson;
 use crate::limits::CHANGES_WAIT_MS;
 use crate::message::changes::{ChangesReply, Subject};
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::ops::{FollowedPage, Follower, Retry, is_transient};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -110,16 +110,14 @@ fn subject_of(args: &Args) -> Result<Subject, Exit> {
 /// A consumer may start before its cluster does.
 async fn connect(global: &GlobalArgs) -> Result<Client, Exit> {
     let attempt = async || match global.connect().await {
-        Err(Exit { code: Exit::UNAVAILABLE, message }) => {
-            Err(RequestError::new(FailureKind::Unavailable, message.unwrap_or_default()))
-        }
+        Err(Exit { code: Exit::UNAVAILABLE, message }) => Err(Failure::new(FailureKind::Unavailable, message.unwrap_or_default())),
         lasting => Ok(lasting),
     };
     persist(attempt).await?
 }
 
 /// Repeats an attempt for as long as its failure is transient, and reports the first.
-async fn persist<T>(attempt: impl AsyncFn() -> Result<T, RequestError>) -> Result<T, RequestError> {
+async fn persist<T>(attempt: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let mut retry = Retry::for_up_to(Duration::MAX);
     let mut is_reported = false;
     loop {
@@ -135,7 +133,7 @@ async fn persist<T>(attempt: impl AsyncFn() -> Result<T, RequestError>) -> Resul
 }
 
 /// Only a peer can tell that a saved cursor belongs to another cluster, and it does not know the file.
-fn explain(failure: RequestError, args: &Args, follower: &Follower) -> Exit {
+fn explain(failure: Failure, args: &Args, follower: &Follower) -> Exit {
     let may_blame_cursor = failure.kind == FailureKind::BadRequest && !failure.is_permission_denied();
     match &args.state {
         Some(path) if may_blame_cursor && !follower.request.cursor.is_empty() => {

@@ -8,7 +8,7 @@ use super::request::encode;
 use super::{ClientError, Connector};
 use crate::limits;
 use crate::message::changes::{ChangesRequest, ChangesResult};
-use crate::message::{Attempt, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Attempt, Reply, Request, Transaction, TransactionResult};
 use crate::transport::Writer;
 use crate::wire::{
     ExtensionKind, Frame, WireError, decode_changes_reply, decode_reply, decode_slow, decode_transaction_reply,
@@ -75,7 +75,7 @@ struct State {
 /// The recipient of a response.
 enum Caller {
     Request(oneshot::Sender<Reply>),
-    Transaction(oneshot::Sender<TransactionReply>),
+    Transaction(oneshot::Sender<TransactionResult>),
     Changes(oneshot::Sender<ChangesResult>),
 }
 
@@ -163,7 +163,7 @@ impl Channel {
     }
 
     /// Like `call_until`, for a transaction.
-    pub(super) async fn transact(&self, transaction: &Transaction, deadline: Instant) -> Result<TransactionReply, CallError> {
+    pub(super) async fn transact(&self, transaction: &Transaction, deadline: Instant) -> Result<TransactionResult, CallError> {
         self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, deadline).await
     }
 

@@ -1,14 +1,14 @@
 //! Runs operations over the network.
 
 use super::Client;
-use crate::message::{PlainReply, PlainRequest, TransactionRequest, TransactionResult};
+use crate::message::{Reply, Request, TransactionRequest, TransactionResult};
 use crate::ops::Backend;
 use crate::system::SystemRuntime;
 
 impl Backend for Client {
     type Runtime = SystemRuntime;
 
-    async fn call(&self, mut request: PlainRequest) -> PlainReply {
+    async fn call(&self, mut request: Request) -> Reply {
         self.request_with_manifests(&mut request).await
     }
 

@@ -132,7 +132,7 @@ impl MockPeer {
     }
 
     /// Any scripted action other than a failure gives `None`, which closes the connection.
-    fn transact(&self, transaction: &Transaction) -> Option<TransactionReply> {
+    fn transact(&self, transaction: &Transaction) -> Option<TransactionResult> {
         *self.transactions.lock().unwrap() += 1;
         let results = vec![KeyResult::default(); transaction.operations.len()];
         match self.actions.lock().unwrap().pop_front() {

@@ -3,7 +3,7 @@
 use super::testing::{Action, MockPeer, failed, three_peers};
 use super::*;
 use crate::limits;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::message::*;
 use crate::ring::{MemberId, partition_of};
 use bytes::{Bytes, BytesMut};
@@ -171,10 +171,10 @@ async fn a_write_that_is_unanswered_at_a_dismissal_moves_to_the_next_owner() {
 
 #[tokio::test]
 async fn unavailable_is_retried_around_a_restart() {
-    let mut starting = RequestError::new(FailureKind::Unavailable, "no quorum");
+    let mut starting = Failure::new(FailureKind::Unavailable, "no quorum");
     starting.mark_starting();
 
-    for failure in [RequestError::stopping(), starting].map(Failure::from) {
+    for failure in [Failure::stopping(), starting].map(Failure::from) {
         let peers = three_peers().await;
         let client = connect(&peers).await;
         peers[0].script([Action::Reply(Reply::Failed(failure))]);
@@ -294,15 +294,15 @@ async fn a_connection_numbers_requests_and_returns_responses_in_arrival_order() 
     let mut connection = Connection::open(&peers[1].founder.address, &Options::default()).await.unwrap();
     assert_eq!(connection.attempt(), peers[1].attempt());
     for number in 0..3 {
-        assert_eq!(connection.send(&Request::Get(get())).unwrap(), number);
+        assert_eq!(connection.send(&Request::from(get())).unwrap(), number);
     }
     for number in 0..3 {
         assert_eq!(connection.recv().await.unwrap().0, number);
     }
     let large = Put { body: Body::Bytes(Bytes::from(vec![0; limits::FRAME_BYTES_MAX])), ..put(0) };
-    assert!(connection.send(&Request::Put(large)).is_err(), "exceeds the frame limit");
+    assert!(connection.send(&Request::from(large)).is_err(), "exceeds the frame limit");
     peers[1].script([Action::Disconnect]);
-    assert_eq!(connection.send(&Request::Get(get())).unwrap(), 3, "an oversized request consumes no ID");
+    assert_eq!(connection.send(&Request::from(get())).unwrap(), 3, "an oversized request consumes no ID");
     assert!(matches!(connection.recv().await, Err(ClientError::Lost { .. })));
 }
 
@@ -325,7 +325,7 @@ const SHORT: Duration = Duration::from_millis(1);
 
 /// Starts and cancels more calls than the socket's buffers and the channel's queue hold.
 async fn saturate(channel: &super::channel::Channel) {
-    let large = Request::Put(Put { body: Body::Bytes(vec![0; 1 << 20].into()), ..put(0) });
+    let large = Request::from(Put { body: Body::Bytes(vec![0; 1 << 20].into()), ..put(0) });
     for _ in 0..100 {
         assert!(tokio::time::timeout(SHORT, channel.call(&large, LONG)).await.is_err());
     }
@@ -380,7 +380,7 @@ async fn a_pipeline_larger_than_the_socket_buffers_completes() {
     peers[0].script((0..64).map(|_| Action::Reply(Reply::Missing(Missing { context: megabyte.clone(), answered: 2 }))));
     let mut connection = Connection::open(&peers[0].founder.address, &Options::default()).await.unwrap();
     for _ in 0..64 {
-        connection.send(&Request::Put(Put { body: Body::Bytes(megabyte.clone()), ..put(0) })).unwrap();
+        connection.send(&Request::from(Put { body: Body::Bytes(megabyte.clone()), ..put(0) })).unwrap();
     }
     for id in 0..64 {
         assert_eq!(tokio::time::timeout(LONG, connection.recv()).await.expect("no deadlock").unwrap().0, id);

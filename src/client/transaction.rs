@@ -6,7 +6,7 @@ use super::request::{failure, resolve_timeout};
 use super::routing::{Destination, Routed, Target};
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::message::journal_key::JournalKey;
-use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionReply};
+use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionResult};
 use tokio::time::Instant;
 
 impl Client {
@@ -41,7 +41,7 @@ impl Routed for Transaction {
         self.key().map_or(Destination::NearestMember, Destination::FirstOwner)
     }
 
-    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> AttemptResult<TransactionReply> {
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> AttemptResult<TransactionResult> {
         let Target { endpoint, channel, .. } = target;
         let address = endpoint.address();
         let is_write = !self.is_read_only();

@@ -35,7 +35,7 @@ impl Heads {
             return self.remove(key);
         }
 
-        let entry = pack(&Entry::of(entry.live().to_vec(), DotSet::new()));
+        let entry = pack(&Entry::new(entry.live().to_vec(), DotSet::new()));
         match self.0.iter_mut().find(|head| head.key == key) {
             Some(head) => head.entry = entry,
             // The key may be a slice of a socket buffer, which the register would keep alive.

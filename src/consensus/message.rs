@@ -3,7 +3,7 @@
 use super::{Batch, Ticket};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::lock::LockNeed;
-use crate::message::{OperationId, RequestError, TransactionOutcome, TransactionRequest};
+use crate::message::{Failure, OperationId, TransactionOutcome, TransactionRequest};
 use crate::vclock::{Selection, Size};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ pub struct Proposal {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct FailedProposal {
     pub(crate) id: OperationId,
-    pub(crate) error: RequestError,
+    pub(crate) error: Failure,
     /// True if another owner may be able to propose it. Otherwise the error is for the client.
     pub(crate) is_declined: bool,
 }

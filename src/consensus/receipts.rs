@@ -6,7 +6,7 @@ use crate::base::msgpack::{self, BodyWriter};
 use crate::broken::mutant;
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::bare_failure::BareFailure;
-use crate::message::{FailureKind, Found, KeyResult, RequestError, TransactionOutcome, TransactionResult};
+use crate::message::{Failure, FailureKind, Found, KeyResult, TransactionOutcome, TransactionResult};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ impl Receipts {
         let mut is_closed = account.closed.contains(ticket.number);
         mutant!(ClosedTicketRuns, is_closed = false);
         if is_closed {
-            return Err(RequestError::new(FailureKind::Unknown, "the transaction has been answered already"));
+            return Err(Failure::new(FailureKind::Unknown, "the transaction has been answered already"));
         }
         if let Some(receipt) = account.receipts.get(&ticket.number) {
             return receipt.reply();
@@ -156,7 +156,7 @@ impl Account {
 
 impl Receipt {
     fn reply(&self) -> TransactionResult {
-        msgpack::decode(&self.reply).unwrap_or_else(|_| Err(RequestError::reply_lost(self.has_written)))
+        msgpack::decode(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
     }
 }
 
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn a_large_reply_is_abridged_if_it_wrote_and_is_otherwise_dropped() {
         let abridged = reply(1, 1_000).map(|outcome| TransactionOutcome { is_abridged: true, ..outcome });
-        for (token, expected) in [(1, abridged), (0, Err(RequestError::reply_lost(false)))] {
+        for (token, expected) in [(1, abridged), (0, Err(Failure::reply_lost(false)))] {
             let mut receipts = Receipts::default();
             assert_eq!(receipts.run_once(&ticket(0), || reply(token, 1_000)), reply(token, 1_000));
             assert_eq!(receipts.run_once(&ticket(0), || unreachable!()), expected);
@@ -287,7 +287,7 @@ mod tests {
             number += 1;
         }
         assert!(!receipts.is_full_for(&ticket(number - 1)));
-        assert_eq!(receipts.run_once(&ticket(number - 1), || unreachable!()), Err(RequestError::reply_lost(true)));
+        assert_eq!(receipts.run_once(&ticket(number - 1), || unreachable!()), Err(Failure::reply_lost(true)));
         assert!(receipts.encode().len() < (crate::limits::FRAME_BYTES_MAX - crate::limits::ROUND_BYTES_MAX) * 3 / 4);
     }
 }

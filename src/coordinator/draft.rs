@@ -449,7 +449,7 @@ impl Draft {
                 context.insert_interval(Interval { actor: last.actor, first: 1, last: last.counter })
             }
         );
-        let entry = Entry::of(versions, context);
+        let entry = Entry::new(versions, context);
 
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
         let naming = match self.scope {

@@ -4,7 +4,7 @@
 //! from. Superseding a concurrent version, as other writes without a context do, would undo an edit of another element.
 
 use super::draft::{Draft, DraftError, Intent, View, check_seen};
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::version::Version;
 use crate::vclock::{
@@ -52,16 +52,16 @@ fn subject(path: &Path) -> String {
     if path.is_root() { "the key".to_string() } else { format!("`{path}`") }
 }
 
-impl From<PrepareError> for RequestError {
-    fn from(error: PrepareError) -> RequestError {
+impl From<PrepareError> for Failure {
+    fn from(error: PrepareError) -> Failure {
         use DraftError::{Behind, DocumentTooLarge, SiblingsTooLarge, TooManyMembers, TooManySiblings, ValueTooLarge};
         let kind = match error {
             PrepareError::Draft(Behind) => {
                 let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or \
                                write without a context";
-                return RequestError::new(FailureKind::Unavailable, message);
+                return Failure::new(FailureKind::Unavailable, message);
             }
-            PrepareError::PlainInteger(_) => return RequestError::plain_integer(error),
+            PrepareError::PlainInteger(_) => return Failure::plain_integer(error),
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
             | PrepareError::HasSiblings(_)
             | PrepareError::ArrayConflict(_)
@@ -70,7 +70,7 @@ impl From<PrepareError> for RequestError {
             PrepareError::Draft(ValueTooLarge(_) | DocumentTooLarge { .. } | TooManyMembers(_)) => FailureKind::TooLarge,
             _ => FailureKind::BadRequest,
         };
-        RequestError::new(kind, error.to_string())
+        Failure::new(kind, error.to_string())
     }
 }
 
@@ -183,7 +183,7 @@ pub(super) fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
 fn json_of(leaves: &[Leaf], path: &Path) -> Bytes {
     let version =
         |(counter, leaf): (u64, &Leaf)| leaf.clone().stamp(Dot { actor: Actor(0), counter }, Timestamp(0), ExpiresAt::NEVER);
-    let entry = Entry::of((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new());
+    let entry = Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new());
     match render(&entry, path, 0, false).and_then(|rendered| rendered.value) {
         Some(Value::Json(json)) => json,
         other => unreachable!("the leaves of one JSON value render as {other:?}"),

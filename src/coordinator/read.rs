@@ -256,7 +256,7 @@ impl Read {
         let (covered, others): (Vec<Version>, Vec<Version>) =
             versions.into_iter().partition(|version| selection.covers(&version.path));
         context.union_with(&others.iter().map(|version| version.dot).collect());
-        Box::new(Entry::of(covered, context))
+        Box::new(Entry::new(covered, context))
     }
 
     /// Requests the key from a replica. `hash` is the digest of the local entry.
@@ -710,7 +710,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
         if let Some(newest) = merged.entry.live().iter().max_by_key(|version| version.time) {
             let mut context = merged.entry.context().clone();
             context.extend(merged.entry.dots());
-            entry = pack(&Entry::of(vec![newest.clone()], context));
+            entry = pack(&Entry::new(vec![newest.clone()], context));
         }
     );
 

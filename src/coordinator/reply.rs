@@ -3,7 +3,7 @@
 use super::read::Merged;
 use super::update::{Answer, Observed};
 use super::write::{ReceiptContext, Written};
-use crate::message::{Attempt, Found, KeySnapshot, Missing, PlainReply, Receipt, Value};
+use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
 use crate::vclock::{
     Dot, DotSet, Dots, Entry, ExpiresAt, ExpiryOf, Outline, Path, PlainHeader, SignedContext, SigningKeys, render_with,
     without_markers,
@@ -16,7 +16,7 @@ use smallvec::smallvec;
 /// The context of a whole-key read includes every dot seen for the key. That of a path read includes only the returned versions, so
 /// that a whole-key write with it cannot supersede leaves the client did not read. An array is one version, so an element's context
 /// includes its whole array.
-pub(crate) fn read_reply(merged: &Merged, key: &[u8], target: Target<'_>, wall_ms: u64, lww: bool) -> PlainReply {
+pub(crate) fn read_reply(merged: &Merged, key: &[u8], target: Target<'_>, wall_ms: u64, lww: bool) -> Reply {
     render_reply(&merged.entry, ReplicaCounts::of(merged), key, target, wall_ms, lww)
 }
 
@@ -83,14 +83,14 @@ pub(super) fn render_reply(
     target: Target<'_>,
     wall_ms: u64,
     lww: bool,
-) -> PlainReply {
+) -> Reply {
     let rendered = render_with(entry, target.path(), wall_ms, lww, target.expiry());
     let context = target.context(entry, key, rendered.as_ref().map_or(&[], |rendered| &rendered.dots));
 
     let ReplicaCounts { answered, agreed, stood_in } = replicas;
     match rendered {
-        None => PlainReply::Missing(Missing { context, answered }),
-        Some(rendered) => PlainReply::Found(Found {
+        None => Reply::Missing(Missing { context, answered }),
+        Some(rendered) => Reply::Found(Found {
             value: rendered.value,
             conflicts: rendered.conflicts,
             hidden: rendered.hidden,
@@ -105,15 +105,15 @@ pub(super) fn render_reply(
 }
 
 /// The response to a [snapshot read](crate::message::Part::Snapshot).
-pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> PlainReply {
+pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> Reply {
     let snapshot = KeySnapshot::of(&merged.entry, wall_ms);
     let &Merged { answered, agreed, stood_in, .. } = merged;
     if snapshot.is_empty() {
-        return PlainReply::Missing(Missing { context: Bytes::new(), answered });
+        return Reply::Missing(Missing { context: Bytes::new(), answered });
     }
 
     let value = Some(snapshot.encode()).filter(|packed| packed.len() <= bytes_max as usize).map(Value::Bytes);
-    PlainReply::Found(Found {
+    Reply::Found(Found {
         value,
         conflicts: Vec::new(),
         hidden: 0,
@@ -128,12 +128,12 @@ pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> P
 
 /// Fast path of [`read_reply`] for the common case: a whole-key read of one plain version, with no context requested. Returns
 /// `None` if the value is not bytes or has expired.
-pub(crate) fn plain_reply(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<PlainReply> {
+pub(crate) fn plain_reply(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
     if !plain.is_bytes_at(wall_ms) {
         return None;
     }
 
-    Some(PlainReply::Found(Found {
+    Some(Reply::Found(Found {
         value: Some(Value::Bytes(value)),
         conflicts: Vec::new(),
         hidden: 0,
@@ -190,7 +190,7 @@ mod tests {
                 expires_at: ExpiresAt::from_stored(expiry_ms),
                 life: Life::OWN,
             };
-            let entry = Entry::of([version], DotSet::new());
+            let entry = Entry::new([version], DotSet::new());
             let fast = plain_reply(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);
             let merged = Merged { entry, answered: 2, agreed: 2, stood_in: 0, behind: Vec::new() };
             let general = read_reply(&merged, b"k", Target::Path(&Path::ROOT, None), NOW_MS, false);

@@ -268,7 +268,7 @@ fn live_state(versions: &[&VersionPresence<'_>]) -> Entry {
 }
 
 fn state_of<'a>(versions: impl Iterator<Item = &'a Version>) -> Entry {
-    Entry::of(versions.cloned().collect::<Vec<_>>(), DotSet::new())
+    Entry::new(versions.cloned().collect::<Vec<_>>(), DotSet::new())
 }
 
 impl From<Verdict> for Says {

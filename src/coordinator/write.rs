@@ -475,7 +475,7 @@ impl Write {
         mutant!(CoverAlone, versions.clear());
         context.union_with(&reported);
 
-        self.plan.entry = pack(&Entry::of(versions, context));
+        self.plan.entry = pack(&Entry::new(versions, context));
         self.plan.naming = DotReport::Nothing;
         if let Some(shown) = &mut self.plan.shown {
             shown.context.union_with(&reported);

@@ -2,7 +2,7 @@
 
 use super::evaluation::Evaluation;
 use crate::message::operation::{OperationError, Outcome};
-use crate::message::{Change, FailureKind, RequestError};
+use crate::message::{Change, Failure, FailureKind};
 use crate::vclock::{Path, element_text};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -45,5 +45,5 @@ pub(super) fn set<'a>(
 
 /// A name that is not UTF-8 is escaped.
 pub(super) fn path_of(name: &[u8]) -> Result<Path, OperationError> {
-    Path::ROOT.push(&element_text(name)).map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()).into())
+    Path::ROOT.push(&element_text(name)).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()).into())
 }

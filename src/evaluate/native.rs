@@ -7,7 +7,7 @@ use super::evaluation::Evaluation;
 use super::{hashes, strings};
 use crate::broken::mutant;
 use crate::message::operation::{OperationError, Outcome};
-use crate::message::{Body, Change, Expiry, FailureKind, RequestError, ValueType};
+use crate::message::{Body, Change, Expiry, Failure, FailureKind, ValueType};
 use crate::vclock::{Path, Value};
 
 /// The integer in a JSON number or string, or in bytes, which may end with a newline like the output of a shell command.
@@ -103,11 +103,11 @@ fn check_no_hidden_counter(current: &Current<'_>, path: &Path) -> Result<(), Ope
     mutant!(SumReplacesCounter, return Ok(()));
     if !current.last_writer_wins && !current.is_counter() && current.has_amount_at(path) {
         let message = "cannot add to a number that has a counter as a sibling: read both, and write their total with that context";
-        return Err(RequestError::new(FailureKind::TooManySiblings, message).into());
+        return Err(Failure::new(FailureKind::TooManySiblings, message).into());
     }
     Ok(())
 }
 
 fn bad_request(message: &str) -> OperationError {
-    RequestError::new(FailureKind::BadRequest, message).into()
+    Failure::new(FailureKind::BadRequest, message).into()
 }

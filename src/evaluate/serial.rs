@@ -7,7 +7,7 @@ use super::condition::satisfies_on_contents;
 use super::{hashes, sorted_sets, strings};
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::operation::{Action, Conditional, Field, Operation, OperationError, OperationResult, Outcome, ScoreOptions};
-use crate::message::{Expiry, FailureKind, RequestError};
+use crate::message::{Expiry, Failure, FailureKind};
 use crate::serial::{Item, KeyChange, MemberValue, Members, Value};
 use crate::vclock::ExpiresAt;
 use crate::vclock::sorted::{Score, Scored};
@@ -148,7 +148,7 @@ impl<'a> Key<'a> {
         let length = offset + suffix.len();
         if length > RESP_COMMAND_BYTES_MAX {
             let message = format!("a string must be at most {RESP_COMMAND_BYTES_MAX} bytes");
-            return Err(RequestError::new(FailureKind::TooLarge, message).into());
+            return Err(Failure::new(FailureKind::TooLarge, message).into());
         }
         Ok(self.write(KeyChange::Patch { offset, bytes: suffix.clone() }, Outcome::Number(length as i128)))
     }

@@ -6,7 +6,7 @@ use super::floats;
 use super::view::KeyView;
 use crate::broken::mutant;
 use crate::message::operation::{OperationError, Outcome};
-use crate::message::{Body, Change, FailureKind, RequestError};
+use crate::message::{Body, Change, Failure, FailureKind};
 use crate::vclock::{Contents, Path, Value, counter_add};
 use bytes::Bytes;
 
@@ -66,7 +66,7 @@ pub(super) fn add_float(current: &Current<'_>, amount: &[u8]) -> Result<Evaluati
 
 pub(super) fn append(current: &Current<'_>, suffix: &[u8]) -> Result<Evaluation, OperationError> {
     if current.manifest().is_some() {
-        return Err(RequestError::new(FailureKind::TooLarge, "cannot append to a large object: upload it again as a whole").into());
+        return Err(Failure::new(FailureKind::TooLarge, "cannot append to a large object: upload it again as a whole").into());
     }
 
     let joined = [&current.bytes_or(b"")[..], suffix].concat();

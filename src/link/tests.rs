@@ -4,7 +4,7 @@ use super::{BulkQueue, Decoded, Decoder, Priority, SendQueues, send};
 use crate::consensus::ConsensusMessage;
 use crate::limits::{BATCHED_MESSAGE_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
-use crate::message::{Agreed, Apply, FailureKind, OperationId, PlainReply, RequestError};
+use crate::message::{Agreed, Apply, Failure, FailureKind, OperationId, Reply};
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::wire::{BatchRecord, ExtensionKind, OpenBatch, WireError, take_frame};
@@ -63,8 +63,8 @@ fn random_message(id: OperationId, rng: &mut ChaCha8Rng) -> PeerMessage {
             PeerMessage::Apply(Apply::new(id, "key".into(), entry))
         }
         _ => {
-            let failure = RequestError::new(FailureKind::Unavailable, "too few owners");
-            ForwardMessage::new(id, ForwardBody::Reply(PlainReply::Failed(failure))).into()
+            let failure = Failure::new(FailureKind::Unavailable, "too few owners");
+            ForwardMessage::new(id, ForwardBody::Reply(Reply::Failed(failure))).into()
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The change feed: a consumer's request and its page, and the messages with which a coordinator compares a cursor with the owners.
 
-use super::{Found, OperationId, RequestError};
+use super::{Failure, Found, OperationId};
 use crate::ring::PartitionId;
 use crate::ring::database::prefix_covers;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ pub struct ChangesRequest {
 }
 
 /// The response to a [`ChangesRequest`].
-pub type ChangesResult = Result<ChangesReply, RequestError>;
+pub type ChangesResult = Result<ChangesReply, Failure>;
 
 /// See [`ChangesResult`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

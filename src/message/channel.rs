@@ -1,6 +1,6 @@
 //! Publish and subscribe: a local frontend's calls, the messages between members, and deliveries to subscribers.
 
-use super::RequestError;
+use super::Failure;
 use super::glob::Pattern;
 use crate::vclock::Generation;
 use bytes::Bytes;
@@ -76,7 +76,7 @@ pub struct ChannelReport {
 }
 
 /// The response to a [`ChannelCall`].
-pub type ChannelReply = Result<ChannelReport, RequestError>;
+pub type ChannelReply = Result<ChannelReport, Failure>;
 
 /// A message for one process of a member. Numbers and positions start again with each, so another one must ignore it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The messages with which a peer has an owner run a plain request.
 
-use super::{OperationId, PlainReply, PlainRequest};
+use super::{OperationId, Reply, Request};
 use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -18,8 +18,8 @@ pub struct ForwardMessage {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum ForwardBody {
     /// A request is forwarded at most once.
-    Request(PlainRequest, Option<LockUse>),
-    Reply(PlainReply),
+    Request(Request, Option<LockUse>),
+    Reply(Reply),
     /// The sender is about to stop, so the recipient should forward to other owners.
     Drain,
     /// The response to `Drain`, which follows all earlier requests.
@@ -46,7 +46,7 @@ impl ForwardMessage {
     }
 
     #[inline]
-    pub(crate) fn request(&self) -> Option<&PlainRequest> {
+    pub(crate) fn request(&self) -> Option<&Request> {
         if let ForwardBody::Request(request, _) = &self.body { Some(request) } else { None }
     }
 }

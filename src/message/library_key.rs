@@ -4,7 +4,7 @@
 //! INTERNAL_PREFIX | 'f' | '{' | 'f' | '}' | kind u8
 //! ```
 
-use super::{FailureKind, INTERNAL_PREFIX, RequestError};
+use super::{Failure, FailureKind, INTERNAL_PREFIX};
 
 const TAG: &[u8] = b"f{f}";
 

@@ -1,6 +1,6 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
-use super::{OperationId, PlainRequest, TransactionRequest};
+use super::{OperationId, Request, TransactionRequest};
 use crate::vclock::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ pub enum LockedCall {
     /// Runs a transaction under the shared locks of its keys.
     Transact(TransactionRequest, LockNeed),
     /// Runs a request on a key whose lock the caller has.
-    Run(PlainRequest),
+    Run(Request),
 }
 
 /// All that one peer has to tell another about locks in one batch.
@@ -107,7 +107,7 @@ pub struct Grant {
 impl LockedCall {
     /// The request that it runs.
     #[inline]
-    pub(crate) fn request(&self) -> Option<&PlainRequest> {
+    pub(crate) fn request(&self) -> Option<&Request> {
         match self {
             LockedCall::Acquire(_) | LockedCall::Transact(..) => None,
             LockedCall::Run(request) => Some(request),

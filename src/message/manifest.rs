@@ -11,7 +11,7 @@
 use super::extent::{Extent, deserialize_extents};
 use super::journal_key::is_journal_pointer;
 use super::key_group::{KeyGroup, slot_of};
-use super::{Body, DatabaseId, FailureKind, Found, KeySnapshot, RequestError, Typed, Value, key_name};
+use super::{Body, DatabaseId, Failure, FailureKind, Found, KeySnapshot, Typed, Value, key_name};
 use crate::base::msgpack;
 use crate::broken::mutant;
 use crate::limits::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
@@ -64,9 +64,9 @@ pub(crate) fn may_use_reserve(key: &[u8]) -> bool {
 
 /// Fails if a client must not use this key or write this value.
 #[inline]
-pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), RequestError> {
+pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Failure> {
     if let Some(Body::Typed(typed)) = body {
-        typed.check_writable().map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()))?;
+        typed.check_writable().map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
     }
     let is_reserved_key =
         is_reserved_name(key) && (is_internal_key(key) || key_name(key).is_empty() || is_reserved_name(key_name(key)));
@@ -77,7 +77,7 @@ pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Re
 }
 
 /// Fails if an encoded snapshot holds a manifest, which only an upload may write.
-pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), RequestError> {
+pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), Failure> {
     let is_manifest = |version: &Version| Typed::stored_in(version).is_some_and(|typed| Manifest::is_reserved(&typed));
     // Values are encoded verbatim, so the search saves decoding all other snapshots.
     let has_manifest = memchr::memmem::find(packed, MANIFEST_TYPE.as_bytes()).is_some()
@@ -85,8 +85,8 @@ pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), RequestError> {
     if has_manifest { Err(reserved()) } else { Ok(()) }
 }
 
-fn reserved() -> RequestError {
-    RequestError::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values")
+fn reserved() -> Failure {
+    Failure::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values")
 }
 
 /// Identifies one upload. The low 12 bits are the slot of the user's key, and the others are random.

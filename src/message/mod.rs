@@ -84,10 +84,9 @@ pub use request::{Attempt, Body, Form, List, Quorum, Request, Retry};
 pub use snapshot::{KeySnapshot, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
 pub use transaction::{
-    Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply, ValueType,
+    Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionResult, ValueType,
 };
 pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest, TransactionResult};
 pub use ttl::TTL_ABSOLUTE;
 pub(crate) use ttl::TTL_INHERITED;
 pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};
-pub use {Failure as RequestError, Reply as PlainReply, Request as PlainRequest};

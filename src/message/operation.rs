@@ -2,7 +2,7 @@
 //!
 //! Peers exchange these types. Variants travel by name, so a later protocol can add more.
 
-use super::{Body, Change, Condition, Expiry, FailureKind, KeyStep, Part, RequestError};
+use super::{Body, Change, Condition, Expiry, Failure, FailureKind, KeyStep, Part};
 use crate::vclock::Path;
 use crate::vclock::sorted::Score;
 use bytes::Bytes;
@@ -189,7 +189,7 @@ pub enum OperationError {
     #[error("the operation needs a transaction")]
     NeedsTransaction,
     #[error("{}", .0.message)]
-    Failed(Box<RequestError>),
+    Failed(Box<Failure>),
 }
 
 /// The end of an operation.
@@ -355,17 +355,17 @@ impl Outcome {
     }
 }
 
-impl From<RequestError> for OperationError {
-    fn from(failure: RequestError) -> OperationError {
+impl From<Failure> for OperationError {
+    fn from(failure: Failure) -> OperationError {
         OperationError::Failed(Box::new(failure))
     }
 }
 
-impl From<OperationError> for RequestError {
-    fn from(error: OperationError) -> RequestError {
+impl From<OperationError> for Failure {
+    fn from(error: OperationError) -> Failure {
         match error {
             OperationError::Failed(failure) => *failure,
-            other => RequestError::new(FailureKind::BadRequest, other.to_string()),
+            other => Failure::new(FailureKind::BadRequest, other.to_string()),
         }
     }
 }

@@ -105,7 +105,7 @@ impl KeySnapshot {
     }
 
     fn new(versions: impl Into<Versions>) -> KeySnapshot {
-        KeySnapshot(Entry::of(versions, DotSet::new()))
+        KeySnapshot(Entry::new(versions, DotSet::new()))
     }
 
     /// Parses untrusted bytes. [`KeySnapshot::validate`] checks the values.

@@ -151,9 +151,6 @@ pub enum Expiry {
     Keep,
 }
 
-/// The response to a [`Transaction`]. Only after `FailureKind::Unknown` may a failed one take effect, at most once.
-pub type TransactionReply = Result<TransactionOutcome, Failure>;
-
 /// The result of a transaction that was evaluated.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

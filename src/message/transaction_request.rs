@@ -4,13 +4,13 @@
 use super::bucket_key::{BucketKey, Role};
 use super::operation::{Action, Edit, Operation};
 use super::{
-    Body, Change, Condition, Expiry, FailureKind, KeySnapshot, Part, RequestError, RestoreMode, TransactionOutcome, may_use_reserve,
+    Body, Change, Condition, Expiry, Failure, FailureKind, KeySnapshot, Part, RestoreMode, TransactionOutcome, may_use_reserve,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The response to a [`TransactionRequest`].
-pub type TransactionResult = Result<TransactionOutcome, RequestError>;
+pub type TransactionResult = Result<TransactionOutcome, Failure>;
 
 /// The size of a step or a condition without its data (bytes).
 pub(super) const OVERHEAD: usize = 64;
@@ -167,12 +167,8 @@ impl KeyStep {
     }
 
     /// Fails for a part that a transaction cannot test.
-    pub fn check_part(&self) -> Result<(), RequestError> {
-        if matches!(self.part, Part::Members(_) | Part::Snapshot { .. }) {
-            Err(RequestError::part_needs_plain_read())
-        } else {
-            Ok(())
-        }
+    pub fn check_part(&self) -> Result<(), Failure> {
+        if matches!(self.part, Part::Members(_) | Part::Snapshot { .. }) { Err(Failure::part_needs_plain_read()) } else { Ok(()) }
     }
 
     /// The name of the bucket, if the step only asks whether that exists.
@@ -222,9 +218,9 @@ impl KeyStep {
     }
 }
 
-impl RequestError {
-    pub(crate) fn part_needs_plain_read() -> RequestError {
-        RequestError::new(FailureKind::BadRequest, "only a plain read can query members or snapshots")
+impl Failure {
+    pub(crate) fn part_needs_plain_read() -> Failure {
+        Failure::new(FailureKind::BadRequest, "only a plain read can query members or snapshots")
     }
 }
 

@@ -1,7 +1,7 @@
 //! A local frontend's updates: the operations that a quorum write commits.
 
 use super::operation::{Operation, OperationError, Outcome};
-use super::{Quorum, RequestError};
+use super::{Failure, Quorum};
 use bytes::Bytes;
 
 /// Independent updates that get one response.
@@ -60,8 +60,8 @@ impl UpdateReply {
     }
 }
 
-impl From<RequestError> for UpdateReply {
-    fn from(failure: RequestError) -> UpdateReply {
+impl From<Failure> for UpdateReply {
+    fn from(failure: Failure) -> UpdateReply {
         UpdateReply::of(Err(failure.into()))
     }
 }

@@ -1,8 +1,8 @@
 //! Batches of whole values: a frontend's reads, their brief replies, and the messages between peers.
 //!
-//! A request or a [`PlainReply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
+//! A request or a [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
-use super::{Found, OperationId, PlainReply, RequestError, Value};
+use super::{Failure, Found, OperationId, Reply, Value};
 use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
 use crate::ring::PartitionId;
 use crate::vclock::MemberReport;
@@ -16,7 +16,7 @@ pub enum BriefReply {
     /// The key does not exist.
     Missing,
     /// Any other reply, and one whose quorum includes a fallback node.
-    Other(Box<PlainReply>),
+    Other(Box<Reply>),
     /// The value of this key is too large to be read together with others. The caller must ask for it alone.
     Large {
         /// The key.
@@ -66,9 +66,9 @@ pub struct ValueAnswer {
     pub entry: Bytes,
 }
 
-impl From<RequestError> for BriefReply {
-    fn from(failure: RequestError) -> BriefReply {
-        BriefReply::Other(Box::new(PlainReply::Failed(failure)))
+impl From<Failure> for BriefReply {
+    fn from(failure: Failure) -> BriefReply {
+        BriefReply::Other(Box::new(Reply::Failed(failure)))
     }
 }
 
@@ -89,12 +89,12 @@ impl Found {
     }
 }
 
-impl PlainReply {
+impl Reply {
     /// See [`Found::large_read_cost`].
     pub(crate) fn large_read_cost(&self) -> Option<u32> {
         match self {
-            PlainReply::Found(found) => found.large_read_cost(),
-            PlainReply::Members(found) => {
+            Reply::Found(found) => found.large_read_cost(),
+            Reply::Members(found) => {
                 let ranked = if let MemberReport::Ranks(ranked) = &found.report { &ranked.members[..] } else { &[] };
                 let ranked_bytes: usize = ranked.iter().map(|member| size_of_val(member) + member.name.len()).sum();
                 if_large(found.sample.read_cost() + ranked_bytes / REPLY_BYTES_PER_COST)
@@ -120,14 +120,14 @@ impl BriefReply {
 
     /// Moves what it needs out of `reply`, which must not be used afterwards.
     #[inline]
-    pub fn take(reply: &mut PlainReply) -> BriefReply {
+    pub fn take(reply: &mut Reply) -> BriefReply {
         match reply {
-            PlainReply::Found(Found { value: Some(Value::Bytes(bytes)), hidden: 0, conflicts, stood_in: 0, .. })
+            Reply::Found(Found { value: Some(Value::Bytes(bytes)), hidden: 0, conflicts, stood_in: 0, .. })
                 if conflicts.is_empty() =>
             {
                 BriefReply::Bytes(std::mem::take(bytes))
             }
-            PlainReply::Missing(_) => BriefReply::Missing,
+            Reply::Missing(_) => BriefReply::Missing,
             other => BriefReply::Other(Box::new(other.take())),
         }
     }

@@ -1,6 +1,6 @@
 //! Replicated writes that share a message, and the merge results that spare a replica its own merge.
 
-use super::{Apply, OperationId, RequestError};
+use super::{Apply, Failure, OperationId};
 use crate::vclock::{Dots, ExpiresAt, Timestamp};
 use bytes::Bytes;
 
@@ -51,7 +51,7 @@ pub(crate) struct MergedWrite<'a> {
 #[derive(Clone, PartialEq, Debug)]
 pub struct WriteRefusal {
     pub(crate) operation: OperationId,
-    pub(crate) error: RequestError,
+    pub(crate) error: Failure,
 }
 
 impl MergeResult {

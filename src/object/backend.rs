@@ -2,7 +2,7 @@
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Manifest, ObjectId, PlainRead, Quorum, Reply, Request, TransactionReply, TransactionRequest, key_name};
+use crate::message::{Manifest, ObjectId, PlainRead, Quorum, Reply, Request, TransactionRequest, TransactionResult, key_name};
 use crate::ring::{PartitionId, routing_key};
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ pub trait Backend: Clone {
     fn call(&self, request: Request) -> Self::Call;
 
     /// Starts a transaction.
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply>;
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult>;
 
     /// True if the client of the running stream has given it up.
     fn is_abandoned(&self) -> bool;

@@ -1,7 +1,7 @@
 //! The interface between the operations and whatever runs them.
 
 use crate::abandonment::SharedRequester;
-use crate::message::{FailureKind, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult};
+use crate::message::{Failure, FailureKind, Reply, Request, TransactionRequest, TransactionResult};
 use crate::vclock::CheckedTime;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub trait Backend {
     type Runtime: Runtime;
 
     /// Sends a request to a coordinator.
-    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
+    fn call(&self, request: Request) -> impl Future<Output = Reply>;
 
     /// Runs a transaction.
     fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult>;
@@ -54,19 +54,19 @@ pub trait Runtime {
 }
 
 /// The failure in a reply that is not of the expected kind.
-pub(crate) fn unexpected(reply: impl Into<PlainReply>) -> RequestError {
+pub(crate) fn unexpected(reply: impl Into<Reply>) -> Failure {
     match reply.into() {
-        PlainReply::Failed(failure) => failure,
+        Reply::Failed(failure) => failure,
         _ => unexpected_reply(),
     }
 }
 
 /// A remote coordinator may send any kind of reply.
-pub(crate) fn unexpected_reply() -> RequestError {
-    RequestError::new(FailureKind::Unknown, "unexpected response type; check that clients and peers run the same version")
+pub(crate) fn unexpected_reply() -> Failure {
+    Failure::new(FailureKind::Unknown, "unexpected response type; check that clients and peers run the same version")
 }
 
 /// The failure of an operation that was not sent.
-pub(crate) fn invalid(reason: &str) -> RequestError {
-    RequestError::new(FailureKind::BadRequest, format!("{reason}; nothing was done"))
+pub(crate) fn invalid(reason: &str) -> Failure {
+    Failure::new(FailureKind::BadRequest, format!("{reason}; nothing was done"))
 }

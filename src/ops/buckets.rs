@@ -4,7 +4,7 @@ use super::{Backend, unexpected_reply};
 use crate::base::concurrent::for_each_concurrent;
 use crate::limits::BATCH_IN_FLIGHT_MAX;
 use crate::message::bucket_key::{BUCKETS_ROOT, BucketKey, Role};
-use crate::message::{KeyStep, RequestError, TransactionRequest};
+use crate::message::{Failure, KeyStep, TransactionRequest};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(crate) struct ExistingBuckets(BTreeSet<String>);
 
 impl ExistingBuckets {
     /// Finds the buckets that these keys belong to, with one read for each name.
-    pub async fn of(backend: &impl Backend, keys: &[Bytes], deadline_ms: u32) -> Result<ExistingBuckets, RequestError> {
+    pub async fn of(backend: &impl Backend, keys: &[Bytes], deadline_ms: u32) -> Result<ExistingBuckets, Failure> {
         let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().filter_map(|key| Some(BucketKey::of(key)?.bucket))));
         let reads = (0..names.len()).map(|index| bucket_exists(backend, names[index], deadline_ms));
 
@@ -25,7 +25,7 @@ impl ExistingBuckets {
                 Err(failure) => {
                     let message =
                         format!("cannot tell whether the keys under {}/ are S3 objects: {}", names[index], failure.message);
-                    failed = Some(RequestError { message, ..failure });
+                    failed = Some(Failure { message, ..failure });
                 }
             }
             failed.is_none()
@@ -48,7 +48,7 @@ impl ExistingBuckets {
 /// True if the bucket's key has any value. A damaged configuration can be replaced, so its objects still count as such.
 ///
 /// This reads only the key's tag, which any token with rights inside the bucket may do.
-pub(crate) async fn bucket_exists(backend: &impl Backend, name: &str, deadline_ms: u32) -> Result<bool, RequestError> {
+pub(crate) async fn bucket_exists(backend: &impl Backend, name: &str, deadline_ms: u32) -> Result<bool, Failure> {
     // A quorum can miss a bucket whose creation is still being applied, and which already has objects.
     let step = KeyStep::new(format!("{BUCKETS_ROOT}{name}"));
     let outcome = backend.transact(TransactionRequest { deadline_ms, ..TransactionRequest::new([step]) }).await?;

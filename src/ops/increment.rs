@@ -8,8 +8,8 @@ use super::attempts::{Attempts, Backoff};
 use super::{Backend, Change, Consistency, Part, Read, SWAP_ATTEMPTS, WriteOptions, Written, invalid};
 use crate::message::operation::{Edit, Operation};
 use crate::message::{
-    Condition, ETag, Expiry, FailureKind, Found, KeyStep, PlainRequest, PlainWrite, RequestError, TransactionOutcome,
-    TransactionRequest, Value, WriteExpiry,
+    Condition, ETag, Expiry, Failure, FailureKind, Found, KeyStep, PlainWrite, Request, TransactionOutcome, TransactionRequest,
+    Value, WriteExpiry,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) struct Increment {
 }
 
 impl Increment {
-    pub async fn send(self, backend: &impl Backend) -> Result<Written, RequestError> {
+    pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
         let mut attempts = Attempts::new(SWAP_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX));
         while attempts.next(backend.runtime()).await {
             match Written::of(backend.call(self.to_request()).await) {
@@ -40,18 +40,18 @@ impl Increment {
         }
 
         let message = format!("other clients changed the number during {SWAP_ATTEMPTS} attempts; nothing was written; try again");
-        Err(RequestError::new(FailureKind::TooManySiblings, message))
+        Err(Failure::new(FailureKind::TooManySiblings, message))
     }
 
-    fn to_request(&self) -> PlainRequest {
+    fn to_request(&self) -> Request {
         let WriteOptions { expiry, ref context, w, strict, deadline_ms, .. } = self.options;
         let change = Change::Increment { path: self.path.clone(), amount: self.amount };
         let write = PlainWrite::new(self.key.clone(), change, WriteExpiry::of(expiry));
-        PlainRequest::Write(PlainWrite { context: context.clone(), w, strict, deadline_ms, wants_context: true, ..write })
+        Request::Write(PlainWrite { context: context.clone(), w, strict, deadline_ms, wants_context: true, ..write })
     }
 
     /// The first result has the sum. `None` if nothing was written, because the value has changed or is gone.
-    async fn add_to_integer(&self, backend: &impl Backend) -> Result<Option<TransactionOutcome>, RequestError> {
+    async fn add_to_integer(&self, backend: &impl Backend) -> Result<Option<TransactionOutcome>, Failure> {
         let expiry = self.options.expiry;
         // A missing value would become a string instead of a counter.
         let present = self.step().when(Condition::Present);
@@ -70,7 +70,7 @@ impl Increment {
     }
 
     /// A field gets an expiry of its own only together with a value, so the sum is computed here.
-    async fn swap_field(&self, backend: &impl Backend) -> Result<Option<TransactionOutcome>, RequestError> {
+    async fn swap_field(&self, backend: &impl Backend) -> Result<Option<TransactionOutcome>, Failure> {
         let WriteOptions { expiry, deadline_ms, .. } = self.options;
         let part = Part::Path(self.path.clone());
         let read = Read { part, consistency: Consistency::Linearizable, deadline_ms, ..Read::of(self.key.clone()) };
@@ -101,7 +101,7 @@ impl Increment {
         &self,
         backend: &impl Backend,
         steps: impl IntoIterator<Item = KeyStep>,
-    ) -> Result<Option<TransactionOutcome>, RequestError> {
+    ) -> Result<Option<TransactionOutcome>, Failure> {
         let transaction = TransactionRequest { deadline_ms: self.options.deadline_ms, ..TransactionRequest::new(steps) };
         Ok(Some(backend.transact(transaction).await?).filter(TransactionOutcome::succeeded))
     }

@@ -7,7 +7,7 @@ use super::{Backend, Consistency, Part, Read, unexpected_reply};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::library_key::LibraryKey;
 use crate::message::operation::Edit;
-use crate::message::{Body, Condition, Detail, Expiry, FailureKind, KeyStep, Quorum, RequestError, TransactionRequest, Value};
+use crate::message::{Body, Condition, Detail, Expiry, Failure, FailureKind, KeyStep, Quorum, TransactionRequest, Value};
 use crate::serial;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -31,45 +31,45 @@ pub(crate) struct LibrariesVersion(Option<Bytes>);
 
 impl Libraries {
     /// Decodes the value of [`LibraryKey::Sources`].
-    pub fn decode(stored: &Bytes) -> Result<Libraries, RequestError> {
+    pub fn decode(stored: &Bytes) -> Result<Libraries, Failure> {
         serial::decode(stored).map(|sources| Libraries { sources }).map_err(|error| {
             let message = format!("the function libraries are unreadable: {error}; delete them with FUNCTION FLUSH");
-            RequestError::new(FailureKind::Storage, message)
+            Failure::new(FailureKind::Storage, message)
         })
     }
 
     /// The value of [`LibraryKey::Sources`]. Fails above [`LIBRARIES_BYTES_MAX`].
-    pub fn encode(&self) -> Result<Bytes, RequestError> {
+    pub fn encode(&self) -> Result<Bytes, Failure> {
         let encoded = serial::encode(&self.sources);
         if encoded.len() > LIBRARIES_BYTES_MAX {
             let bytes = encoded.len();
             let message =
                 format!("the function libraries would take {bytes} bytes, and all together may take {LIBRARIES_BYTES_MAX}");
-            return Err(RequestError::new(FailureKind::BadRequest, message));
+            return Err(Failure::new(FailureKind::BadRequest, message));
         }
         Ok(encoded)
     }
 }
 
 /// The version after every acknowledged change. This is a plain read of a majority, so it needs no sync.
-pub(crate) async fn current_version(backend: &impl Backend) -> Result<LibrariesVersion, RequestError> {
+pub(crate) async fn current_version(backend: &impl Backend) -> Result<LibrariesVersion, Failure> {
     read_plain(backend, LibraryKey::Version, Quorum::Default).await.map(LibrariesVersion)
 }
 
 /// The libraries according to `r` owners, for a reader that needs no version and may have to do without a majority.
 #[cfg(feature = "cli")]
-pub(crate) async fn read_from(backend: &impl Backend, r: Quorum) -> Result<Libraries, RequestError> {
+pub(crate) async fn read_from(backend: &impl Backend, r: Quorum) -> Result<Libraries, Failure> {
     let sources = read_plain(backend, LibraryKey::Sources, r).await?;
     Ok(sources.as_ref().map(Libraries::decode).transpose()?.unwrap_or_default())
 }
 
-async fn read_plain(backend: &impl Backend, key: LibraryKey, r: Quorum) -> Result<Option<Bytes>, RequestError> {
+async fn read_plain(backend: &impl Backend, key: LibraryKey, r: Quorum) -> Result<Option<Bytes>, Failure> {
     let read = Read { r, consistency: Consistency::Strict, ..Read::of(key.to_bytes()) };
     Ok(read.send(backend).await?.into_found().and_then(|found| bytes_of(found.value)))
 }
 
 /// The libraries and their version, as of one instant during the call.
-pub(crate) async fn read(backend: &impl Backend) -> Result<(LibrariesVersion, Libraries), RequestError> {
+pub(crate) async fn read(backend: &impl Backend) -> Result<(LibrariesVersion, Libraries), Failure> {
     // A plain read spares a cluster without libraries the consensus round.
     if current_version(backend).await? == LibrariesVersion::default() {
         return Ok(Default::default());
@@ -85,7 +85,7 @@ pub(crate) async fn read(backend: &impl Backend) -> Result<(LibrariesVersion, Li
 }
 
 /// Replaces all libraries. Returns false, and changes nothing, if their version is no longer `expected`.
-pub(crate) async fn swap(backend: &impl Backend, expected: &LibrariesVersion, new: &Libraries) -> Result<bool, RequestError> {
+pub(crate) async fn swap(backend: &impl Backend, expected: &LibrariesVersion, new: &Libraries) -> Result<bool, Failure> {
     let sources = new.encode()?;
     let version = Bytes::copy_from_slice(&XxHash3_64::oneshot(&sources).to_be_bytes());
     let is_unchanged = expected.0.clone().map_or(Condition::Absent, Condition::Equals);

@@ -6,7 +6,7 @@
 use super::{
     Backend, Change, Consistency, Lookup, Part, Read, Renewal, RenewalError, Scope, Verdict, Write, WriteOptions, unexpected_reply,
 };
-use crate::message::{Condition, Expiry, FailureKind, Found, KeyStep, Quorum, RequestError, TransactionRequest, Value};
+use crate::message::{Condition, Expiry, Failure, FailureKind, Found, KeyStep, Quorum, TransactionRequest, Value};
 use crate::vclock::{DocumentError, Path, array, leaves_from_json, strip_bom};
 use bytes::Bytes;
 
@@ -22,11 +22,11 @@ pub struct Patch {
     pub key_expiry: Option<Expiry>,
 }
 
-/// Why a patch failed. Nothing was written, unless the [`RequestError`] leaves the outcome unknown.
+/// Why a patch failed. Nothing was written, unless the [`Failure`] leaves the outcome unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum PatchError {
     #[error(transparent)]
-    Failed(#[from] RequestError),
+    Failed(#[from] Failure),
     #[error(transparent)]
     Invalid(DocumentError),
     #[error("`{0}` is inside an array that has siblings")]
@@ -85,7 +85,7 @@ impl Patch {
             Ok(Lookup::Found(sample)) if !matches!(patch_element(&sample, &self.path, &self.json), Ok(None)) => Quorum::Default,
             Ok(_) => return Ok(None),
             // The write may succeed without a majority of owners.
-            Err(RequestError { kind: FailureKind::Unavailable | FailureKind::NotFormed | FailureKind::Overloaded, .. })
+            Err(Failure { kind: FailureKind::Unavailable | FailureKind::NotFormed | FailureKind::Overloaded, .. })
                 if consistency == Consistency::Sloppy =>
             {
                 Quorum::Exactly(1)
@@ -134,7 +134,7 @@ impl Patch {
 /// Checks that a patch would not replace opaque bytes, and returns the context for it; `None` if the key holds bytes.
 ///
 /// The context is empty unless the check may have been stale. Bytes that it did not see then survive the patch as a sibling.
-pub(crate) async fn document_context(backend: &impl Backend, read: Read) -> Result<Option<Bytes>, RequestError> {
+pub(crate) async fn document_context(backend: &impl Backend, read: Read) -> Result<Option<Bytes>, Failure> {
     Ok(match read.send_or_stale(backend).await? {
         (Lookup::Found(Found { value: Some(Value::Bytes(_) | Value::Typed(_)), .. }), _) => None,
         (lookup, true) => Some(lookup.context().clone()),

@@ -8,7 +8,7 @@ use super::{Backend, Change, Page, Scan, Write, WriteOptions, invalid};
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
 use crate::limits::BATCH_IN_FLIGHT_MAX;
-use crate::message::{DatabaseId, FailureKind, RequestError, is_reserved_name};
+use crate::message::{DatabaseId, Failure, FailureKind, is_reserved_name};
 use bytes::Bytes;
 
 /// The position of a delete. It never touches the keys of S3 buckets, or of another database.
@@ -29,7 +29,7 @@ pub struct DeletedPage {
 
 impl PrefixDelete {
     /// An empty prefix selects the whole database.
-    pub fn of(database: DatabaseId, prefix: &[u8]) -> Result<PrefixDelete, RequestError> {
+    pub fn of(database: DatabaseId, prefix: &[u8]) -> Result<PrefixDelete, Failure> {
         if is_reserved_name(prefix) {
             return Err(invalid("the prefix is reserved for henge's own keys"));
         }
@@ -37,7 +37,7 @@ impl PrefixDelete {
     }
 
     /// Deletes the page at this position. It may be repeated after a failure, which is `Unknown` if any key may be gone.
-    pub async fn page(&self, backend: &impl Backend) -> Result<DeletedPage, RequestError> {
+    pub async fn page(&self, backend: &impl Backend) -> Result<DeletedPage, Failure> {
         let (keys, page) = self.preview(backend).await?;
 
         // A fallback node may lack the versions that a delete must supersede.
@@ -58,13 +58,13 @@ impl PrefixDelete {
             Some(failure) if failure.is_permission_denied() => Err(failure),
             Some(failure) => {
                 let message = format!("the delete stopped halfway, so repeat it; one of its keys failed: {}", failure.message);
-                Err(RequestError::new(FailureKind::Unknown, message))
+                Err(Failure::new(FailureKind::Unknown, message))
             }
         }
     }
 
     /// The keys that [`PrefixDelete::page`] would delete now, and its result.
-    pub(crate) async fn preview(&self, backend: &impl Backend) -> Result<(Vec<Bytes>, DeletedPage), RequestError> {
+    pub(crate) async fn preview(&self, backend: &impl Backend) -> Result<(Vec<Bytes>, DeletedPage), Failure> {
         let Page { mut keys, next } = self.scan.page(backend).await?;
         let listed = keys.len();
 

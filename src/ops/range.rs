@@ -9,7 +9,7 @@ use crate::limits::{
     BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, REQUEST_DEADLINE_MS, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX,
     SCAN_PAGE_KEYS_MAX,
 };
-use crate::message::{Found, Quorum, RequestError};
+use crate::message::{Failure, Found, Quorum};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ impl Range {
     }
 
     /// Examines the keys in order until the page is full, and returns their number. That is at least one, if there is any.
-    async fn examine(&self, backend: &impl Backend, keys: &[Bytes], progress: &mut Progress) -> Result<usize, RequestError> {
+    async fn examine(&self, backend: &impl Backend, keys: &[Bytes], progress: &mut Progress) -> Result<usize, Failure> {
         let mut count = 0;
         while count < keys.len() && !self.is_full(progress) {
             // Values that arrive after the page has filled are wasted, and take memory meanwhile.
@@ -129,13 +129,7 @@ impl Range {
     }
 
     /// Reads the first key, and those after it that arrive before the matches exceed `room` bytes, and before `due`.
-    async fn read_all(
-        &self,
-        backend: &impl Backend,
-        keys: &[Bytes],
-        room: usize,
-        due: Duration,
-    ) -> Result<Vec<Examined>, RequestError> {
+    async fn read_all(&self, backend: &impl Backend, keys: &[Bytes], room: usize, due: Duration) -> Result<Vec<Examined>, Failure> {
         let reads = (0..keys.len()).map(|index| self.read_one(backend, keys[index].clone()));
         let mut results = Vec::from_iter(keys.iter().map(|_| None));
         let mut kept_bytes = 0;
@@ -153,7 +147,7 @@ impl Range {
         results.into_iter().map_while(|result| result).collect()
     }
 
-    async fn read_one(&self, backend: &impl Backend, key: Bytes) -> Result<Examined, RequestError> {
+    async fn read_one(&self, backend: &impl Backend, key: Bytes) -> Result<Examined, Failure> {
         let mut read = Read { key, deadline_ms: self.scan.deadline_ms, ..self.read.clone() };
         read.set_quorum(self.scan.r);
         if !self.filter.is_empty() {
@@ -171,14 +165,14 @@ impl Range {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Listed, PlainReply};
+    use crate::message::{Listed, Reply};
     use crate::ops::testing::{backend, found, run};
 
     #[test]
     fn a_page_ends_after_half_of_its_timeout() {
         let keys = Vec::from_iter((10..50).map(|number| Bytes::from(number.to_string())));
-        let listed = PlainReply::Listed(Listed { keys, more: false, resume_after: Bytes::new() });
-        let backend = backend([listed].into_iter().chain((10..50).map(|_| PlainReply::Found(found("1", 0)))), []);
+        let listed = Reply::Listed(Listed { keys, more: false, resume_after: Bytes::new() });
+        let backend = backend([listed].into_iter().chain((10..50).map(|_| Reply::Found(found("1", 0)))), []);
         backend.latency.set(Duration::from_millis(100));
 
         let page = run(Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) }).page(&backend)).unwrap();

@@ -2,7 +2,7 @@
 
 use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Explained, FailureKind, Found, KeyStep, Manifest, Missing, Part, PlainRead, PlainReply, PlainRequest, Quorum, RequestError,
+    Explained, Failure, FailureKind, Found, KeyStep, Manifest, Missing, Part, PlainRead, Quorum, Reply, Request,
     TransactionRequest, Why,
 };
 use bytes::Bytes;
@@ -65,7 +65,7 @@ impl Read {
         self.consistency = self.consistency.max(consistency);
     }
 
-    pub async fn send(&self, backend: &impl Backend) -> Result<Lookup, RequestError> {
+    pub async fn send(&self, backend: &impl Backend) -> Result<Lookup, Failure> {
         let lookup = match self.consistency {
             // Boxed, so that it does not enlarge the future of every plain read.
             Consistency::Linearizable => Box::pin(self.transact(backend)).await?,
@@ -81,7 +81,7 @@ impl Read {
     }
 
     /// Repeats the read after any failure but an invalid request, up to this many attempts in all.
-    pub(crate) async fn send_with_attempts(&self, backend: &impl Backend, attempts: u32) -> Result<Lookup, RequestError> {
+    pub(crate) async fn send_with_attempts(&self, backend: &impl Backend, attempts: u32) -> Result<Lookup, Failure> {
         for _ in 1..attempts {
             match self.send(backend).await {
                 Err(failure) if failure.kind != FailureKind::BadRequest => {}
@@ -94,7 +94,7 @@ impl Read {
 
     /// A strict read or, if that fails, one from a single replica, for a check before a write that needs no majority. The flag is
     /// true in the second case, in which the result may be stale and has a context.
-    pub(crate) async fn send_or_stale(self, backend: &impl Backend) -> Result<(Lookup, bool), RequestError> {
+    pub(crate) async fn send_or_stale(self, backend: &impl Backend) -> Result<(Lookup, bool), Failure> {
         let strict = Read { consistency: Consistency::Strict, ..self.clone() };
         if let Ok(lookup) = strict.send(backend).await {
             return Ok((lookup, false));
@@ -106,12 +106,12 @@ impl Read {
 
     /// The plain request for this read.
     #[inline]
-    pub(crate) fn into_request(self) -> PlainRequest {
+    pub(crate) fn into_request(self) -> Request {
         let Read { key, part, r, session, last_writer_wins, deadline_ms, wants_context, .. } = self;
-        PlainRequest::Read(PlainRead { key, part, r, session, last_writer_wins, deadline_ms, wants_context })
+        Request::Read(PlainRead { key, part, r, session, last_writer_wins, deadline_ms, wants_context })
     }
 
-    async fn transact(&self, backend: &impl Backend) -> Result<Lookup, RequestError> {
+    async fn transact(&self, backend: &impl Backend) -> Result<Lookup, Failure> {
         if self.r != Quorum::Default || !self.session.is_empty() {
             return Err(invalid("a linearizable read takes no quorum or session"));
         }
@@ -128,16 +128,16 @@ impl Read {
 
 impl Lookup {
     #[inline]
-    pub(crate) fn of(reply: PlainReply) -> Result<Lookup, RequestError> {
+    pub(crate) fn of(reply: Reply) -> Result<Lookup, Failure> {
         match reply {
-            PlainReply::Found(found) => Ok(Lookup::Found(found)),
-            PlainReply::Missing(missing) => Ok(Lookup::Missing(missing)),
+            Reply::Found(found) => Ok(Lookup::Found(found)),
+            Reply::Missing(missing) => Ok(Lookup::Missing(missing)),
             other => Err(unexpected(other)),
         }
     }
 
     /// Fails on a large object, for a caller that would mistake its manifest for the value.
-    pub(crate) fn without_objects(self) -> Result<Lookup, RequestError> {
+    pub(crate) fn without_objects(self) -> Result<Lookup, Failure> {
         if let Lookup::Found(found) = &self {
             check_no_object(found)?;
         }
@@ -156,24 +156,19 @@ impl Lookup {
 }
 
 /// Asks every live peer for its versions of a path, and explains the result of reading it.
-pub(crate) async fn explain(
-    backend: &impl Backend,
-    key: Bytes,
-    path: String,
-    deadline_ms: u32,
-) -> Result<Box<Explained>, RequestError> {
-    match backend.call(PlainRequest::Why(Why { key, path, deadline_ms })).await {
-        PlainReply::Explained(explained) => Ok(explained),
+pub(crate) async fn explain(backend: &impl Backend, key: Bytes, path: String, deadline_ms: u32) -> Result<Box<Explained>, Failure> {
+    match backend.call(Request::Why(Why { key, path, deadline_ms })).await {
+        Reply::Explained(explained) => Ok(explained),
         other => Err(unexpected(other)),
     }
 }
 
 /// Fails if the value or one of its siblings is a large object.
-pub(crate) fn check_no_object(found: &Found) -> Result<(), RequestError> {
+pub(crate) fn check_no_object(found: &Found) -> Result<(), Failure> {
     let Some(Manifest { length, .. }) = found.manifests().next() else { return Ok(()) };
 
     let (subject, method) = if found.conflicts.is_empty() { ("the value", "") } else { ("a sibling", ".siblings()") };
     let message =
         format!("{subject} is a large object of {length} bytes; read it with `Db::get_stream(key){method}` or `henge get`");
-    Err(RequestError::new(FailureKind::TooLarge, message))
+    Err(Failure::new(FailureKind::TooLarge, message))
 }

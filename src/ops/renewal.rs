@@ -3,7 +3,7 @@
 use super::{Backend, Change, Guard, Part, Verdict, unexpected_reply};
 use crate::broken::mutant;
 use crate::message::operation::Edit;
-use crate::message::{Condition, Expiry, KeyStep, RequestError, TransactionRequest, ValueType};
+use crate::message::{Condition, Expiry, Failure, KeyStep, TransactionRequest, ValueType};
 use bytes::Bytes;
 
 /// Sets the expiry of every part of an existing key, and applies a change, in one transaction.
@@ -18,11 +18,11 @@ pub struct Renewal {
     pub deadline_ms: u32,
 }
 
-/// Why a renewal failed. Nothing was written, unless the [`RequestError`] leaves the outcome unknown.
+/// Why a renewal failed. Nothing was written, unless the [`Failure`] leaves the outcome unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewalError {
     #[error(transparent)]
-    Failed(#[from] RequestError),
+    Failed(#[from] Failure),
     #[error("the key does not exist")]
     Missing,
     #[error("the value is not a JSON object, so the patch would discard it")]

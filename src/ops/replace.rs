@@ -7,7 +7,7 @@ pub(crate) use pieces::leaves_of_long_text;
 
 use super::{Backend, Change, Write, WriteOptions};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, PATH_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Expiry, FailureKind, RequestError};
+use crate::message::{Expiry, Failure, FailureKind};
 use crate::vclock::{Path, Size, element_text};
 use bytes::Bytes;
 
@@ -15,12 +15,7 @@ use bytes::Bytes;
 const MEMBERS_PER_REQUEST: usize = VALUE_BYTES_MAX / PATH_BYTES_MAX / 2;
 const DELETE: (Change, Expiry) = (Change::DELETE_KEY, Expiry::Never);
 
-pub(crate) async fn with_counter(
-    backend: &impl Backend,
-    key: &Bytes,
-    amount: i64,
-    options: &WriteOptions,
-) -> Result<(), RequestError> {
+pub(crate) async fn with_counter(backend: &impl Backend, key: &Bytes, amount: i64, options: &WriteOptions) -> Result<(), Failure> {
     // An increment cannot carry an absolute time.
     let increment = (Change::Increment { path: String::new(), amount }, Expiry::Never);
     let expire = (options.expiry != Expiry::Never).then_some((Change::Expire, options.expiry));
@@ -32,7 +27,7 @@ pub(crate) async fn with_set(
     key: &Bytes,
     members: &[Bytes],
     options: &WriteOptions,
-) -> Result<(), RequestError> {
+) -> Result<(), Failure> {
     check_set(members)?;
     let add =
         |members: &[Bytes]| (Change::Elements { path: String::new(), add: members.to_vec(), remove: Vec::new() }, options.expiry);
@@ -45,18 +40,17 @@ pub(crate) async fn with_long_document(
     key: &Bytes,
     json: &[u8],
     options: &WriteOptions,
-) -> Result<(), RequestError> {
-    let leaves =
-        leaves_of_long_text(json, &Path::ROOT).map_err(|error| RequestError::new(FailureKind::TooLarge, error.to_string()))?;
+) -> Result<(), Failure> {
+    let leaves = leaves_of_long_text(json, &Path::ROOT).map_err(|error| Failure::new(FailureKind::TooLarge, error.to_string()))?;
     let changes = pieces::changes(leaves).into_iter().map(|change| (change, options.expiry));
     write_all(backend, key, changes.collect(), options).await
 }
 
 /// Fails unless one key can hold these members.
-pub(crate) fn check_set(members: &[Bytes]) -> Result<(), RequestError> {
+pub(crate) fn check_set(members: &[Bytes]) -> Result<(), Failure> {
     let mut size = Size { leaves: members.len(), bytes: 0 };
     for member in members {
-        let too_long = |error| RequestError::new(FailureKind::TooLarge, format!("a member of the set is too long: {error}"));
+        let too_long = |error| Failure::new(FailureKind::TooLarge, format!("a member of the set is too long: {error}"));
         size.bytes += Path::ROOT.push(&element_text(member)).map_err(too_long)?.as_bytes().len();
     }
     if size.fits_document() {
@@ -65,7 +59,7 @@ pub(crate) fn check_set(members: &[Bytes]) -> Result<(), RequestError> {
 
     let Size { leaves, bytes } = size;
     let limits = format!("the limits are {DOCUMENT_LEAVES_MAX} and {DOCUMENT_BYTES_MAX}: split it across several keys");
-    Err(RequestError::new(FailureKind::TooLarge, format!("the set has {leaves} members and {bytes} bytes; {limits}")))
+    Err(Failure::new(FailureKind::TooLarge, format!("the set has {leaves} members and {bytes} bytes; {limits}")))
 }
 
 async fn write_all(
@@ -73,7 +67,7 @@ async fn write_all(
     key: &Bytes,
     changes: Vec<(Change, Expiry)>,
     options: &WriteOptions,
-) -> Result<(), RequestError> {
+) -> Result<(), Failure> {
     for (change, expiry) in changes {
         Write { key: key.clone(), change, options: WriteOptions { expiry, ..options.clone() } }.send(backend).await?;
     }

@@ -1,7 +1,7 @@
 //! Retries of idempotent operations, which carry a long task over a peer's restart or a ring change.
 
 use super::Runtime;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use std::time::Duration;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -16,7 +16,7 @@ pub(crate) struct Retry {
 }
 
 /// True if the same request may succeed later.
-pub(crate) fn is_transient(failure: &RequestError) -> bool {
+pub(crate) fn is_transient(failure: &Failure) -> bool {
     use FailureKind::{NotFormed, Overloaded, Storage, Unavailable, Unknown};
     matches!(failure.kind, Unavailable | Unknown | Overloaded | NotFormed | Storage)
 }
@@ -29,7 +29,7 @@ impl Retry {
 
     /// Pauses before the next attempt, and returns how long the operation had been failing. Returns the failure if it is permanent,
     /// or has lasted too long.
-    pub(crate) async fn after(&mut self, runtime: &impl Runtime, failure: RequestError) -> Result<Duration, RequestError> {
+    pub(crate) async fn after(&mut self, runtime: &impl Runtime, failure: Failure) -> Result<Duration, Failure> {
         let now = runtime.monotonic();
         let failing = now.saturating_sub(*self.first_failure.get_or_insert(now));
         if !is_transient(&failure) || failing >= self.limit {
@@ -42,11 +42,11 @@ impl Retry {
     }
 
     /// Repeats an operation until it succeeds, or [`Retry::after`] fails.
-    pub(crate) async fn run<T, F: Future<Output = Result<T, RequestError>>>(
+    pub(crate) async fn run<T, F: Future<Output = Result<T, Failure>>>(
         mut self,
         runtime: &impl Runtime,
         operation: impl Fn() -> F,
-    ) -> Result<T, RequestError> {
+    ) -> Result<T, Failure> {
         loop {
             match operation().await {
                 Err(failure) => self.after(runtime, failure).await?,

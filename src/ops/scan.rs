@@ -3,7 +3,7 @@
 use super::{Backend, unexpected};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::Direction;
-use crate::message::{DatabaseId, FailureKind, List, Listed, PlainReply, PlainRequest, Quorum, RequestError};
+use crate::message::{DatabaseId, Failure, FailureKind, List, Listed, Quorum, Reply, Request};
 use bytes::Bytes;
 
 /// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
@@ -32,7 +32,7 @@ pub struct Page {
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
     #[error(transparent)]
-    Failed(RequestError),
+    Failed(Failure),
     /// Following the cursor would never end.
     #[error("the scan cursor did not advance")]
     Stalled,
@@ -73,11 +73,11 @@ impl Scan {
         let Scan { prefix, after, direction, page_keys: limit, r, deadline_ms, .. } = self.clone();
         let list = List { prefix, after, limit, r, deadline_ms };
 
-        match backend.call(PlainRequest::Scan { list, delimiter, direction }).await {
-            PlainReply::Listed(listed) if listed.more && !direction.is_ahead(&listed.resume_after, &self.after) => {
+        match backend.call(Request::Scan { list, delimiter, direction }).await {
+            Reply::Listed(listed) if listed.more && !direction.is_ahead(&listed.resume_after, &self.after) => {
                 Err(ScanError::Stalled)
             }
-            PlainReply::Listed(Listed { mut keys, more, resume_after }) => {
+            Reply::Listed(Listed { mut keys, more, resume_after }) => {
                 keys.truncate(keys.partition_point(|key| self.is_before_end(key)));
                 let next = (more && self.is_before_end(&resume_after)).then(|| Scan { after: resume_after, ..self.clone() });
                 Ok(Page { keys, next })
@@ -98,12 +98,12 @@ impl Page {
     }
 }
 
-impl From<ScanError> for RequestError {
-    fn from(error: ScanError) -> RequestError {
+impl From<ScanError> for Failure {
+    fn from(error: ScanError) -> Failure {
         match error {
             ScanError::Failed(failure) => failure,
             ScanError::Stalled => {
-                RequestError::new(FailureKind::BadRequest, format!("{error}; check that both sides run the same version"))
+                Failure::new(FailureKind::BadRequest, format!("{error}; check that both sides run the same version"))
             }
         }
     }

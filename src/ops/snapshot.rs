@@ -2,7 +2,7 @@
 
 use super::{Backend, Consistency, Lookup, Part, Read, Verdict, invalid};
 use crate::message::{
-    Condition, ETag, Found, KeySnapshot, KeyStep, Quorum, RequestError, RestoreMode, Restored, StepWrite, TransactionRequest, Value,
+    Condition, ETag, Failure, Found, KeySnapshot, KeyStep, Quorum, RestoreMode, Restored, StepWrite, TransactionRequest, Value,
 };
 use bytes::Bytes;
 
@@ -17,12 +17,7 @@ pub(crate) enum SnapshotRead {
 
 /// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes. The flag is true if the
 /// coordinator has other clients.
-pub(crate) async fn read(
-    backend: &impl Backend,
-    key: Bytes,
-    r: Quorum,
-    bytes_max: u32,
-) -> Result<(SnapshotRead, bool), RequestError> {
+pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_max: u32) -> Result<(SnapshotRead, bool), Failure> {
     let lookup =
         Read { part: Part::Snapshot { bytes_max }, r, consistency: Consistency::Strict, ..Read::of(key) }.send(backend).await;
 
@@ -45,7 +40,7 @@ pub(crate) async fn restore(
     keys: &[(Bytes, Bytes)],
     mode: RestoreMode,
     deadline_ms: u32,
-) -> Result<Vec<Restored>, RequestError> {
+) -> Result<Vec<Restored>, Failure> {
     let step = |(key, packed): &(Bytes, Bytes)| KeyStep::new(key.clone()).then(StepWrite::Restore(packed.clone(), mode));
     let outcome = backend.transact(TransactionRequest { deadline_ms, ..TransactionRequest::new(keys.iter().map(step)) }).await?;
 
@@ -60,7 +55,7 @@ pub(crate) async fn restore_if(
     condition: Condition,
     packed: Bytes,
     mode: RestoreMode,
-) -> Result<Verdict, RequestError> {
+) -> Result<Verdict, Failure> {
     let step = KeyStep::new(key).when(condition).then(StepWrite::Restore(packed, mode));
     Verdict::of(backend.transact(TransactionRequest::new([step])).await?)
 }
@@ -70,7 +65,7 @@ pub(crate) async fn find_digest(
     backend: &impl Backend,
     key: Bytes,
     digests: &[u128],
-) -> Result<(Option<usize>, Option<ETag>), RequestError> {
+) -> Result<(Option<usize>, Option<ETag>), Failure> {
     let step = digests.iter().copied().map(Condition::DigestDiffers).fold(KeyStep::new(key), KeyStep::when);
     let outcome = backend.transact(TransactionRequest::new([step])).await?;
 
@@ -78,6 +73,6 @@ pub(crate) async fn find_digest(
     Ok((index, outcome.results.first().ok_or_else(invalid_response)?.previous_etag))
 }
 
-fn invalid_response() -> RequestError {
+fn invalid_response() -> Failure {
     invalid("a peer sent an invalid response; check that all peers run the same release")
 }

@@ -3,7 +3,7 @@
 use super::attempts::{Attempts, Backoff};
 use super::read::check_no_object;
 use super::{Backend, Change, Consistency, Guard, Read, Verdict, Write, WriteOptions, invalid};
-use crate::message::{Body, Condition, ETag, Expiry, Found, RequestError, Value};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, Found, Value};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Swap {
 
     /// Calls `change` with the current value, and writes the body that it returns; bytes keep the old content type. Returns the
     /// last attempt's verdict with the other result of `change`, or `None` if `change` declined to write.
-    pub async fn run<T, E: From<RequestError>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
+    pub async fn run<T, E: From<Failure>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
         &self,
         backend: &impl Backend,
         mut change: impl FnMut(Option<Found>) -> F,
@@ -60,7 +60,7 @@ impl Swap {
     }
 
     /// Refuses a large object, and a counter or a set, which a put would turn into a plain value.
-    async fn read(&self, backend: &impl Backend) -> Result<Option<Found>, RequestError> {
+    async fn read(&self, backend: &impl Backend) -> Result<Option<Found>, Failure> {
         let Swap { last_writer_wins, deadline_ms, .. } = *self;
         let read = Read { consistency: Consistency::Linearizable, last_writer_wins, deadline_ms, ..Read::of(self.key.clone()) };
 

@@ -9,9 +9,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{
-    Found, Manifest, PlainRead, PlainReply, PlainRequest, Request, RequestError, TransactionRequest, TransactionResult, Value,
-};
+use crate::message::{Failure, Found, Manifest, PlainRead, Reply, Request, TransactionRequest, TransactionResult, Value};
 use crate::object::Publication;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -27,7 +25,7 @@ pub(super) struct MockBackend(Rc<State>);
 
 #[derive(Default)]
 pub(super) struct State {
-    pub(super) replies: RefCell<VecDeque<PlainReply>>,
+    pub(super) replies: RefCell<VecDeque<Reply>>,
     pub(super) outcomes: RefCell<VecDeque<TransactionResult>>,
     pub(super) requests: RefCell<Vec<Request>>,
     pub(super) transactions: RefCell<Vec<TransactionRequest>>,
@@ -50,7 +48,7 @@ impl std::ops::Deref for MockBackend {
 }
 
 pub(super) fn backend(
-    replies: impl IntoIterator<Item = PlainReply>,
+    replies: impl IntoIterator<Item = Reply>,
     outcomes: impl IntoIterator<Item = TransactionResult>,
 ) -> MockBackend {
     let backend = MockBackend::default();
@@ -83,7 +81,7 @@ pub(super) fn run<T>(operation: impl Future<Output = T>) -> T {
 impl Backend for MockBackend {
     type Runtime = MockBackend;
 
-    async fn call(&self, request: PlainRequest) -> PlainReply {
+    async fn call(&self, request: Request) -> Reply {
         self.requests.borrow_mut().push(request.into());
         self.now.update(|now| now + self.latency.get());
         self.replies.borrow_mut().pop_front().expect("a scripted reply")
@@ -126,7 +124,7 @@ impl MockBackend {
         std::future::poll_fn(|_| if self.withholds_locks.get() { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
-    async fn call_all(&self, requests: impl Iterator<Item = PlainRequest>) -> Vec<BriefReply> {
+    async fn call_all(&self, requests: impl Iterator<Item = Request>) -> Vec<BriefReply> {
         let mut replies = Vec::new();
         for request in requests {
             replies.push(BriefReply::take(&mut self.call(request).await));
@@ -136,7 +134,7 @@ impl MockBackend {
 }
 
 impl RedisBackend for MockBackend {
-    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -153,7 +151,7 @@ impl RedisBackend for MockBackend {
     }
 
     async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
-        self.call_all(keys.into_iter().map(|key| PlainRequest::Read(PlainRead::of_value(key)))).await
+        self.call_all(keys.into_iter().map(|key| Request::Read(PlainRead::of_value(key)))).await
     }
 
     async fn update_all(&self, call: UpdateCall) -> Vec<UpdateReply> {
@@ -166,8 +164,8 @@ impl RedisBackend for MockBackend {
             let mut machine = UpdateMachine::new(update, Isolation::Locked, call.r, call.w, self.wall_ms());
             replies.push(loop {
                 let answer = match machine.step() {
-                    Step::Read(read) => self.call(PlainRequest::Read(read)).await.into(),
-                    Step::Write(write) => self.call(PlainRequest::Write(write)).await.into(),
+                    Step::Read(read) => self.call(Request::Read(read)).await.into(),
+                    Step::Write(write) => self.call(Request::Write(write)).await.into(),
                     Step::Transact(transaction) => self.transact(transaction).await.into(),
                 };
                 if let Some(reply) = machine.advance(answer, self.wall_ms()) {
@@ -199,7 +197,7 @@ impl RedisBackend for MockBackend {
         self.transact(transaction).await
     }
 
-    async fn call_locked(&self, request: PlainRequest) -> PlainReply {
+    async fn call_locked(&self, request: Request) -> Reply {
         self.call(request).await
     }
 
@@ -207,15 +205,15 @@ impl RedisBackend for MockBackend {
         self.unlocks.borrow_mut().push(commands);
     }
 
-    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, RequestError> {
+    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
         panic!("no upload is scripted")
     }
 
-    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), RequestError> {
+    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), Failure> {
         panic!("no upload is scripted")
     }
 
-    async fn download(&self, _: Manifest, _: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
+    async fn download(&self, _: Manifest, _: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
         panic!("no download is scripted")
     }
 }

@@ -5,8 +5,8 @@ use super::patch::{Patch, PatchError};
 use super::testing::{MockBackend, backend, found, run};
 use super::*;
 use crate::message::{
-    Body, Condition, ETag, Expiry, FailureKind, Found, KeyResult, Listed, Missing, Mutation, PlainReply, Quorum, Request,
-    RequestError, TTL_ABSOLUTE, TransactionOutcome, TransactionResult, Value,
+    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyResult, Listed, Missing, Mutation, Quorum, Reply, Request,
+    TTL_ABSOLUTE, TransactionOutcome, TransactionResult, Value,
 };
 use crate::vclock::Path;
 use bytes::Bytes;
@@ -14,12 +14,12 @@ use std::time::Duration;
 
 const KEY: Bytes = Bytes::from_static(b"k");
 
-fn missing() -> PlainReply {
-    PlainReply::Missing(Missing { context: Bytes::new(), answered: 2 })
+fn missing() -> Reply {
+    Reply::Missing(Missing { context: Bytes::new(), answered: 2 })
 }
 
-fn failure(kind: FailureKind) -> RequestError {
-    RequestError::new(kind, "scripted")
+fn failure(kind: FailureKind) -> Failure {
+    Failure::new(kind, "scripted")
 }
 
 fn outcome(previous: Vec<Option<Found>>, failed_condition: Option<u32>) -> TransactionResult {
@@ -50,7 +50,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
         (Expiry::Never, Guard::of([Condition::Present]), None),
         (Expiry::Never, Guard { wants_value: true, ..Guard::default() }, None),
     ] {
-        let backend = backend([PlainReply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
+        let backend = backend([Reply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
         run(put(WriteOptions { expiry, guard, ..WriteOptions::default() }).send(&backend)).unwrap_err();
         match (&backend.requests.take()[..], &backend.transactions.take()[..]) {
             ([Request::Put(put)], []) => assert_eq!(Some(put.ttl_ms), plain_ttl_ms),
@@ -64,7 +64,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
 
 #[test]
 fn a_write_that_keeps_the_expiry_reads_it_first_and_is_plain() {
-    let backend = backend([missing(), PlainReply::Failed(failure(FailureKind::Unknown))], []);
+    let backend = backend([missing(), Reply::Failed(failure(FailureKind::Unknown))], []);
     run(put(WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() }).send(&backend)).unwrap_err();
     assert!(matches!(&backend.requests.take()[..], [Request::Get(_), Request::Put(_)]));
 }
@@ -87,13 +87,13 @@ fn a_strict_read_refuses_a_value_that_fallback_nodes_helped_to_find() {
     for (r, is_refused) in [(Quorum::Default, false), (Quorum::All, true)] {
         let mut read = Read::of(KEY);
         read.set_quorum(r);
-        assert_eq!(run(read.send(&backend([PlainReply::Found(found("1", 1))], []))).is_err(), is_refused);
+        assert_eq!(run(read.send(&backend([Reply::Found(found("1", 1))], []))).is_err(), is_refused);
     }
 }
 
 #[test]
 fn a_scan_continues_after_an_empty_page_and_stops_if_its_cursor_does_not_advance() {
-    let empty_page = || PlainReply::Listed(Listed { keys: Vec::new(), more: true, resume_after: KEY });
+    let empty_page = || Reply::Listed(Listed { keys: Vec::new(), more: true, resume_after: KEY });
     let backend = backend([empty_page(), empty_page()], []);
     let next = run(Scan::of(Bytes::new()).page(&backend)).unwrap().next.unwrap();
     assert_eq!(next.after, KEY);
@@ -105,7 +105,7 @@ fn a_swap_repeats_only_after_a_false_condition() {
     let (read, lost) = (|json| outcome(vec![Some(found(json, 0))], None), || outcome(vec![None], Some(0)));
     let swap = |second_write| {
         let backend = backend([], [read("1"), lost(), read("2"), second_write]);
-        let echo = |found: Option<Found>| async { Ok::<_, RequestError>(Some((found.unwrap().value, Body::Json("0".into())))) };
+        let echo = |found: Option<Found>| async { Ok::<_, Failure>(Some((found.unwrap().value, Body::Json("0".into())))) };
         run(Swap { attempts_max: 2, ..Swap::of(KEY) }.run(&backend, echo))
     };
     assert!(matches!(swap(outcome(vec![None], None)), Ok(Some((Some(Value::Json(seen)), Verdict::Applied { .. }))) if seen == "2"));

@@ -1,7 +1,7 @@
 //! Writes of values of any size. Whoever holds the data streams it: `crate::object` in a peer, or a client to a peer.
 
 use super::{Backend, Change, Write, WriteOptions, unexpected};
-use crate::message::{Body, PlainReply, PlainRequest, Quorum, RequestError};
+use crate::message::{Body, Failure, Quorum, Reply, Request};
 use crate::object::Publication;
 use bytes::Bytes;
 
@@ -30,13 +30,13 @@ impl Upload {
 }
 
 /// True if a large object, which waits for a majority of its owners, meets this write quorum.
-pub(crate) async fn object_meets_quorum(backend: &impl Backend, w: Quorum) -> Result<bool, RequestError> {
+pub(crate) async fn object_meets_quorum(backend: &impl Backend, w: Quorum) -> Result<bool, Failure> {
     if matches!(w, Quorum::Default | Quorum::Exactly(1)) {
         return Ok(true);
     }
 
-    let replicas = match backend.call(PlainRequest::Ring).await {
-        PlainReply::Ring(ring) => ring.replicas,
+    let replicas = match backend.call(Request::Ring).await {
+        Reply::Ring(ring) => ring.replicas,
         other => return Err(unexpected(other)),
     };
     let required = if let Quorum::Exactly(count) = w { count } else { replicas };

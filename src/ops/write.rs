@@ -4,8 +4,8 @@ use super::increment::Increment;
 use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
 use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, ETag, Expiry, KeyRead, KeyStep, PlainReply, PlainRequest, PlainWrite, Quorum, Receipt, RequestError,
-    StepWrite, TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
+    Change, Condition, ETag, Expiry, Failure, KeyRead, KeyStep, PlainWrite, Quorum, Receipt, Reply, Request, StepWrite,
+    TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
 };
 use bytes::Bytes;
 
@@ -116,7 +116,7 @@ impl Guard {
 
 impl Write {
     /// Uses a plain write if one can express this, since that needs no majority of owners. Otherwise runs a transaction.
-    pub async fn send(self, backend: &impl Backend) -> Result<Written, RequestError> {
+    pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
         // The other branches are boxed, so that they do not enlarge the future of every plain write.
         if self.is_plain() {
             if let Change::Increment { path, amount } = self.change {
@@ -133,7 +133,7 @@ impl Write {
     }
 
     /// Reads the key's expiry, and adds to the key as it was read, like HSET. A transaction would ignore W, and a patch's context.
-    async fn send_keeping_expiry(self, backend: &impl Backend) -> Result<Written, RequestError> {
+    async fn send_keeping_expiry(self, backend: &impl Backend) -> Result<Written, Failure> {
         let read = Read {
             part: Part::SUMMARY,
             // A stale replica may have an expiry that has been extended since.
@@ -160,14 +160,14 @@ impl Write {
 
     /// Requires: a plain request can express the write.
     #[inline]
-    pub(crate) fn into_request(self) -> PlainRequest {
+    pub(crate) fn into_request(self) -> Request {
         debug_assert!(self.is_plain());
         let expiry = WriteExpiry::of(self.options.expiry);
         self.with_expiry(expiry)
     }
 
     #[inline]
-    fn with_expiry(self, expiry: WriteExpiry) -> PlainRequest {
+    fn with_expiry(self, expiry: WriteExpiry) -> Request {
         let Write { key, change, options: WriteOptions { context, w, strict, deadline_ms, wants_context, .. } } = self;
 
         let wants_context = wants_context || !matches!(change, Change::Put(_));
@@ -180,10 +180,10 @@ impl Write {
         // A client that can retry adds its own token.
         let retry = None;
         let write = PlainWrite::new(key, change, expiry);
-        PlainRequest::Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
+        Request::Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
     }
 
-    fn into_transaction(self) -> Result<TransactionRequest, RequestError> {
+    fn into_transaction(self) -> Result<TransactionRequest, Failure> {
         let Write { key, change, options: WriteOptions { expiry, guard, context, deadline_ms, .. } } = self;
         let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
         let tested_path = match &change {
@@ -212,10 +212,10 @@ impl Write {
 
 impl Written {
     #[inline]
-    pub(super) fn of(reply: PlainReply) -> Result<Written, RequestError> {
+    pub(super) fn of(reply: Reply) -> Result<Written, Failure> {
         match reply {
-            PlainReply::Written(receipt) => Ok(Written::Plain(receipt)),
-            PlainReply::Missing(_) => Ok(Written::Missing),
+            Reply::Written(receipt) => Ok(Written::Plain(receipt)),
+            Reply::Missing(_) => Ok(Written::Missing),
             other => Err(unexpected(other)),
         }
     }
@@ -227,7 +227,7 @@ impl Written {
 
     /// The receipt of a write that has no guard, and is not a [`Change::Expire`].
     #[inline]
-    pub(crate) fn into_receipt(self) -> Result<Receipt, RequestError> {
+    pub(crate) fn into_receipt(self) -> Result<Receipt, Failure> {
         let receipt = match self {
             Written::Plain(receipt) => Some(receipt),
             Written::Missing => None,
@@ -236,7 +236,7 @@ impl Written {
         receipt.ok_or_else(unexpected_reply)
     }
 
-    pub(crate) fn into_verdict(self) -> Result<Verdict, RequestError> {
+    pub(crate) fn into_verdict(self) -> Result<Verdict, Failure> {
         let plain = |receipt| Verdict::Applied { receipt, previous_etag: None, etag: None, fencing_token: 0 };
         match self {
             Written::Plain(receipt) => Ok(plain(Some(Box::new(receipt)))),
@@ -248,7 +248,7 @@ impl Written {
 
 impl Verdict {
     /// Interprets a guarded write, or the publication of an object.
-    pub(crate) fn of(outcome: TransactionOutcome) -> Result<Verdict, RequestError> {
+    pub(crate) fn of(outcome: TransactionOutcome) -> Result<Verdict, Failure> {
         let TransactionOutcome { mut results, failed_condition, fencing_token, .. } = outcome;
         let previous_etag = results.first().and_then(|guard| guard.previous_etag);
         let last = results.pop().ok_or_else(unexpected_reply)?;

@@ -5,7 +5,7 @@ use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Effect, Now, Peer};
 use crate::membership::{AdminReply, PROTOCOL, RingConfig, RingState};
 use crate::message::journal_key::JournalKey;
-use crate::message::{DatabaseId, FailureKind, Lsn, PlainReply, PlainRequest, RequestError};
+use crate::message::{DatabaseId, Failure, FailureKind, Lsn, Reply, Request};
 use crate::ring::{Change, ClusterId, MemberId, Placement, PlacementError};
 use std::collections::BTreeMap;
 
@@ -23,17 +23,17 @@ enum FormError {
 }
 
 impl Peer {
-    pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &PlainRequest, outbox: &mut Vec<Effect>) {
+    pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Effect>) {
         let (reply, after) = match request {
-            PlainRequest::Describe => (PlainReply::Description(self.description()), Lsn(0)),
-            PlainRequest::Status => (PlainReply::Status(Box::new(self.status(now))), Lsn(0)),
-            PlainRequest::Form(form) => match self.form(now, form.change.clone(), outbox) {
-                Ok(after) => (PlainReply::Formed, after),
-                Err(error) => (RequestError::new(FailureKind::BadRequest, error.to_string()).into(), Lsn(0)),
+            Request::Describe => (Reply::Description(self.description()), Lsn(0)),
+            Request::Status => (Reply::Status(Box::new(self.status(now))), Lsn(0)),
+            Request::Form(form) => match self.form(now, form.change.clone(), outbox) {
+                Ok(after) => (Reply::Formed, after),
+                Err(error) => (Failure::new(FailureKind::BadRequest, error.to_string()).into(), Lsn(0)),
             },
-            PlainRequest::Ring => {
+            Request::Ring => {
                 // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
-                let reply = self.ring_table().map_or_else(|| not_formed(&self.env.cluster).into(), PlainReply::Ring);
+                let reply = self.ring_table().map_or_else(|| not_formed(&self.env.cluster).into(), Reply::Ring);
                 send_uncounted(&mut self.env.cx(now, outbox), to, reply, Lsn(0));
                 return;
             }

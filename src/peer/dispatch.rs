@@ -17,7 +17,7 @@ use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::{Direction, FolderAsk};
 use crate::message::lock::LockedCall;
-use crate::message::{Lsn, OperationId, PlainRequest, RequestError};
+use crate::message::{Failure, Lsn, OperationId, Request};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -44,7 +44,7 @@ impl Peer {
             Call::Request(request) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
             Call::Locked(_) => {
-                if let Call::Locked(call) = std::mem::replace(call, Call::Request(PlainRequest::Ring)) {
+                if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
                     self.on_locked_call(now, from, *call, lookup, outbox);
                 }
             }
@@ -55,7 +55,7 @@ impl Peer {
                 self.channels.on_call(&mut self.env.cx(now, outbox), from, std::mem::replace(call, ChannelCall::ListTopics))
             }
             Call::Changes(_) => {
-                if let Call::Changes(request) = std::mem::replace(call, Call::Request(PlainRequest::Ring)) {
+                if let Call::Changes(request) = std::mem::replace(call, Call::Request(Request::Ring)) {
                     self.with_feeds(now, outbox, |feeds, cx, services| feeds.on_call(cx, services, from, *request));
                 }
             }
@@ -71,7 +71,7 @@ impl Peer {
     }
 
     #[inline]
-    fn check_call(&mut self, from: Origin, call: &Call) -> Result<(), RequestError> {
+    fn check_call(&mut self, from: Origin, call: &Call) -> Result<(), Failure> {
         if call.is_write() && self.env.outgoing.requesters.is_abandoned(from) {
             return Err(abandoned());
         }
@@ -219,7 +219,7 @@ impl Peer {
 
     /// A commit ignores a refusal, and sends its write again later.
     #[cold]
-    fn on_write_refused(&mut self, now: Now, from: MemberId, id: OperationId, error: &RequestError, outbox: &mut Vec<Effect>) {
+    fn on_write_refused(&mut self, now: Now, from: MemberId, id: OperationId, error: &Failure, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
         cx.latency.on_applied(from);
         self.repair.hints.on_hint_refused(now, from, id, error);
@@ -232,7 +232,7 @@ impl Peer {
         &mut self,
         now: Now,
         to: ReplyTo,
-        request: &mut PlainRequest,
+        request: &mut Request,
         lookup: LookupHint,
         outbox: &mut Vec<Effect>,
     ) {
@@ -308,10 +308,10 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, ..) => {
-                refuse_write(cx, from, apply.operation, RequestError::unreadable(reason));
+                refuse_write(cx, from, apply.operation, Failure::unreadable(reason));
             }
             Task::Fetch(from, fetch, _) => self.replica.reject_fetch(cx, from, fetch.operation, fetch.mode),
-            Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, RequestError::unreadable(reason)),
+            Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, Failure::unreadable(reason)),
             // The other owners may still complete the write.
             Task::SendWholeEntry(..) => {}
             Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),

@@ -6,7 +6,7 @@ use super::request::operation::{ReplyTo, send_reply};
 use super::{Effect, Now, Peer};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
-use crate::message::{Lsn, PlainReply, PlainRequest};
+use crate::message::{Lsn, Reply, Request};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 
@@ -34,7 +34,7 @@ impl Peer {
         };
 
         self.requests.postpone_drain();
-        if let PlainRequest::Read(read) = request {
+        if let Request::Read(read) = request {
             self.chunk_reads.on_request(from, id, &read.key);
         }
         if lock.is_some() {
@@ -43,14 +43,14 @@ impl Peer {
         }
 
         let to = ReplyTo::Peer(from, id);
-        if let PlainRequest::Write(write) = request
+        if let Request::Write(write) = request
             && let Err(kind) = check_delay(cx, from, write)
         {
-            return send_reply(cx, to, PlainReply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
+            return send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
         }
 
         match lock {
-            Some(LockUse::Acquire) if let PlainRequest::Write(write) = &*request => self.locks.on_handover(cx, from, id, write),
+            Some(LockUse::Acquire) if let Request::Write(write) = &*request => self.locks.on_handover(cx, from, id, write),
             Some(LockUse::Held { digest }) if request.key().is_some() => {
                 let locked = Locked { coordinator: None, digest };
                 self.requests.admit(cx, &mut self.replica, to, request.take(), lookup, Some(&locked));

@@ -7,7 +7,7 @@ use crate::message::channel::{ChannelCall, ChannelReply, Delivery, SubscriberId}
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Lsn, PlainReply, PlainRequest, Recipients, RequestError, TransactionRequest, TransactionResult};
+use crate::message::{Failure, Lsn, Recipients, Reply, Request, TransactionRequest, TransactionResult};
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
@@ -144,7 +144,7 @@ pub enum Effect {
 #[non_exhaustive]
 pub enum Call {
     /// A plain request.
-    Request(PlainRequest),
+    Request(Request),
     /// A transaction.
     Transaction(TransactionRequest),
     /// A request about the ring. It must be alone in its batch, because a new configuration takes effect at the batch's end.
@@ -167,7 +167,7 @@ pub enum Call {
 #[allow(clippy::large_enum_variant, reason = "almost all are replies to requests")]
 pub enum Response {
     /// To a plain request.
-    Request(PlainReply),
+    Request(Reply),
     /// To a transaction.
     Transaction(TransactionResult),
     /// To a request about the ring.
@@ -209,7 +209,7 @@ impl Effect {
 impl Call {
     /// The plain request that it runs.
     #[inline]
-    pub(crate) fn request(&self) -> Option<&PlainRequest> {
+    pub(crate) fn request(&self) -> Option<&Request> {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
@@ -233,7 +233,7 @@ impl Call {
     #[inline]
     pub(crate) fn is_write(&self) -> bool {
         matches!(self, Call::Updates(_))
-            || matches!(self.request(), Some(PlainRequest::Write(_)))
+            || matches!(self.request(), Some(Request::Write(_)))
             || self.transaction().is_some_and(|transaction| !transaction.is_read_only())
     }
 
@@ -248,11 +248,11 @@ impl Call {
     }
 
     /// The response that fails this call.
-    pub(crate) fn fail(&self, failure: RequestError) -> Response {
+    pub(crate) fn fail(&self, failure: Failure) -> Response {
         match self {
             Call::Locked(_) if self.transaction().is_some() => Response::Transaction(Err(failure)),
             Call::Locked(call) if call.request().is_none() => Response::Locked,
-            Call::Request(_) | Call::Locked(_) => Response::Request(PlainReply::Failed(failure)),
+            Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
             Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),
             Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),

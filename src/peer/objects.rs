@@ -9,8 +9,8 @@ use crate::message::journal_key::JournalKey;
 use crate::message::key_group::{KeyGroup, ObjectChanges, Retirements};
 use crate::message::library_key::is_library_key;
 use crate::message::{
-    FailureKind, KeyStep, Lsn, ObjectId, PlainRead, PlainRequest, RequestError, StepWrite, Why, check_no_manifest,
-    check_unreserved, is_reserved_name,
+    Failure, FailureKind, KeyStep, Lsn, ObjectId, PlainRead, Request, StepWrite, Why, check_no_manifest, check_unreserved,
+    is_reserved_name,
 };
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{KeyWalk, Store};
@@ -103,7 +103,7 @@ impl Peer {
 
 /// Keeps clients from internal keys and from forging manifests.
 #[inline]
-pub(super) fn check_access(from: Origin, call: &Call) -> Result<(), RequestError> {
+pub(super) fn check_access(from: Origin, call: &Call) -> Result<(), Failure> {
     match call {
         _ if matches!(from.client, Origin::OBJECTS_CLIENT | Origin::EVICTION_CLIENT) => Ok(()),
         _ if let Some(transaction) = call.transaction() => transaction.steps.iter().try_for_each(check_step),
@@ -114,26 +114,24 @@ pub(super) fn check_access(from: Origin, call: &Call) -> Result<(), RequestError
 }
 
 #[inline]
-fn check_request(request: &PlainRequest) -> Result<(), RequestError> {
+fn check_request(request: &Request) -> Result<(), Failure> {
     match request {
-        PlainRequest::Write(write) => check_unreserved(&write.key, write.body()),
-        PlainRequest::Read(PlainRead { key, .. }) if is_reserved_name(key) => check_reserved_read(key),
-        PlainRequest::Read(_) => Ok(()),
-        PlainRequest::Why(Why { key, .. }) => check_unreserved(key, None),
-        PlainRequest::Scan { .. } | PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => {
-            Ok(())
-        }
+        Request::Write(write) => check_unreserved(&write.key, write.body()),
+        Request::Read(PlainRead { key, .. }) if is_reserved_name(key) => check_reserved_read(key),
+        Request::Read(_) => Ok(()),
+        Request::Why(Why { key, .. }) => check_unreserved(key, None),
+        Request::Scan { .. } | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => Ok(()),
     }
 }
 
-fn check_reserved_read(key: &[u8]) -> Result<(), RequestError> {
+fn check_reserved_read(key: &[u8]) -> Result<(), Failure> {
     if is_open_to_clients(key) { Ok(()) } else { check_unreserved(key, None) }
 }
 
-fn check_step(step: &KeyStep) -> Result<(), RequestError> {
+fn check_step(step: &KeyStep) -> Result<(), Failure> {
     match &step.write {
         Some(StepWrite::Evict) => {
-            return Err(RequestError::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
+            return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
         }
         Some(StepWrite::Restore(packed, _)) => check_no_manifest(packed)?,
         _ => {}

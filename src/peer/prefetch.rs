@@ -5,7 +5,7 @@ use crate::consensus::ConsensusMessage;
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardBody;
 use crate::message::writes::ReplicatedWrite;
-use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, OperationId, PlainRequest, Quorum};
+use crate::message::{Agreed, Applied, Change, Fetch, FetchMode, Fetched, OperationId, Quorum, Request};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use crate::vclock::is_general_form;
@@ -84,17 +84,17 @@ impl Peer {
     }
 
     #[inline]
-    fn key_of_request<'a>(&self, request: &'a PlainRequest, placement: &Placement) -> Option<Lookup<'a>> {
+    fn key_of_request<'a>(&self, request: &'a Request, placement: &Placement) -> Option<Lookup<'a>> {
         let (key, is_read) = match request {
-            PlainRequest::Read(read) => (&read.key, true),
-            PlainRequest::Write(write) => (&write.key, !matches!(write.change, Change::Put(_) | Change::Delete { .. })),
+            Request::Read(read) => (&read.key, true),
+            Request::Write(write) => (&write.key, !matches!(write.change, Change::Put(_) | Change::Delete { .. })),
             _ => return None,
         };
 
         let partition = placement.partition(key);
         // Reads that wait for a partition digest are looked up later, when their responses are built.
         let is_later = match request {
-            PlainRequest::Read(read) => {
+            Request::Read(read) => {
                 read.r != Quorum::Exactly(1) && self.requests.hashes.is_idle(self.env.now, &self.replica, partition)
             }
             _ => false,

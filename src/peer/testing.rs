@@ -405,7 +405,7 @@ pub(super) fn requested(from: Origin, request: Request) -> Event {
 }
 
 pub(super) fn put(key: &str, json: &str, context: &Bytes) -> Request {
-    Request::Put(Put {
+    Request::from(Put {
         key: bytes(key),
         body: Body::Json(bytes(json)),
         context: context.clone(),
@@ -419,7 +419,7 @@ pub(super) fn put(key: &str, json: &str, context: &Bytes) -> Request {
 }
 
 pub(super) fn get(key: &str, path: &str) -> Request {
-    Request::Get(Get {
+    Request::from(Get {
         key: bytes(key),
         path: path.into(),
         r: Quorum::Default,
@@ -436,7 +436,7 @@ pub(super) fn get_snapshot(key: &str, bytes_max: u32) -> Request {
 
 pub(super) fn set(key: &str, path: &str, json: &str, context: &Bytes) -> Request {
     let patch = PatchBody::Set { path: path.into(), json: bytes(json) };
-    Request::Update(Update {
+    Request::from(Update {
         key: bytes(key),
         patch,
         context: context.clone(),
@@ -449,7 +449,7 @@ pub(super) fn set(key: &str, path: &str, json: &str, context: &Bytes) -> Request
 }
 
 pub(super) fn remove(key: &str, path: &str, context: &Bytes) -> Request {
-    Request::Remove(Remove {
+    Request::from(Remove {
         key: bytes(key),
         path: path.into(),
         context: context.clone(),
@@ -522,7 +522,7 @@ pub(super) fn advance(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
 
 pub(super) fn put_with_ttl(key: &str, json: &str, ttl_ms: u64) -> Request {
     match put(key, json, &NONE) {
-        Request::Put(put) => Request::Put(Put { ttl_ms, ..put }),
+        Request::Put(put) => Request::from(Put { ttl_ms, ..put }),
         other => other,
     }
 }

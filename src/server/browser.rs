@@ -6,7 +6,7 @@ use super::LocalClient;
 use crate::auth::Action;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::browse::{BrowseQuery, BrowseReply, BrowseRequest, DatabaseSummary, ValuePart};
-use crate::message::{DatabaseId, FailureKind, RequestError};
+use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::ops::redis::{DatabaseView, SerialDatabases, ValueReader};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,39 +31,39 @@ pub(crate) struct Browser {
 
 impl Browser {
     /// Answers a request with the rights of `peer`.
-    pub(crate) async fn answer(&mut self, peer: &LocalClient, request: BrowseRequest) -> Result<BrowseReply, RequestError> {
+    pub(crate) async fn answer(&mut self, peer: &LocalClient, request: BrowseRequest) -> Result<BrowseReply, Failure> {
         // This also ends the read of a value once its token is revoked.
         peer.principal().authorize(Action::Status)?;
         match request {
             BrowseRequest::Databases => Ok(BrowseReply::Databases(summaries(databases_of(peer)?))),
             BrowseRequest::Query(number, query) => self.read(peer, number, query).await,
             BrowseRequest::Continue => {
-                let ended = || RequestError::new(FailureKind::Unavailable, "the read of the value was interrupted; read it again");
+                let ended = || Failure::new(FailureKind::Unavailable, "the read of the value was interrupted; read it again");
                 self.parts.as_mut().ok_or_else(ended)?.recv().await.map(BrowseReply::Part).ok_or_else(ended)
             }
         }
     }
 
-    async fn read(&mut self, peer: &LocalClient, number: u8, query: BrowseQuery) -> Result<BrowseReply, RequestError> {
+    async fn read(&mut self, peer: &LocalClient, number: u8, query: BrowseQuery) -> Result<BrowseReply, Failure> {
         self.parts = None;
         let Some(database) = DatabaseId::new(number.into()) else {
-            return Err(RequestError::new(FailureKind::BadRequest, format!("there is no database {number}")));
+            return Err(Failure::new(FailureKind::BadRequest, format!("there is no database {number}")));
         };
         authorize(peer, database, &query)?;
         let databases = databases_of(peer)?;
 
         let deadline = Duration::from_millis(REQUEST_DEADLINE_MS);
         let Ok(Ok(permit)) = timeout(deadline, READS.acquire()).await else {
-            return Err(RequestError::new(FailureKind::Overloaded, "too many clients are browsing serial keys; try again"));
+            return Err(Failure::new(FailureKind::Overloaded, "too many clients are browsing serial keys; try again"));
         };
         let Ok(view) = timeout(deadline, DatabaseView::current(databases, peer, database)).await else {
             let reason = format!("serial database {database} is loading, busy or without a majority; see `henge status`");
-            return Err(RequestError::new(FailureKind::Unavailable, reason));
+            return Err(Failure::new(FailureKind::Unavailable, reason));
         };
 
         let view = view?;
         let ((reply, rest), permit) =
-            spawn_blocking(move || (view.answer(query), permit)).await.map_err(|_| RequestError::stopping())?;
+            spawn_blocking(move || (view.answer(query), permit)).await.map_err(|_| Failure::stopping())?;
         if let Some(reader) = rest {
             let (sender, parts) = mpsc::channel(1);
             let pinned_bytes_max = databases.usage.memory_bytes_max() / PINNED_SHARE;
@@ -75,7 +75,7 @@ impl Browser {
 }
 
 /// Like SCAN at the serial port, a search needs rights to only some of its keys.
-fn authorize(peer: &LocalClient, database: DatabaseId, query: &BrowseQuery) -> Result<(), RequestError> {
+fn authorize(peer: &LocalClient, database: DatabaseId, query: &BrowseQuery) -> Result<(), Failure> {
     match query {
         BrowseQuery::Keys(search) | BrowseQuery::Queues(search) => {
             peer.principal().authorize(Action::Locate(&database.key(&search.prefix)))
@@ -84,9 +84,9 @@ fn authorize(peer: &LocalClient, database: DatabaseId, query: &BrowseQuery) -> R
     }
 }
 
-fn databases_of(peer: &LocalClient) -> Result<&Arc<SerialDatabases>, RequestError> {
+fn databases_of(peer: &LocalClient) -> Result<&Arc<SerialDatabases>, Failure> {
     let reason = "this peer has no serial port; use one that runs with --resp-serial";
-    peer.serial_databases().ok_or_else(|| RequestError::new(FailureKind::BadRequest, reason))
+    peer.serial_databases().ok_or_else(|| Failure::new(FailureKind::BadRequest, reason))
 }
 
 fn summaries(databases: &SerialDatabases) -> Vec<DatabaseSummary> {

@@ -17,7 +17,7 @@ use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::browse::BrowseRequest;
 use crate::message::folders::Direction;
-use crate::message::{FailureKind, PlainRequest, Reply, RequestError, TransactionRequest};
+use crate::message::{Failure, FailureKind, Reply, Request, TransactionRequest};
 use crate::ops::redis::{Append, Import};
 use crate::peer::{Call, Response};
 use crate::transport::linger;
@@ -52,7 +52,7 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
     let mut expelled = pin!(principal.clone().expelled());
     let ending = tokio::select! {
         biased;
-        Ok(()) = dismissed => Ending::Refused(Refused { code: RefusalCode::Stopping, message: RequestError::stopping().message }),
+        Ok(()) = dismissed => Ending::Refused(Refused { code: RefusalCode::Stopping, message: Failure::stopping().message }),
         ending = serve_requests(&driver, &mut reader, &connection, client) => ending,
         () = &mut expelled => Ending::Closed,
     };
@@ -271,7 +271,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     } else if frame.kind() == ExtensionKind::ReverseList as u8 {
         match decode_reverse_list(frame) {
             Ok(list) => {
-                submit(driver, Call::Request(PlainRequest::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse }))
+                submit(driver, Call::Request(Request::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse }))
             }
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
@@ -286,7 +286,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {
-        match decode_request(frame).map(PlainRequest::from) {
+        match decode_request(frame).map(Request::from) {
             Ok(request) => submit(driver, Call::Request(request)),
             Err(error) => match error.failure() {
                 Some(failure) => driver.fail_request(client, frame.id(), failure.into()),
@@ -299,7 +299,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
 
 /// Answers the request, unless it starts a stream.
 fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
-    let misplaced = |message: &str| StreamReply::Failed(RequestError::new(FailureKind::BadRequest, message).into());
+    let misplaced = |message: &str| StreamReply::Failed(Failure::new(FailureKind::BadRequest, message).into());
     let transfer = match decode_stream_request(frame) {
         Ok(StreamRequest::Upload(request)) => Ok(Transfer::Upload(request)),
         Ok(StreamRequest::Download(request)) => Ok(Transfer::Download(request)),
@@ -324,6 +324,6 @@ fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>)
     None
 }
 
-fn bad_request(error: ExtensionError) -> RequestError {
-    RequestError::new(FailureKind::BadRequest, error.to_string())
+fn bad_request(error: ExtensionError) -> Failure {
+    Failure::new(FailureKind::BadRequest, error.to_string())
 }

@@ -2,7 +2,7 @@
 
 use super::LocalClient;
 use crate::limits::REQUEST_DEADLINE_MS;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::ops::redis::{Admitted, Append, Import, Pushed};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -14,28 +14,28 @@ pub(super) async fn check_import(
     others: Vec<String>,
     import: &mut Import,
     append: &Append,
-) -> Result<Admitted, RequestError> {
+) -> Result<Admitted, Failure> {
     let Some(databases) = peer.serial_databases() else {
         return if others.is_empty() { Ok(Admitted::without_copies()) } else { Err(lacks_copies(&others)) };
     };
 
     let pushed = timeout(Duration::from_millis(REQUEST_DEADLINE_MS), import.push(databases, peer, append)).await;
-    let busy = |_| RequestError::new(FailureKind::Unavailable, "the serial databases are loading or busy; nothing was written");
+    let busy = |_| Failure::new(FailureKind::Unavailable, "the serial databases are loading or busy; nothing was written");
     let record = match pushed.map_err(busy)?? {
         Pushed::Unfinished(admitted) => return Ok(admitted),
         Pushed::Whole(record) => record,
     };
 
     // A large record would stall the peer's own thread.
-    spawn_blocking(|| record.check()).await.map_err(|_| RequestError::stopping())?
+    spawn_blocking(|| record.check()).await.map_err(|_| Failure::stopping())?
 }
 
 /// The client then tries the other members.
-fn lacks_copies(others: &[String]) -> RequestError {
+fn lacks_copies(others: &[String]) -> Failure {
     let message = format!(
         "this peer has no serial port, so it cannot tell whether the keys fit; nothing was written. \
          Send them to {}",
         others.join(" or ")
     );
-    RequestError::new(FailureKind::Unavailable, message)
+    Failure::new(FailureKind::Unavailable, message)
 }

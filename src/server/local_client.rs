@@ -22,10 +22,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{
-    DatabaseId, PlainReply, PlainRequest, Reply, Request, RequestError, Transaction, TransactionReply, TransactionRequest,
-    TransactionResult,
-};
+use crate::message::{DatabaseId, Failure, Reply, Request, Transaction, TransactionRequest, TransactionResult};
 use crate::ops::redis::{SerialDatabases, SerialUsage};
 use crate::peer::Call;
 use crate::ring::MemberId;
@@ -85,21 +82,21 @@ pub(crate) struct PendingReply<'a>(Pending<'a>);
 
 #[derive(Debug)]
 enum Pending<'a> {
-    Ready(Option<Box<PlainReply>>),
+    Ready(Option<Box<Reply>>),
     Submitted { ticket: Ticket<&'a Port>, client: &'a LocalClient, is_write: bool },
 }
 
-impl From<PlainReply> for PendingReply<'_> {
-    fn from(reply: PlainReply) -> Self {
+impl From<Reply> for PendingReply<'_> {
+    fn from(reply: Reply) -> Self {
         PendingReply(Pending::Ready(Some(Box::new(reply))))
     }
 }
 
 impl Future for PendingReply<'_> {
-    type Output = PlainReply;
+    type Output = Reply;
 
     #[inline]
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<PlainReply> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
         Poll::Ready(match &mut self.0 {
             Pending::Ready(reply) => *reply.take().expect("a future is not polled after it completes"),
             Pending::Submitted { ticket, client, is_write } => {
@@ -279,12 +276,12 @@ impl LocalClient {
 
     /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.
     #[inline]
-    pub(crate) fn submit(&self, request: PlainRequest) -> PendingReply<'_> {
+    pub(crate) fn submit(&self, request: Request) -> PendingReply<'_> {
         self.submit_as(request, |request| Work::Call(Box::new(Call::Request(request))))
     }
 
     /// Like [`LocalClient::submit`], for a read or write under a lock that the caller has.
-    pub(crate) fn submit_locked(&self, request: PlainRequest) -> PendingReply<'_> {
+    pub(crate) fn submit_locked(&self, request: Request) -> PendingReply<'_> {
         self.submit_as(request, |request| Work::Locked(Box::new(LockedCall::Run(request))))
     }
 
@@ -304,10 +301,10 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_batch<T: Clone + From<RequestError>>(
+    fn submit_batch<T: Clone + From<Failure>>(
         &self,
         lane: LaneId,
-        authorized: Result<(), RequestError>,
+        authorized: Result<(), Failure>,
         call: Call,
         into_replies: fn(Completion, usize) -> Vec<T>,
     ) -> impl Future<Output = Vec<T>> {
@@ -389,17 +386,17 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_as(&self, request: PlainRequest, into_work: impl FnOnce(PlainRequest) -> Work) -> PendingReply<'_> {
+    fn submit_as(&self, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
         if let Err(failure) = self.principal().authorize(Action::of_plain_request(&request)) {
-            return PlainReply::Failed(failure).into();
+            return Reply::Failed(failure).into();
         }
-        let is_write = matches!(request, PlainRequest::Write(_) | PlainRequest::Form(_));
+        let is_write = matches!(request, Request::Write(_) | Request::Form(_));
         let ticket = self.port.submit(self.lane, self.name, into_work(request));
         PendingReply(Pending::Submitted { ticket, client: self, is_write })
     }
 
     /// Like [`LocalClient::call`], for a transaction.
-    pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
+    pub async fn transact(&self, transaction: Transaction) -> TransactionResult {
         Ok(self.submit_transaction(transaction.into()).await?)
     }
 

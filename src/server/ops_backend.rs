@@ -4,7 +4,7 @@ use super::requester::{current_requester, on_behalf_of};
 use super::{LocalClient, PeerBackend};
 use crate::abandonment::SharedRequester;
 use crate::auth::Action;
-use crate::message::{PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult};
+use crate::message::{Failure, Reply, Request, TransactionRequest, TransactionResult};
 use crate::ops::Backend;
 use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
@@ -14,7 +14,7 @@ impl Backend for LocalClient {
     type Runtime = SystemRuntime;
 
     #[inline]
-    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
+    fn call(&self, request: Request) -> impl Future<Output = Reply> {
         self.submit(request)
     }
 
@@ -42,7 +42,7 @@ impl Backend for LocalClient {
 impl S3Backend for LocalClient {
     type Objects = PeerBackend;
 
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         self.principal().authorize(action)
     }
 

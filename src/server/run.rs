@@ -25,7 +25,7 @@ use super::task::spawn_boxed;
 use super::workers::Threads;
 use super::{check, data_dir, refusal};
 use crate::limits;
-use crate::message::{Form, PlainRequest};
+use crate::message::{Form, Request};
 use crate::peer::{Call, Event, Origin, Peer, PeerConfig};
 use crate::ring::{Change, ClusterId, MemberInfo};
 use crate::storage::{
@@ -412,7 +412,7 @@ fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
 
     // No client has this ID, so the response is discarded.
     let from = Origin { client: u64::MAX, request: 0 };
-    driver.step(Event::Call { from, call: Call::Request(PlainRequest::Form(Form { change })) });
+    driver.step(Event::Call { from, call: Call::Request(Request::Form(Form { change })) });
 }
 
 /// Sources of shutdown requests.

@@ -63,13 +63,13 @@ fn at(milliseconds: u64) -> u64 {
 }
 
 fn plain_entry() -> Entry {
-    Entry::of(vec![version(dot(ADA, 1), "", Kind::Bytes, "hello", at(0))], DotSet::new())
+    Entry::new(vec![version(dot(ADA, 1), "", Kind::Bytes, "hello", at(0))], DotSet::new())
 }
 
 fn typed_entry() -> Entry {
     let mut version = version(dot(ADA, 6), "", Kind::Typed, "", at(0));
     version.value = Typed::new("image/png", b"\x89PNG").expect("a content type").as_packed().clone();
-    Entry::of(vec![version], DotSet::new())
+    Entry::new(vec![version], DotSet::new())
 }
 
 fn some_dots() -> DotSet {
@@ -82,7 +82,7 @@ fn some_dots() -> DotSet {
 fn entry_with_context() -> Entry {
     let mut version = version(dot(ADA, 5), "", Kind::Scalar, "\"hi\"", at(0));
     version.expires_at = ExpiresAt::at(WALL_MS + 60_000);
-    Entry::of(vec![version], [dot(BOB, 2)].into_iter().collect())
+    Entry::new(vec![version], [dot(BOB, 2)].into_iter().collect())
 }
 
 /// `{"name": {"first": "Ada", "last": "L"}}`, with two siblings of `name.last` and a superseded dot of Bob's.
@@ -92,7 +92,7 @@ fn document() -> Entry {
         version(dot(ADA, 4), "name.last", Kind::Scalar, "\"L\"", at(0)),
         version(dot(BOB, 7), "name.last", Kind::Scalar, "\"B\"", at(2) + 1),
     ];
-    Entry::of(versions, [dot(BOB, 2)].into_iter().collect())
+    Entry::new(versions, [dot(BOB, 2)].into_iter().collect())
 }
 
 fn with_life() -> Version {
@@ -104,7 +104,7 @@ fn with_deadline() -> Entry {
     let expires_at = ExpiresAt::at(WALL_MS + 60_000);
     let deadline =
         Deadline { expires_at, time, last_born: Timestamp(at(0)), since_ms: WALL_MS, until: Timestamp(at(60_000)), digest: 0 };
-    Entry::of(vec![with_life(), deadline.to_leaf(EXPIRY_PATH.clone()).stamp(dot(ADA, 3), time, expires_at)], DotSet::new())
+    Entry::new(vec![with_life(), deadline.to_leaf(EXPIRY_PATH.clone()).stamp(dot(ADA, 3), time, expires_at)], DotSet::new())
 }
 
 fn encoded(seen: &DotSet) -> Vec<u8> {
@@ -304,7 +304,7 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         ("entry-typed", typed_entry()),
         ("entry-context", entry_with_context()),
         ("entry-document", document()),
-        ("entry-life", Entry::of(vec![with_life()], DotSet::new())),
+        ("entry-life", Entry::new(vec![with_life()], DotSet::new())),
         ("entry-deadline", with_deadline()),
     ] {
         let packed = pack(&entry);

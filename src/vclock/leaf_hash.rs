@@ -109,7 +109,7 @@ mod tests {
     fn plain_fast_path_gives_the_same_hash() {
         check("plain hashes", 2_000, (version(Just(Path::ROOT)), any::<Vec<u8>>()), |(version, key)| {
             let Version { dot, kind, value, expires_at, .. } = version.clone();
-            let entry = Entry::of(vec![version], DotSet::new());
+            let entry = Entry::new(vec![version], DotSet::new());
             prop_assert_eq!(leaf_hash(&key, &entry, &KEY), plain_leaf_hash(&key, dot, kind, expires_at.to_stored(), &value, &KEY));
             Ok(())
         });
@@ -120,7 +120,7 @@ mod tests {
         check("hashes", 2_000, (entry(), any::<prop::sample::Index>(), 0usize..8), |(entry, which, part)| {
             let hash = leaf_hash(b"key", &entry, &KEY);
             let (mut versions, _) = entry.clone().split();
-            prop_assert_eq!(leaf_hash(b"key", &Entry::of(versions.clone(), DotSet::new()), &KEY), hash);
+            prop_assert_eq!(leaf_hash(b"key", &Entry::new(versions.clone(), DotSet::new()), &KEY), hash);
             if versions.is_empty() {
                 prop_assert_eq!(hash, 0);
                 return Ok(());
@@ -138,7 +138,7 @@ mod tests {
                 _ => prop_assert_ne!(leaf_hash(b"key", &entry, b"0123456789abcdeg"), hash),
             }
             if part < 6 {
-                prop_assert_ne!(leaf_hash(b"key", &Entry::of(versions, DotSet::new()), &KEY), hash);
+                prop_assert_ne!(leaf_hash(b"key", &Entry::new(versions, DotSet::new()), &KEY), hash);
             }
             Ok(())
         });

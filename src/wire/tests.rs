@@ -125,7 +125,7 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
 
 #[test]
 fn keys_contexts_and_values_are_decoded_without_copying() {
-    let frame = frame_of(encode(&Sample::Request(1, Request::Put(long_put()))));
+    let frame = frame_of(encode(&Sample::Request(1, Request::from(long_put()))));
     let Ok(Request::Put(put)) = decode_request(&frame) else { panic!("a put") };
     let Body::Bytes(value) = put.body else { panic!("bytes") };
     let whole = frame.bytes().as_ptr_range();
@@ -152,12 +152,12 @@ fn long_put() -> Put {
 fn an_oversized_frame_leaves_the_send_buffer_unchanged() {
     let mut out = BytesMut::from(&b"before"[..]);
     let body = Body::Bytes(Bytes::from(vec![0; FRAME_BYTES_MAX]));
-    let error = encode_request(1, &Request::Put(Put { body, ..long_put() }), &mut out).unwrap_err();
+    let error = encode_request(1, &Request::from(Put { body, ..long_put() }), &mut out).unwrap_err();
     assert!(matches!(error, WireError::FrameTooLarge { max: FRAME_BYTES_MAX, .. }), "{error}");
     assert_eq!(&out[..], b"before");
-    let exactly = FRAME_BYTES_MAX - (encode(&Sample::Request(1, Request::Put(long_put()))).len() - 1_000);
+    let exactly = FRAME_BYTES_MAX - (encode(&Sample::Request(1, Request::from(long_put()))).len() - 1_000);
     let body = Body::Bytes(Bytes::from(vec![0; exactly]));
-    encode_request(1, &Request::Put(Put { body, ..long_put() }), &mut out).expect("just fits");
+    encode_request(1, &Request::from(Put { body, ..long_put() }), &mut out).expect("just fits");
     out.advance(6);
     assert_eq!(out.len(), FRAME_BYTES_MAX);
     assert!(take_frame(&mut out, FRAME_BYTES_MAX - 1).is_err(), "the limit must be exact");

@@ -70,7 +70,7 @@ pub async fn fill(cluster: &Cluster) {
     ] {
         client.update(update).await.unwrap();
     }
-    let expired = client.request(Request::Expire(Expire::of("expiring-counter".into(), EXPIRY_MS))).await;
+    let expired = client.request(Request::from(Expire::of("expiring-counter".into(), EXPIRY_MS))).await;
     assert!(matches!(expired, Reply::Written(_)), "{expired:?}");
 
     db.put_stream("object", &object(1)[..]).content_type("video/mp4").await.unwrap();

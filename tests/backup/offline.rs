@@ -108,7 +108,7 @@ fn write_directory(dir: &Path, entries: &[(&str, Entry)]) {
     // Startup reads the whole segment in which the checkpoint ends.
     for number in 100..400 {
         let previous: DotSet = entry(number - 1).dots().collect();
-        let filler = Entry::of(entry(number).split().0, previous);
+        let filler = Entry::new(entry(number).split().0, previous);
         driver.store.apply(partition_of(b"filler", 4), &"filler".into(), &pack(&filler), None).unwrap();
     }
     driver.store.set_bounds(StoreBounds { checkpoint_bytes_min: 1, ..StoreBounds::default() });
@@ -140,7 +140,7 @@ async fn damage_is_repaired_from_another_copy_or_reported() {
     // An object without its chunks, beside a small sibling.
     let manifest = Manifest::decode(&rmp_serde::to_vec(&(ObjectId::new(b"large", 0), 9, 6, 2, 0, "")).unwrap()).unwrap();
     let object = Version { kind: Kind::Typed, value: manifest.to_typed().into(), ..entry(3).live()[0].clone() };
-    write_directory(&dir("c"), &[("large", Entry::of(vec![object, entry(4).live()[0].clone()], DotSet::new()))]);
+    write_directory(&dir("c"), &[("large", Entry::new(vec![object, entry(4).live()[0].clone()], DotSet::new()))]);
     let partial = sh(&cluster, "henge backup partial --from-dir a b c --allow-partial", 0).await;
     assert_contains(&partial.stderr, &["key \"large\" is damaged", "the backup is partial", "2 damaged keys"]);
     assert_eq!(restore(&cluster, "henge restore partial", 6).await, [3, 0, 0, 0]);

@@ -80,7 +80,7 @@ pub fn key(number: u64) -> Bytes {
 pub fn entry(number: u64) -> Entry {
     let dot = Dot { actor: Actor(22), counter: Generation(1).base() + 1 + number };
     let (value, time) = (format!("{number:0200}").into(), Timestamp::from_wall_ms(WALL_MS));
-    Entry::of(
+    Entry::new(
         [Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expires_at: ExpiresAt::NEVER, life: Default::default() }],
         DotSet::new(),
     )

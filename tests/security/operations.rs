@@ -210,7 +210,7 @@ const S3: &[(Need, &str, &str)] = &[
 
 /// Messages that are not operations: they authenticate, answer, continue a stream, set an option of their connection, or travel
 /// between peers.
-const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
+const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionResult, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
     Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply, Slow, \
     ChangesReply, Feed";
@@ -314,19 +314,19 @@ fn native() -> Vec<Operation> {
         plain(Need::AnyToken, Request::Ring),
         plain(Need::AnyToken, Request::Status),
         plain(Need::AnyToken, Request::Describe),
-        plain(Need::Read, Request::Get(get("a:k"))),
+        plain(Need::Read, Request::from(get("a:k"))),
         plain(Need::Read, Request::Why(Why { key: Bytes::from("a:k"), path: String::new(), deadline_ms: 0 })),
-        plain(Need::Read, Request::List(list("a:"))),
-        plain(Need::ReadAll, Request::List(list(""))),
+        plain(Need::Read, Request::from(list("a:"))),
+        plain(Need::ReadAll, Request::from(list(""))),
         reverse(Need::Read, list("a:")),
         reverse(Need::ReadAll, list("")),
         changes(Need::Read, Subject::Key("a:k".into())),
         changes(Need::Read, Subject::Prefix("a:".into())),
         changes(Need::ReadAll, Subject::Prefix("a".into())),
-        plain(Need::Write, Request::Put(put("a:k", bytes(b"x")))),
-        plain(Need::Write, Request::Update(Update::increment(Bytes::from("a:n"), "", 1))),
-        plain(Need::Write, Request::Expire(Expire::of(Bytes::from("a:k"), 1))),
-        plain(Need::Write, Request::Remove(remove)),
+        plain(Need::Write, Request::from(put("a:k", bytes(b"x")))),
+        plain(Need::Write, Request::from(Update::increment(Bytes::from("a:n"), "", 1))),
+        plain(Need::Write, Request::from(Expire::of(Bytes::from("a:k"), 1))),
+        plain(Need::Write, Request::from(remove)),
         plain(Need::Peer, Request::Form(Form { change })),
         transaction(Need::Read, [KeyOperation::new("both:{t}"), KeyOperation::new("a:{t}").returning_value()]),
         transaction(Need::Write, [write("both:{t}"), write("a:{t}")]),

@@ -43,7 +43,7 @@ impl Replica {
     }
 
     async fn get(&mut self, key: &str) -> Option<Found> {
-        match self.connection.request(&Request::Get(Get { r: Quorum::Exactly(1), ..get(key) })).await {
+        match self.connection.request(&Request::from(Get { r: Quorum::Exactly(1), ..get(key) })).await {
             Ok(Reply::Found(found)) => Some(found),
             Ok(Reply::Missing(_)) => None,
             other => panic!("{key}: {other:?}"),

@@ -121,7 +121,7 @@ pub async fn assert_replica(release: &Release, peer: &Peer, stages: &[&str]) {
             assert_object(&db, &key, Quorum::Exactly(1)).await;
             continue;
         }
-        match connection.request(&Request::Get(Get { r: Quorum::Exactly(1), ..get(&key) })).await.unwrap() {
+        match connection.request(&Request::from(Get { r: Quorum::Exactly(1), ..get(&key) })).await.unwrap() {
             Reply::Found(found) => expected.assert(&key, Some(found)),
             Reply::Missing(_) => expected.assert(&key, None),
             Reply::Failed(failure) if matches!(expected, Expected::S3 | Expected::Object) => {

@@ -31,7 +31,7 @@ async fn an_increment_adds_to_an_integer_however_it_is_spelled() {
     }
 
     // A released client sends only this request.
-    let request = Request::Update(Update::increment("n".into(), "", 1));
+    let request = Request::from(Update::increment("n".into(), "", 1));
     let Reply::Failed(refusal) = store.db.client().request(request).await else { panic!("the increment became a sibling") };
     assert_eq!(refusal.kind, FailureKind::BadRequest);
     assert_contains(&refusal.message, &["not a counter", "nothing was written", "transaction"]);

@@ -124,7 +124,7 @@ impl Engine {
         let partition = partition_of(key);
         loop {
             match self.store.read(partition, key) {
-                Ok((entry, _)) => return entry.versions().first().map(|version| version.value.clone()),
+                Ok((entry, _)) => return entry.live().first().map(|version| version.value.clone()),
                 Err(StoreError::Cold(location)) => {
                     let job = DiskJob::Read(self.store.read_job(0, location));
                     let done = execute(&*self.disk, &mut self.files, job);
@@ -155,11 +155,11 @@ impl Engine {
                 let event = self.store.on_disk(done);
                 let DiskEvent::Record { ticket, result: Ok(()) } = event else { panic!("read failed: {event:?}") };
                 let key = &keys[ticket as usize];
-                found += self.store.read(partition_of(key), key).expect("its record has just been read").0.versions().len();
+                found += self.store.read(partition_of(key), key).expect("its record has just been read").0.live().len();
             }
             for at in requested..until {
                 match self.store.read(partition_of(&keys[at]), &keys[at]) {
-                    Ok((entry, _)) => found += entry.versions().len(),
+                    Ok((entry, _)) => found += entry.live().len(),
                     Err(StoreError::Cold(location)) => {
                         let job = self.store.read_job(at as u64, location);
                         assert!(self.threads.run(DiskJob::Read(job)), "the threads run");

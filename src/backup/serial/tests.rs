@@ -27,7 +27,7 @@ fn delta(key: JournalKey, counter: u64, value: Bytes) -> Delta {
         expires_at: ExpiresAt::from_stored(0),
         life: Life::OWN,
     };
-    Delta { key: key.of(DatabaseId::default()), entry: pack(&Entry::of(vec![version], DotSet::new())) }
+    Delta { key: key.of(DatabaseId::default()), entry: pack(&Entry::new(vec![version], DotSet::new())) }
 }
 
 /// An entry that sets the dataset's time to its position.

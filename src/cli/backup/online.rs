@@ -14,7 +14,7 @@ use crate::cli::{Exit, GlobalArgs, libraries, output};
 use crate::client::Client;
 use crate::client::download::Download;
 use crate::message::bucket_key::bucket_of_prefix;
-use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum, RequestError};
+use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Page, Scan};
 use crate::system::wall_ms;
@@ -165,7 +165,7 @@ impl Source {
     }
 
     async fn list(&self, scan: Scan) -> Result<Page, Exit> {
-        let page = self.patience.retry(|| async { scan.page(&self.client).await.map_err(RequestError::from) }).await;
+        let page = self.patience.retry(|| async { scan.page(&self.client).await.map_err(Failure::from) }).await;
         let page = page.map_err(|failure| failed("list the keys", failure))?;
         Ok(self.filter.continue_scan(&scan, page))
     }

@@ -8,7 +8,7 @@ use crate::cli::clock::RemoteClock;
 use crate::client::Client;
 use crate::client::upload::UploadError;
 use crate::limits::{DOCUMENT_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Body, Expiry, FailureKind, Quorum, RequestError};
+use crate::message::{Body, Expiry, Failure, FailureKind, Quorum};
 use crate::ops::{Change, Retry, Upload, Write, WriteOptions, is_transient, replace};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -124,7 +124,7 @@ impl Load {
 }
 
 /// The client assigns a new id to each request, so every attempt is a new write.
-pub(super) async fn put(client: &Client, record: &Record, w: Quorum) -> Result<(), RequestError> {
+pub(super) async fn put(client: &Client, record: &Record, w: Quorum) -> Result<(), Failure> {
     let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
     let key = &record.key;
     let options = WriteOptions { w, expiry, ..WriteOptions::default() };
@@ -141,12 +141,12 @@ pub(super) async fn put(client: &Client, record: &Record, w: Quorum) -> Result<(
 }
 
 /// Stores a string of Redis as a large object, as SET does.
-async fn upload(client: &Client, key: &Bytes, mut bytes: &[u8], options: WriteOptions) -> Result<(), RequestError> {
+async fn upload(client: &Client, key: &Bytes, mut bytes: &[u8], options: WriteOptions) -> Result<(), Failure> {
     let upload = Upload { key: key.clone(), content_type: String::new(), length: Some(bytes.len() as u64), options };
     match client.upload(&upload, None, &mut bytes).await {
         Ok(_) => Ok(()),
         Err(UploadError::Request(failure) | UploadError::Interrupted(failure)) => Err(failure.into()),
-        Err(UploadError::Source(error)) => Err(RequestError::new(FailureKind::BadRequest, error.to_string())),
+        Err(UploadError::Source(error)) => Err(Failure::new(FailureKind::BadRequest, error.to_string())),
     }
 }
 

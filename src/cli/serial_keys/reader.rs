@@ -2,7 +2,7 @@
 
 use crate::client::{Admin, Client, ClientError};
 use crate::message::browse::{BrowseQuery, BrowseReply, BrowseRequest, Element, KeySearch, KeySummary, join_pieces};
-use crate::message::{DatabaseId, FailureKind, RequestError};
+use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::ops::{Retry, is_transient};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl<'a> SerialReader<'a> {
     }
 
     /// A page of keys, and the next cursor.
-    pub async fn keys(&mut self, search: KeySearch) -> Result<(Vec<KeySummary>, Option<u64>), RequestError> {
+    pub async fn keys(&mut self, search: KeySearch) -> Result<(Vec<KeySummary>, Option<u64>), Failure> {
         match self.read(BrowseQuery::Keys(search)).await? {
             BrowseReply::Keys(keys, cursor) => Ok((keys, cursor)),
             _ => Err(unexpected_reply()),
@@ -35,7 +35,7 @@ impl<'a> SerialReader<'a> {
     }
 
     /// A whole value, as of one instant. It is not printed as it arrives, since a slow pipe would make the peer keep its clone.
-    pub async fn value(&mut self, name: Bytes) -> Result<Option<(KeySummary, Vec<Element>)>, RequestError> {
+    pub async fn value(&mut self, name: Bytes) -> Result<Option<(KeySummary, Vec<Element>)>, Failure> {
         match self.read(BrowseQuery::Value { name, from: 0, limit: u64::MAX }).await? {
             BrowseReply::Value(key, whole) => Ok(Some((key, join_pieces(&whole.pieces)))),
             BrowseReply::Missing => Ok(None),
@@ -43,7 +43,7 @@ impl<'a> SerialReader<'a> {
         }
     }
 
-    async fn read(&mut self, query: BrowseQuery) -> Result<BrowseReply, RequestError> {
+    async fn read(&mut self, query: BrowseQuery) -> Result<BrowseReply, Failure> {
         let request = BrowseRequest::Query(self.database.index() as u8, query);
         let mut retry = Retry::for_up_to(self.patience);
         loop {
@@ -54,7 +54,7 @@ impl<'a> SerialReader<'a> {
         }
     }
 
-    async fn ask_any(&mut self, request: &BrowseRequest) -> Result<BrowseReply, RequestError> {
+    async fn ask_any(&mut self, request: &BrowseRequest) -> Result<BrowseReply, Failure> {
         let began = Instant::now();
         let mut failures = Vec::new();
         loop {
@@ -73,7 +73,7 @@ impl<'a> SerialReader<'a> {
     }
 
     /// The reply of the first peer, with all parts of any value.
-    async fn ask_first(&mut self, request: &BrowseRequest) -> Result<BrowseReply, RequestError> {
+    async fn ask_first(&mut self, request: &BrowseRequest) -> Result<BrowseReply, Failure> {
         let admin = match self.connection.take() {
             Some(admin) => admin,
             None => Admin::connect_with(&self.addresses[0], self.client.connector()).await.map_err(connection_failure)?,
@@ -94,11 +94,11 @@ impl<'a> SerialReader<'a> {
     }
 }
 
-fn connection_failure(error: ClientError) -> RequestError {
+fn connection_failure(error: ClientError) -> Failure {
     let is_down = matches!(error, ClientError::Unreachable { .. } | ClientError::Lost { .. });
-    RequestError::new(if is_down { FailureKind::Unavailable } else { FailureKind::BadRequest }, error.to_string())
+    Failure::new(if is_down { FailureKind::Unavailable } else { FailureKind::BadRequest }, error.to_string())
 }
 
-fn unexpected_reply() -> RequestError {
-    RequestError::new(FailureKind::BadRequest, "the peer's reply does not match the request for serial keys")
+fn unexpected_reply() -> Failure {
+    Failure::new(FailureKind::BadRequest, "the peer's reply does not match the request for serial keys")
 }

@@ -4,7 +4,7 @@ use super::siblings::{to_bytes, whole_values};
 use super::{CausalContext, Db, Error, copy};
 use crate::limits::CHANGES_WAIT_MS_MAX;
 use crate::message::changes::{ChangesReply, Subject};
-use crate::message::{ETag, Found, Manifest, RequestError};
+use crate::message::{ETag, Failure, Found, Manifest};
 use crate::ops::{FollowedPage, Follower, invalid};
 use bytes::Bytes;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct Changes {
     db: Db,
     follower: Follower,
     /// Why an option is invalid.
-    refusal: Option<RequestError>,
+    refusal: Option<Failure>,
 }
 
 /// The result of [`Changes::next`].
@@ -147,7 +147,7 @@ impl Changes {
         Ok(ChangePage { is_reset, events, cursor, as_of_ms })
     }
 
-    fn refresh_at(&mut self, key: &[u8], due_ms: u64) -> Result<(), RequestError> {
+    fn refresh_at(&mut self, key: &[u8], due_ms: u64) -> Result<(), Failure> {
         // Peers would refuse every request from the time at which it is due.
         if key.is_empty() || !self.follower.request.subject.covers(key) {
             return Err(invalid(&format!("key \"{}\" is not one of those that this feed follows", key.escape_ascii())));

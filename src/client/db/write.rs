@@ -3,13 +3,13 @@
 use super::builder::ConditionalBuilder;
 use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, Condition, ETag, Expiry, FailureKind, Quorum, Receipt, RequestError};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum, Receipt};
 use crate::ops::{Change, Guard, Write, WriteOptions, Written, invalid};
 use bytes::Bytes;
 use std::time::Duration;
 
 /// Refuses options that would be ignored, and a value that needs a stream.
-fn check(write: &Write) -> Result<(), RequestError> {
+fn check(write: &Write) -> Result<(), Failure> {
     let WriteOptions { guard, w, context, .. } = &write.options;
     match &write.change {
         _ if !guard.is_empty() && (*w != Quorum::Default || !context.is_empty()) => {
@@ -17,7 +17,7 @@ fn check(write: &Write) -> Result<(), RequestError> {
         }
         Change::Put(Body::Bytes(value)) if value.len() > VALUE_BYTES_MAX => {
             let message = format!("`put` takes at most {VALUE_BYTES_MAX} bytes, got {}; use `Db::put_stream`", value.len());
-            Err(RequestError::new(FailureKind::TooLarge, message))
+            Err(Failure::new(FailureKind::TooLarge, message))
         }
         _ => Ok(()),
     }

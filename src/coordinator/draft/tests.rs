@@ -139,7 +139,7 @@ fn check_forms(before: &Entry, entry: &Entry, now_ms: u64) -> Result<(), TestCas
 
     if let Some((summary, _)) = indexed.select(&Selection::summary()) {
         let expiry_of = |entry: &Entry| value_and_expiry(entry, now_ms).map(|found| found.1);
-        prop_assert_eq!(expiry_of(&Entry::of(summary, DotSet::new())), expiry_of(entry));
+        prop_assert_eq!(expiry_of(&Entry::new(summary, DotSet::new())), expiry_of(entry));
     }
     Ok(())
 }

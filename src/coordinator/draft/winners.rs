@@ -67,7 +67,7 @@ mod tests {
             let leaf = Leaf { path: Path::parse(path).unwrap(), kind, value: value.into() };
             leaf.stamp(Dot { actor: Actor(1), counter }, Timestamp(counter), ExpiresAt::NEVER)
         }));
-        let entry = Entry::of(versions, DotSet::new());
+        let entry = Entry::new(versions, DotSet::new());
         let view = View { entry: &entry, clock: &DotSet::new(), folds: None, wall_ms: 0, time: Timestamp(9) };
 
         let intent = Intent::of(change, WriteExpiry::Unset).unwrap();

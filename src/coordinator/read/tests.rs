@@ -124,7 +124,7 @@ fn version(n: u64, path: &str) -> Version {
 }
 
 fn entry_with(versions: &[(u64, &str)]) -> Entry {
-    Entry::of(versions.iter().map(|(n, path)| version(*n, path)).collect::<Vec<_>>(), DotSet::new())
+    Entry::new(versions.iter().map(|(n, path)| version(*n, path)).collect::<Vec<_>>(), DotSet::new())
 }
 
 fn empty_entry() -> Entry {
@@ -161,7 +161,7 @@ fn digest_mismatch_fetches_contexts_from_matching_replicas() {
     assert!(scenario.dots(3, &entry_with(&[(1, ""), (5, "")])).is_none());
     assert_eq!(scenario.hashes(), [(2, 0)]);
     assert!(scenario.digest_match(2).is_none(), "a digest match no longer suffices");
-    let with_delete = Entry::of(vec![version(1, "")], [dot(5)].into_iter().collect());
+    let with_delete = Entry::new(vec![version(1, "")], [dot(5)].into_iter().collect());
     let merged = scenario.dots(2, &with_delete).expect("all three owners responded");
     assert_eq!(merged.entry.live(), entry_with(&[(1, "")]).live());
     assert_eq!(merged.behind, [MemberId(3)]);
@@ -178,7 +178,7 @@ fn session_ahead_of_the_coordinator_disables_digest_reads() {
     let must_see: DotSet = [dot(2)].into_iter().collect();
     let (mut scenario, _) = scenario_with(2, &entry_with(&[(1, "")]), must_see.clone());
     assert_eq!(scenario.hashes(), [(2, 0)]);
-    let (mut scenario, _) = scenario_with(2, &Entry::of(vec![version(1, "")], must_see.clone()), must_see);
+    let (mut scenario, _) = scenario_with(2, &Entry::new(vec![version(1, "")], must_see.clone()), must_see);
     assert_eq!(scenario.hashes(), [(2, HASH)]);
 }
 
@@ -240,8 +240,8 @@ fn documents_siblings_and_paths_need_a_complete_owner() {
         (entry_with(&[(1, ""), (2, "")]), Path::ROOT),
         (entry_with(&[(1, "")]), path.clone()),
         (entry_with(&[(1, "a")]), path),
-        (Entry::of(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], DotSet::new()), Path::ROOT),
-        (Entry::of(vec![Version { expires_at: ExpiresAt::at(1_000), ..version(1, "") }], DotSet::new()), Path::ROOT),
+        (Entry::new(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], DotSet::new()), Path::ROOT),
+        (Entry::new(vec![Version { expires_at: ExpiresAt::at(1_000), ..version(1, "") }], DotSet::new()), Path::ROOT),
     ] {
         let mut scenario = scenario_of(2, targets(&[1, 2, 3], &[]), path, DotSet::new());
         assert!(scenario.full(4, &stored).is_none() && scenario.full(5, &stored).is_none(), "{stored:?}");
@@ -303,7 +303,7 @@ fn incomplete_owner_counts_for_a_found_value_at_the_deadline() {
 fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
     let expiring = || {
         let version = Version { expires_at: ExpiresAt::at(1_500), ..version(1, "") };
-        Entry::of(vec![version], DotSet::new())
+        Entry::new(vec![version], DotSet::new())
     };
     for (wall_ms, is_found) in [(1_499, true), (1_500, false)] {
         let mut scenario = scenario(2, targets(&[2, 3], &[]));
@@ -326,8 +326,9 @@ fn session_read_queries_fallbacks() {
     assert_eq!(scenario.queried_members(), [2]);
     assert!(scenario.dots(2, &entry_with(&[(1, "")])).is_none());
     assert_eq!(scenario.queried_members(), [4]);
-    let merged =
-        scenario.full(4, &Entry::of(vec![version(9, "")], [dot(1)].into_iter().collect())).expect("the hint satisfies the session");
+    let merged = scenario
+        .full(4, &Entry::new(vec![version(9, "")], [dot(1)].into_iter().collect()))
+        .expect("the hint satisfies the session");
     assert_eq!(merged.entry.dots().collect::<Vec<_>>(), [dot(9)]);
     assert_eq!((merged.answered, merged.stood_in), (2, 0), "two complete owners would have confirmed absence");
 }
@@ -357,7 +358,7 @@ fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
 
     let mut seen = scenario_of(2, all(), Path::ROOT, must_see());
     assert!(seen.full(1, &empty_entry()).is_none());
-    let deleted = Entry::of(Vec::new(), must_see());
+    let deleted = Entry::new(Vec::new(), must_see());
     assert!(seen.dots(2, &deleted).is_some(), "seen and superseded");
     assert_eq!(seen.queried_members(), [1, 2]);
 }

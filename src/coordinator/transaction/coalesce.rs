@@ -64,5 +64,5 @@ fn renumber(delta: Entry, issued: &DotSet, kept: &[Dot], first: Dot) -> Entry {
             version.dot.counter = first.counter + rank as u64;
         }
     }
-    Entry::of(versions, context)
+    Entry::new(versions, context)
 }

@@ -8,7 +8,7 @@ use crate::coordinator::{Cutoff, PrepareError};
 use crate::evaluate::{self, Evaluation, KeyView};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::operation::{Action, Operation, OperationError};
-use crate::message::{Attempt, Found, PlainReply, RequestError, TransactionRequest, TransactionResult};
+use crate::message::{Attempt, Failure, Found, Reply, TransactionRequest, TransactionResult};
 use crate::ring::MemberId;
 use crate::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Newest, Outline, Path,
@@ -34,7 +34,7 @@ pub(crate) struct DryRun {
 
 impl DryRun {
     /// Copies the results of sample reads. Every member gets the expiry of its key. Fails if a document exceeds the limits.
-    pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, RequestError> {
+    pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, Failure> {
         let mut run =
             DryRun { keys: MergedKeys::default(), indexed: BTreeMap::new(), clock: HybridClock::default(), wall_ms, dots: 0 };
         let mut keys = Vec::with_capacity(values.size_hint().0);
@@ -45,7 +45,7 @@ impl DryRun {
 
             let leaves = found.and_then(|found| found.value.as_ref()).map_or(Ok(Vec::new()), leaves).map_err(PrepareError::from)?;
             let versions: Vec<_> = leaves.into_iter().map(|leaf| leaf.stamp(run.take_dots(1), Timestamp(0), expires_at)).collect();
-            let entry = Entry::of(versions, DotSet::new());
+            let entry = Entry::new(versions, DotSet::new());
             run.indexed.extend(index(&entry).map(|indexed| (key.clone(), indexed)));
             keys.push((key.clone(), MergedKey::new(entry, None, Size::default())));
         }
@@ -58,7 +58,7 @@ impl DryRun {
     }
 
     /// The reply to a last-writer-wins read, which needs only `sample` if there is one. `None` for a key that was not copied.
-    pub fn read(&self, key: &Bytes, path: &Path, sample: Option<&[Path]>) -> Option<PlainReply> {
+    pub fn read(&self, key: &Bytes, path: &Path, sample: Option<&[Path]>) -> Option<Reply> {
         let part = self.indexed.get(key).map(|indexed| {
             let selection = sample.map_or_else(|| Selection::of(path), |paths| Selection::sample(paths.iter().cloned().collect()));
             part_of(indexed, Some(&selection)).entry
@@ -163,7 +163,7 @@ fn index(entry: &Entry) -> Option<IndexedEntry> {
 fn part_of(indexed: &IndexedEntry, selection: Option<&Selection>) -> MergedKey {
     let (entry, omitted) = match selection.and_then(|selection| indexed.select(selection)).filter(|(_, omitted)| omitted.leaves > 0)
     {
-        Some((versions, omitted)) => (Entry::of(versions, DotSet::new()), omitted),
+        Some((versions, omitted)) => (Entry::new(versions, DotSet::new()), omitted),
         None => (indexed.to_entry(DotSet::new()), Size::default()),
     };
     MergedKey::new(entry, None, omitted)

@@ -2,7 +2,7 @@
 
 use super::{Evaluator, MergedKey, too_large};
 use crate::broken::mutant;
-use crate::message::{KeyResult, Manifest, RequestError, TransactionOutcome, TransactionRequest, TransactionResult};
+use crate::message::{Failure, KeyResult, Manifest, TransactionOutcome, TransactionRequest, TransactionResult};
 use crate::vclock::{DotSet, Entry, Kind, pack};
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ impl Evaluator<'_> {
     }
 
     /// Returns the size of the key's large objects, if it was evicted.
-    fn evict_key(&mut self, key: &Bytes) -> Result<Option<i64>, RequestError> {
+    fn evict_key(&mut self, key: &Bytes) -> Result<Option<i64>, Failure> {
         let MergedKey { entry, digest, is_divergent, .. } = self.keys.get_mut(key).ok_or_else(too_large)?;
         if !expires_whole(entry) {
             return Ok(None);
@@ -30,7 +30,7 @@ impl Evaluator<'_> {
             // A replica that has missed the last write must not keep the value before it.
             gone.union_with(entry.context());
         }
-        self.changes.push(key, pack(&Entry::of(Vec::new(), gone.clone())))?;
+        self.changes.push(key, pack(&Entry::new(Vec::new(), gone.clone())))?;
 
         let object_bytes = Manifest::total_length(entry.live());
         entry.supersede(&gone);

@@ -12,9 +12,7 @@ use crate::consensus::Delta;
 use crate::coordinator::Cutoff;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
 use crate::message::writes::{MergeResult, MergedWrite};
-use crate::message::{
-    Attempt, Detail, FailureKind, KeyResult, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
-};
+use crate::message::{Attempt, Detail, Failure, FailureKind, KeyResult, TransactionOutcome, TransactionRequest, TransactionResult};
 use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
 pub(crate) use dry_run::DryRun;
@@ -69,7 +67,7 @@ pub(crate) struct Evaluator<'a> {
 }
 
 impl Changes {
-    fn push(&mut self, key: &Bytes, entry: Bytes) -> Result<(), RequestError> {
+    fn push(&mut self, key: &Bytes, entry: Bytes) -> Result<(), Failure> {
         self.reserve(key.len() + entry.len())?;
         // The key may be a slice of a socket buffer, which the register would keep alive.
         self.deltas.push(Delta { key: Bytes::copy_from_slice(key), entry });
@@ -78,18 +76,18 @@ impl Changes {
 
     /// If a transaction writes, also replicates the deletes that it saw in its other keys. Equal replicas do not prove that a plain
     /// delete is on a majority: some may never have had the version.
-    fn write_back_deletes(&mut self, entries: &[(&Bytes, Entry)]) -> Result<(), RequestError> {
+    fn write_back_deletes(&mut self, entries: &[(&Bytes, Entry)]) -> Result<(), Failure> {
         mutant!(ReadNotWrittenBack, return Ok(()));
 
         for (key, entry) in entries {
             if !self.deltas.is_empty() && self.deltas.iter().all(|delta| delta.key != **key) {
-                self.push(key, pack(&Entry::of(Vec::new(), superseded_in(entry))))?;
+                self.push(key, pack(&Entry::new(Vec::new(), superseded_in(entry))))?;
             }
         }
         Ok(())
     }
 
-    fn reserve(&mut self, bytes: usize) -> Result<(), RequestError> {
+    fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
         let total = self.bytes + bytes;
         if total > ROUND_BYTES_MAX {
             return Err(too_large());
@@ -137,7 +135,7 @@ impl<'a> Evaluator<'a> {
                     "the operations of the transaction would search more than {ROUND_SEARCH_BYTES_MAX} bytes of arrays and paths: \
                      use fewer operations"
                 );
-                return Err(RequestError::new(FailureKind::TooLarge, message));
+                return Err(Failure::new(FailureKind::TooLarge, message));
             }
 
             let at = entries.binary_search_by_key(&&step.key, |(key, _)| key).expect("inserted above");
@@ -216,7 +214,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Returns a key's entry, and makes sure that no later round sees an older one, whatever its quorum and its clock.
-    fn stabilize(&mut self, key: &Bytes) -> Result<Entry, RequestError> {
+    fn stabilize(&mut self, key: &Bytes) -> Result<Entry, Failure> {
         let merged = self.keys.get_mut(key).ok_or_else(too_large)?;
         let wall_ms = self.env.time.unix_ms();
         let mut entry = merged.entry.clone();
@@ -230,7 +228,7 @@ impl<'a> Evaluator<'a> {
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {
             entry.supersede(&expired);
-            let delta = if merged.is_divergent { pack(&entry) } else { pack(&Entry::of(Vec::new(), expired)) };
+            let delta = if merged.is_divergent { pack(&entry) } else { pack(&Entry::new(Vec::new(), expired)) };
             self.changes.push(key, delta)?;
             merged.entry = entry.clone();
             merged.digest = None;
@@ -259,8 +257,8 @@ fn superseded_in(entry: &Entry) -> DotSet {
     superseded
 }
 
-fn too_large() -> RequestError {
-    RequestError::new(
+fn too_large() -> Failure {
+    Failure::new(
         FailureKind::TooLarge,
         format!(
             "the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys, or fewer operations on large ones"

@@ -2,7 +2,7 @@
 
 use crate::coordinator::PrepareError;
 use crate::limits::{RESTORED_BYTES_MAX, RESTORED_PATH_BYTES_MAX, RESTORED_SIBLINGS_MAX, RESTORED_VERSIONS_MAX, TTL_MS_MAX};
-use crate::message::{FailureKind, KeySnapshot, RequestError, RestoreMode, Restored};
+use crate::message::{Failure, FailureKind, KeySnapshot, RestoreMode, Restored};
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Timestamp, pack, render};
 use bytes::Bytes;
@@ -22,9 +22,9 @@ pub(super) fn restore(
     packed: &Bytes,
     mode: RestoreMode,
     stamp: Stamp,
-) -> Result<(Restored, Option<Entry>), RequestError> {
+) -> Result<(Restored, Option<Entry>), Failure> {
     let snapshot = KeySnapshot::decode(packed).and_then(|snapshot| snapshot.validate().map(|()| snapshot));
-    let snapshot = snapshot.map_err(|error| RequestError::new(FailureKind::BadRequest, format!("invalid snapshot: {error}")))?;
+    let snapshot = snapshot.map_err(|error| Failure::new(FailureKind::BadRequest, format!("invalid snapshot: {error}")))?;
     if snapshot.live().iter().any(|version| version.expires_at.exceeds_ttl(TTL_MS_MAX, stamp.wall_ms)) {
         return Err(PrepareError::TtlTooLong.into());
     }
@@ -45,7 +45,7 @@ pub(super) fn restore(
     };
 
     let context = if mode == RestoreMode::Add { DotSet::new() } else { seen(entry) };
-    let delta = Entry::of(reissue(&snapshot, stamp), context);
+    let delta = Entry::new(reissue(&snapshot, stamp), context);
     if mode == RestoreMode::Add {
         let mut merged = entry.clone();
         merged.merge_with(&delta);
@@ -78,7 +78,7 @@ fn reissue(snapshot: &KeySnapshot, Stamp { first_dot, time, .. }: Stamp) -> Vec<
     versions
 }
 
-fn check_limits(entry: &Entry, bytes: usize) -> Result<(), RequestError> {
+fn check_limits(entry: &Entry, bytes: usize) -> Result<(), Failure> {
     let versions = entry.live();
     let path_bytes = versions.iter().map(|version| version.path.as_bytes().len()).sum();
     let siblings = |at_path: &[Version]| at_path.iter().filter(|version| version.kind != Kind::Amount).count();
@@ -92,7 +92,7 @@ fn check_limits(entry: &Entry, bytes: usize) -> Result<(), RequestError> {
     ];
 
     let Some((count, limit, unit)) = limits.into_iter().find(|(count, limit, _)| count > limit) else { return Ok(()) };
-    Err(RequestError::new(FailureKind::TooLarge, format!("the restored key would have {count} {unit}, over the limit of {limit}")))
+    Err(Failure::new(FailureKind::TooLarge, format!("the restored key would have {count} {unit}, over the limit of {limit}")))
 }
 
 #[cfg(test)]

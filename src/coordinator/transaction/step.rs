@@ -9,8 +9,8 @@ use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
 use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
-    Acks, Change, Detail, Expiry, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, PlainReply, Receipt, RequestError,
-    RestoreMode, Restored, StepWrite, WriteExpiry,
+    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply, RestoreMode,
+    Restored, StepWrite, WriteExpiry,
 };
 use crate::vclock::version::Version;
 use crate::vclock::{DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
@@ -20,7 +20,7 @@ use bytes::Bytes;
 const DOT_BYTES: usize = 24;
 
 /// The result of a step, and the index of its first false condition.
-type StepResult = Result<(KeyResult, Option<u32>), RequestError>;
+type StepResult = Result<(KeyResult, Option<u32>), Failure>;
 
 /// An edit as an ordinary write.
 struct Write {
@@ -63,13 +63,13 @@ enum Tested {
 }
 
 impl Tested {
-    fn of(part: &Part) -> Result<Tested, RequestError> {
-        let invalid = |message: String| RequestError::new(FailureKind::BadRequest, message);
+    fn of(part: &Part) -> Result<Tested, Failure> {
+        let invalid = |message: String| Failure::new(FailureKind::BadRequest, message);
         match part {
             Part::Whole => Ok(Tested::Path(Path::ROOT)),
             Part::Path(path) => Path::parse(path).map(Tested::Path).map_err(|error| invalid(error.to_string())),
             Part::Sample(paths) => Ok(Tested::Sample(Selection::sample(paths.iter().cloned().collect()))),
-            Part::Members(_) | Part::Snapshot { .. } => Err(RequestError::part_needs_plain_read()),
+            Part::Members(_) | Part::Snapshot { .. } => Err(Failure::part_needs_plain_read()),
         }
     }
 
@@ -103,7 +103,7 @@ impl Evaluator<'_> {
             StepWrite::Edit(edit) => Some(edit.clone()),
             StepWrite::PutWithContext(body, expiry, context) => {
                 let verified = SignedContext::verify(context, &self.env.signing_keys, &step.key);
-                signed = Some(verified.map_err(|error| RequestError::new(FailureKind::BadContext, error.to_string()))?);
+                signed = Some(verified.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?);
                 Some(Edit::put(body.clone(), *expiry))
             }
             StepWrite::Operation(operation) => match evaluate(operation, &key) {
@@ -122,7 +122,7 @@ impl Evaluator<'_> {
                 return Ok((result, None));
             }
             StepWrite::Evict => {
-                return Err(RequestError::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
+                return Err(Failure::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
             }
         };
 
@@ -144,7 +144,7 @@ impl Evaluator<'_> {
     }
 
     /// Reports the tag of the tested part, and returns the index of the first false condition.
-    fn test(&mut self, step: &KeyStep, entry: &Entry, result: &mut KeyResult) -> Result<Option<u32>, RequestError> {
+    fn test(&mut self, step: &KeyStep, entry: &Entry, result: &mut KeyResult) -> Result<Option<u32>, Failure> {
         if step.conditions.is_empty() && self.detail != Detail::Full {
             // Only the operation of a Redis command renders the value.
             let is_rendered = self.detail == Detail::Outcome;
@@ -177,7 +177,7 @@ impl Evaluator<'_> {
     }
 
     /// The value to return, if the step wants one.
-    fn previous_value(&self, step: &KeyStep, entry: &Entry, changes: &mut Changes) -> Result<Option<Found>, RequestError> {
+    fn previous_value(&self, step: &KeyStep, entry: &Entry, changes: &mut Changes) -> Result<Option<Found>, Failure> {
         if !step.wants_value {
             return Ok(None);
         }
@@ -189,7 +189,7 @@ impl Evaluator<'_> {
         };
         let replicas = ReplicaCounts { answered: self.env.answered, agreed: self.env.answered, stood_in: 0 };
         let reply = render_reply(entry, replicas, &step.key, target, self.env.time.unix_ms(), step.last_writer_wins);
-        let PlainReply::Found(found) = reply else { return Ok(None) };
+        let Reply::Found(found) = reply else { return Ok(None) };
 
         let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
         changes.reserve(entry.live().iter().map(bytes).sum::<usize>() + found.context.len())?;
@@ -197,7 +197,7 @@ impl Evaluator<'_> {
     }
 
     /// Applies a write to the entry, and records its delta.
-    fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, RequestError> {
+    fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, Failure> {
         let Write { intent, expires_at, kept, signed, last_writer_wins, needs_type_check } = write;
         let wall_ms = self.env.time.unix_ms();
         let time = self.env.clock.issue(wall_ms);
@@ -245,7 +245,7 @@ impl Evaluator<'_> {
     }
 
     /// Adds the round's earlier changes of a key to its deadline. A replica may miss their deltas and still get this one.
-    fn push_with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &mut Changes) -> Result<(), RequestError> {
+    fn push_with_earlier_deltas(&self, key: &Bytes, deadline: &Bytes, changes: &mut Changes) -> Result<(), Failure> {
         // Merging all of a block's earlier deadlines again would take cubic time.
         let earlier = match changes.cumulative.iter().rfind(|at| changes.deltas[**at].key == *key) {
             Some(&at) => [&[], &changes.deltas[at..]],
@@ -263,7 +263,7 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    fn receipt(&self, key: &[u8], written: Written, changes: &mut Changes) -> Result<Receipt, RequestError> {
+    fn receipt(&self, key: &[u8], written: Written, changes: &mut Changes) -> Result<Receipt, Failure> {
         let receipt = receipt(written, self.env.coordinator, key, Some(self.env.signing_keys));
         changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
         Ok(receipt)
@@ -284,7 +284,7 @@ impl Evaluator<'_> {
         packed: &Bytes,
         mode: RestoreMode,
         changes: &mut Changes,
-    ) -> Result<Restored, RequestError> {
+    ) -> Result<Restored, Failure> {
         let wall_ms = self.env.time.unix_ms();
         let first_dot = self.dot_at(changes.dots);
         let stamp = Stamp { first_dot, time: self.env.clock.issue(wall_ms), wall_ms };

@@ -1,6 +1,6 @@
 //! The results of an update's steps.
 
-use crate::message::{FailureKind, Found, PlainReply, RequestError, StoodIn, TransactionOutcome, TransactionResult};
+use crate::message::{Failure, FailureKind, Found, Reply, StoodIn, TransactionOutcome, TransactionResult};
 use crate::vclock::{Contents, Dot, ExpiresAt, Outline};
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ pub(crate) enum Answer {
         is_sloppy: bool,
     },
     Transacted(Box<TransactionOutcome>),
-    Failed(Box<RequestError>),
+    Failed(Box<Failure>),
 }
 
 /// A value as an update has read it. The other fields are those of [`Found`].
@@ -44,7 +44,7 @@ impl Answer {
     }
 
     /// The result of a read; `None` if the value is missing.
-    pub(super) fn into_observed(self) -> Result<Option<Box<Observed>>, RequestError> {
+    pub(super) fn into_observed(self) -> Result<Option<Box<Observed>>, Failure> {
         match self {
             Answer::Found(observed) => Ok(Some(observed)),
             Answer::Missing => Ok(None),
@@ -53,26 +53,26 @@ impl Answer {
     }
 
     /// For an answer that is not the success that its step expects.
-    pub(super) fn into_failure(self) -> RequestError {
+    pub(super) fn into_failure(self) -> Failure {
         if let Answer::Failed(failure) = self { *failure } else { malformed() }
     }
 }
 
 impl Observed {
     /// Fails if the value may be stale.
-    pub(super) fn require_owners(&self) -> Result<(), RequestError> {
+    pub(super) fn require_owners(&self) -> Result<(), Failure> {
         Found::check_stood_in(self.stood_in)
     }
 }
 
-impl From<PlainReply> for Answer {
+impl From<Reply> for Answer {
     #[inline]
-    fn from(reply: PlainReply) -> Answer {
+    fn from(reply: Reply) -> Answer {
         match reply {
-            PlainReply::Found(found) => Answer::of_found(found),
-            PlainReply::Missing(_) => Answer::Missing,
-            PlainReply::Written(receipt) => Answer::of_write(&receipt.covered, &receipt.stood_in),
-            PlainReply::Failed(failure) => failure.into(),
+            Reply::Found(found) => Answer::of_found(found),
+            Reply::Missing(_) => Answer::Missing,
+            Reply::Written(receipt) => Answer::of_write(&receipt.covered, &receipt.stood_in),
+            Reply::Failed(failure) => failure.into(),
             _ => malformed().into(),
         }
     }
@@ -84,12 +84,12 @@ impl From<TransactionResult> for Answer {
     }
 }
 
-impl From<RequestError> for Answer {
-    fn from(failure: RequestError) -> Answer {
+impl From<Failure> for Answer {
+    fn from(failure: Failure) -> Answer {
         Answer::Failed(Box::new(failure))
     }
 }
 
-pub(super) fn malformed() -> RequestError {
-    RequestError::new(FailureKind::Unknown, "an owner of the key sent a malformed response: read the key to check")
+pub(super) fn malformed() -> Failure {
+    Failure::new(FailureKind::Unknown, "an owner of the key sent a malformed response: read the key to check")
 }

@@ -13,7 +13,7 @@ use crate::broken::mutant;
 use crate::evaluate::KeyView;
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::update::{KeyUpdate, UpdateReply};
-use crate::message::{Change, Expiry, Part, PlainRead, PlainWrite, Quorum, RequestError, TransactionRequest, WriteExpiry};
+use crate::message::{Change, Expiry, Failure, Part, PlainRead, PlainWrite, Quorum, TransactionRequest, WriteExpiry};
 use bytes::Bytes;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -50,7 +50,7 @@ pub(crate) enum Step {
 enum State {
     Reading,
     /// A delete asks one replica, after its first read has ended with this failure.
-    ReadingOneReplica(Box<RequestError>),
+    ReadingOneReplica(Box<Failure>),
     /// PERSIST looks for members that have expiries of their own.
     ReadingAllMembers,
     /// An increment has found a string of digits, and leaves it to the key's proposer.

@@ -6,7 +6,7 @@ use crate::broken::mutant;
 use crate::evaluate::{Evaluation, KeyView, evaluate};
 use crate::limits::CONTEXT_BYTES_MAX;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
-use crate::message::{Change, Expiry, FailureKind, KeyRead, Quorum, RequestError, WriteExpiry};
+use crate::message::{Change, Expiry, Failure, FailureKind, KeyRead, Quorum, WriteExpiry};
 use bytes::Bytes;
 use std::ops::ControlFlow::{Break, Continue};
 
@@ -25,7 +25,7 @@ impl UpdateMachine {
         }
     }
 
-    fn observe(&mut self, answer: Answer) -> Result<Option<Box<Observed>>, RequestError> {
+    fn observe(&mut self, answer: Answer) -> Result<Option<Box<Observed>>, Failure> {
         let Some(value) = answer.into_observed()? else { return Ok(None) };
         self.hidden = self.hidden.saturating_add(value.outline.hidden);
         self.has_sloppy_read |= value.stood_in > 0;
@@ -83,7 +83,7 @@ impl UpdateMachine {
     }
 
     #[inline]
-    fn expiry_of(&self, edit: &Edit, value: Option<&Observed>, wall_ms: u64) -> Result<WriteExpiry, RequestError> {
+    fn expiry_of(&self, edit: &Edit, value: Option<&Observed>, wall_ms: u64) -> Result<WriteExpiry, Failure> {
         Ok(match (&edit.change, edit.expiry) {
             (Change::Expire, Expiry::Never) => WriteExpiry::Clear,
             (Change::Expire, expiry) => WriteExpiry::At(expiry.resolve(None, wall_ms).to_stored()),
@@ -99,7 +99,7 @@ impl UpdateMachine {
     }
 
     /// The expiry that a write to this value keeps.
-    fn kept_expiry(&self, value: Option<&Observed>) -> Result<WriteExpiry, RequestError> {
+    fn kept_expiry(&self, value: Option<&Observed>) -> Result<WriteExpiry, Failure> {
         if let Some(value) = value.filter(|value| !value.outline.expires_at.is_never()) {
             // A stale replica may have an expiry that is about to end, although the key has since been replaced or extended.
             mutant!(KeptExpiryStale, return Ok(WriteExpiry::At(value.outline.expires_at.to_stored())));

@@ -23,7 +23,7 @@ fn version(n: u64, path: &str) -> Version {
 }
 
 fn entry_with(versions: &[Version], superseded: &[u64]) -> Entry {
-    Entry::of(versions.to_vec(), superseded.iter().map(|n| dot(*n)).collect::<DotSet>())
+    Entry::new(versions.to_vec(), superseded.iter().map(|n| dot(*n)).collect::<DotSet>())
 }
 
 /// Members 1 to 3 own the key; 4 and 5 are fallback nodes. Members without an entry are down.

@@ -17,7 +17,7 @@ use crate::base::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::bucket_key::BucketKey;
-use crate::message::{ETag, Found, Manifest, RequestError, Value};
+use crate::message::{ETag, Failure, Found, Manifest, Value};
 use crate::ops::buckets::ExistingBuckets;
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::vclock::SignedContext;
@@ -84,7 +84,7 @@ impl EntryResult {
         EntryResult { problem: Some(problem.body()), ..EntryResult::new(key, problem.status()) }
     }
 
-    fn written(key: &[u8], status: StatusCode, result: Result<Written, RequestError>) -> EntryResult {
+    fn written(key: &[u8], status: StatusCode, result: Result<Written, Failure>) -> EntryResult {
         match result.and_then(Written::into_receipt) {
             Ok(receipt) => EntryResult { context: Some(SignedContext::to_text(&receipt.context)), ..EntryResult::new(key, status) },
             Err(failure) => EntryResult::failed(key, &failure.into()),
@@ -182,7 +182,7 @@ impl<'a> Reading<'a> {
     }
 
     /// `None` if there is no room for the value.
-    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, RequestError>) -> Option<EntryResult> {
+    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, Failure>) -> Option<EntryResult> {
         let found = match result {
             Ok(Lookup::Found(found)) => found,
             Ok(Lookup::Missing(missing)) => {

@@ -11,7 +11,7 @@ use super::routes::HandlerResult;
 use super::state::{Admission, AppState, wait_for_room};
 use crate::limits::{BATCH_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS, HTTP_BODY_BYTES_STEP};
 use crate::message::changes::{ChangesReply, ChangesRequest, Subject};
-use crate::message::{FailureKind, Found, RequestError};
+use crate::message::{Failure, FailureKind, Found};
 use crate::vclock::strip_bom;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
@@ -139,7 +139,7 @@ fn parse_request(body: &[u8], last_writer_wins: bool) -> Result<ChangesRequest, 
     })
 }
 
-fn problem(failure: RequestError) -> Problem {
+fn problem(failure: Failure) -> Problem {
     // The usual advice is a smaller quorum, which the feed does not have.
     if failure.kind == FailureKind::Unavailable {
         return Problem::from(failure).next("repeat the request with the same cursor, at any peer");

@@ -1,6 +1,6 @@
 //! The response body of a large object.
 
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::server::ObjectStream;
 use axum::body::Body;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 /// Waits for the first piece, so that an unreadable object gets an error status. A later failure closes the connection short of
 /// its `Content-Length`.
-pub(crate) async fn start_body(mut rest: ObjectStream) -> Result<Body, RequestError> {
+pub(crate) async fn start_body(mut rest: ObjectStream) -> Result<Body, Failure> {
     let first = rest.next().await.transpose()?;
     Ok(Body::new(ObjectBody { first, rest }))
 }

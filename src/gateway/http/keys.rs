@@ -13,7 +13,7 @@ use crate::auth::Action;
 use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX};
 use crate::message::folders::Direction;
-use crate::message::{DatabaseId, RequestError};
+use crate::message::{DatabaseId, Failure};
 use crate::ops::{DeletedPage, PrefixDelete, Range, Read, Scan};
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
@@ -85,7 +85,7 @@ async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
     let scan = scan.between(key_parameter(query, "after")?, key_parameter(query, "before")?, direction);
 
     if !wants_values && filter.is_empty() {
-        let page = scan.page(state.backend()).await.map_err(RequestError::from)?;
+        let page = scan.page(state.backend()).await.map_err(Failure::from)?;
         let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
         return Ok(json_response(
             StatusCode::OK,
@@ -95,7 +95,7 @@ async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
 
     // Its memory is reserved only once it is complete, so it may be no larger than that of a GET.
     let range = Range { scan, filter, read, page_bytes: VALUE_BYTES_MAX };
-    let page = range.page(state.backend()).await.map_err(RequestError::from)?;
+    let page = range.page(state.backend()).await.map_err(Failure::from)?;
     let entries = page.entries.iter().map(|(key, found)| EntryResult::found(key, found, range.read.last_writer_wins));
     let listed = Listed {
         keys: page.entries.iter().map(|(key, _)| KeyJson::new(key)).collect(),

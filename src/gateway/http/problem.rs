@@ -1,7 +1,7 @@
 //! Error responses as RFC 9457 problem details, extended with a suggested next step.
 
 use super::read::json_response;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -359,8 +359,8 @@ impl IntoResponse for Problem {
     }
 }
 
-impl From<RequestError> for Problem {
-    fn from(failure: RequestError) -> Problem {
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Problem {
         let kind = match failure.kind {
             _ if failure.is_permission_denied() => Kind::Forbidden,
             FailureKind::BadRequest => Kind::BadRequest,
@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn retry_after_is_rounded_up_to_seconds() {
         for (ms, seconds) in [(0, "1"), (50, "1"), (1_000, "1"), (1_001, "2")] {
-            let failure = RequestError::new(FailureKind::Overloaded, "busy").retry_after(ms);
+            let failure = Failure::new(FailureKind::Overloaded, "busy").retry_after(ms);
             let response = Problem::from(failure).into_response();
             assert_eq!(response.status(), 503);
             assert_eq!(response.headers()[RETRY_AFTER], seconds);
@@ -403,7 +403,7 @@ mod tests {
         use FailureKind::*;
         let statuses =
             [BadRequest, TooLarge, BadContext, TooManySiblings, Unavailable, Unknown, Overloaded, NotFormed, Storage, OutOfMemory]
-                .map(|kind| Problem::from(RequestError::new(kind, "")).status().as_u16());
+                .map(|kind| Problem::from(Failure::new(kind, "")).status().as_u16());
         assert_eq!(statuses, [400, 413, 400, 409, 503, 504, 503, 503, 507, 507]);
     }
 }

@@ -1,7 +1,7 @@
 //! The options and errors of conditional writes and linearizable reads.
 
 use super::problem::{Kind, Problem};
-use crate::message::{FailureKind, Quorum, RequestError};
+use crate::message::{Failure, FailureKind, Quorum};
 
 /// Rejects options that a transaction cannot honour. `parameter` is the quorum's name in the query string.
 pub(super) fn check_options(parameter: &str, quorum: Quorum, context: &[u8]) -> Result<(), Problem> {
@@ -18,7 +18,7 @@ pub(super) fn check_options(parameter: &str, quorum: Quorum, context: &[u8]) -> 
 }
 
 /// The response to a transaction that failed.
-pub(super) fn problem(failure: RequestError) -> Problem {
+pub(super) fn problem(failure: Failure) -> Problem {
     match failure.kind {
         FailureKind::Unavailable => Problem::from(failure).next("try again: this request needs a majority of the key's owners"),
         FailureKind::Unknown => Problem::from(failure)

@@ -11,7 +11,7 @@ use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
-use crate::message::{Expiry, FailureKind, RequestError};
+use crate::message::{Expiry, Failure, FailureKind};
 use crate::ops::{Change, Guard, RenewalError, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -56,7 +56,7 @@ impl WriteRequest {
         !self.options.guard.is_empty()
     }
 
-    pub(super) fn problem(&self, failure: RequestError) -> Problem {
+    pub(super) fn problem(&self, failure: Failure) -> Problem {
         if self.is_conditional() { transaction::problem(failure) } else { failure.into() }
     }
 

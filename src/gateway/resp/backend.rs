@@ -5,9 +5,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{
-    DatabaseId, Failure, Manifest, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult,
-};
+use crate::message::{DatabaseId, Failure, Manifest, Reply, Request, TransactionRequest, TransactionResult};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{Authority, Authorizer, RedisBackend, ReplyBudget, Uploaded};
 use crate::ops::s3::{self, UploadId};
@@ -17,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 impl Authority for Identity {
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         Identity::authorize(self, action)
     }
 
@@ -32,7 +30,7 @@ impl Authority for Identity {
 
 impl RedisBackend for LocalClient {
     #[inline]
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         self.principal().authorize(action)
     }
 
@@ -104,7 +102,7 @@ impl RedisBackend for LocalClient {
     }
 
     #[inline]
-    fn call_locked(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
+    fn call_locked(&self, request: Request) -> impl Future<Output = Reply> {
         self.submit_locked(request)
     }
 
@@ -113,7 +111,7 @@ impl RedisBackend for LocalClient {
         self.release(id, commands);
     }
 
-    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, RequestError> {
+    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
         let objects = self.objects().for_received_value();
         let length = prefix.as_ref().map_or(0, |object| object.length) + data.len() as u64;
         let source = Joined { prefix: prefix.map(|object| objects.source(object, 0..u64::MAX)), data };
@@ -123,12 +121,12 @@ impl RedisBackend for LocalClient {
         })
     }
 
-    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), RequestError> {
+    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), Failure> {
         self.authorize(Action::Write(&key))?;
         id.abort(s3::S3Backend::object_layer(self), key).await
     }
 
-    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
         let whole = 0..object.length;
         let mut data = self.objects().download(object, whole);
         while data.next().await.transpose()?.is_some_and(|piece| visit(&piece)) {}

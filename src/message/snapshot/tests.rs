@@ -124,7 +124,7 @@ fn versions_that_no_write_produces_are_invalid() {
     ] {
         assert!(snapshot([invalid.clone()]).validate().is_err(), "{invalid:?}");
     }
-    let with_context = Entry::of([version("", Kind::Bytes, "x")], [Dot { actor: Actor(2), counter: 1 }].into_iter().collect());
+    let with_context = Entry::new([version("", Kind::Bytes, "x")], [Dot { actor: Actor(2), counter: 1 }].into_iter().collect());
     assert_eq!(
         [with_context, Entry::default()].map(|entry| KeySnapshot::decode(&pack(&entry))),
         [const { Err(SnapshotError::Shape) }; 2]

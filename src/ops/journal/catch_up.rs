@@ -4,7 +4,7 @@ use super::Journal;
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
-use crate::message::{FailureKind, Quorum, RequestError};
+use crate::message::{Failure, FailureKind, Quorum};
 use crate::ops::Backend;
 use crate::serial::{Catalog, Effect, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
@@ -42,32 +42,32 @@ impl<'a> Step<'a> {
 
 /// Why a copy has not caught up.
 pub(crate) enum CatchUpError {
-    Failed(RequestError),
+    Failed(Failure),
     /// The snapshot of this catalog and the entries after it do not lead to the head, as after the loss of a majority.
-    Damaged(RequestError, Box<Catalog>),
+    Damaged(Failure, Box<Catalog>),
 }
 
-impl From<RequestError> for CatchUpError {
-    fn from(failure: RequestError) -> CatchUpError {
+impl From<Failure> for CatchUpError {
+    fn from(failure: Failure) -> CatchUpError {
         CatchUpError::Failed(failure)
     }
 }
 
-impl From<CatchUpError> for RequestError {
-    fn from(error: CatchUpError) -> RequestError {
+impl From<CatchUpError> for Failure {
+    fn from(error: CatchUpError) -> Failure {
         let (CatchUpError::Failed(failure) | CatchUpError::Damaged(failure, _)) = error;
         failure
     }
 }
 
 enum ReplayError {
-    Failed(RequestError),
+    Failed(Failure),
     /// The copy cannot be continued. A snapshot may still lead to the head.
     Broken(FormatError),
 }
 
-impl From<RequestError> for ReplayError {
-    fn from(failure: RequestError) -> ReplayError {
+impl From<Failure> for ReplayError {
+    fn from(failure: Failure) -> ReplayError {
         ReplayError::Failed(failure)
     }
 }
@@ -80,7 +80,7 @@ impl From<FormatError> for ReplayError {
 
 impl<B: Backend> Journal<'_, B> {
     /// Reads the database as of one instant during the call.
-    pub async fn load(&self) -> Result<Replay, RequestError> {
+    pub async fn load(&self) -> Result<Replay, Failure> {
         let mut copy = Replay::default();
         self.catch_up(&mut copy, &mut |_, _| {}).await?;
         Ok(copy)
@@ -88,7 +88,7 @@ impl<B: Backend> Journal<'_, B> {
 
     /// About how many bytes [`Journal::load`] would read.
     #[cfg(feature = "cli")]
-    pub(crate) async fn replay_bytes(&self) -> Result<u64, RequestError> {
+    pub(crate) async fn replay_bytes(&self) -> Result<u64, Failure> {
         let Catalog { snapshot, .. } = self.read::<Catalog>(JournalKey::Catalog).await?;
         let head: Head = self.read(JournalKey::Head).await?;
         Ok(snapshot.bytes.saturating_add(head.weight.saturating_sub(snapshot.head.weight)))
@@ -142,9 +142,9 @@ impl<B: Backend> Journal<'_, B> {
         Err(self.changes_too_fast().into())
     }
 
-    pub(super) fn changes_too_fast(&self) -> RequestError {
+    pub(super) fn changes_too_fast(&self) -> Failure {
         let message = format!("serial database {} changes faster than it can be loaded; try again", self.database);
-        RequestError::new(FailureKind::Unavailable, message)
+        Failure::new(FailureKind::Unavailable, message)
     }
 
     /// The first entries may still exist, but the snapshot is the shorter way.
@@ -215,7 +215,7 @@ impl<B: Backend> Journal<'_, B> {
         &self,
         keys: impl Iterator<Item = JournalKey>,
         r: Quorum,
-    ) -> Result<Vec<Option<Bytes>>, RequestError> {
+    ) -> Result<Vec<Option<Bytes>>, Failure> {
         let mut results = BTreeMap::new();
         for_each_concurrent(READ_KEYS_MAX as usize, keys.map(|key| self.read_plain(key, r)), |index, result| {
             results.insert(index, result);

@@ -5,7 +5,7 @@ use crate::broken::{invariant, mutant};
 use crate::limits::{REQUEST_DEADLINE_MS, TRANSACTION_OPERATIONS_MAX};
 use crate::message::journal_key::JournalKey;
 use crate::message::operation::Edit;
-use crate::message::{KeyStep, RequestError};
+use crate::message::{Failure, KeyStep};
 use crate::ops::{Backend, Runtime};
 use crate::serial::{Catalog, Dataset, Floor, Replay, Snapshot};
 use std::collections::VecDeque;
@@ -44,7 +44,7 @@ impl Compactor {
         copy: Replay,
         damaged: Option<Snapshot>,
         on_part: impl AsyncFnMut(usize),
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Failure> {
         let runtime = journal.backend.runtime();
 
         // Deletes come first, since a full disk refuses the snapshot. They take long, and the copy would pin replaced values.
@@ -143,7 +143,7 @@ impl<B: Backend> Journal<'_, B> {
         catalog: &mut Catalog,
         dataset: Dataset,
         mut on_part: impl AsyncFnMut(usize),
-    ) -> Result<Option<Snapshot>, RequestError> {
+    ) -> Result<Option<Snapshot>, Failure> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
         debug_assert!(first >= catalog.snapshot.parts.end, "an upload must not overwrite the adopted snapshot");
@@ -172,7 +172,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Deletes the entries and parts below `target`. It leaves the rest to another peer that does the same.
-    async fn trim(&self, target: Floor) -> Result<(), RequestError> {
+    async fn trim(&self, target: Floor) -> Result<(), Failure> {
         let entries = ((TRIM_BYTES / self.settings.fragment_bytes) as u64).clamp(1, TRIM_ENTRIES);
         let mut floor: Floor = self.read(JournalKey::Floor).await?;
         while floor.entry < target.entry || floor.part < target.part {

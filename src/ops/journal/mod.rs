@@ -17,7 +17,7 @@ use crate::limits::{SERIAL_FRAGMENT_BYTES, SERIAL_RETENTION_MS, SERIAL_SNAPSHOT_
 use crate::message::journal_key::JournalKey;
 use crate::message::operation::Edit;
 use crate::message::{
-    Body, Condition, DatabaseId, Detail, Expiry, FailureKind, KeyStep, Quorum, RequestError, TransactionRequest, Value,
+    Body, Condition, DatabaseId, Detail, Expiry, Failure, FailureKind, KeyStep, Quorum, TransactionRequest, Value,
 };
 use crate::serial::{self, FormatError, Head};
 use bytes::Bytes;
@@ -76,11 +76,7 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// Appends the fragments of a record, and returns the new head. `None` if another writer has moved the head, in which case the
     /// record has no effect.
-    pub(crate) async fn append(
-        &self,
-        mut head: Head,
-        fragments: impl IntoIterator<Item = Bytes>,
-    ) -> Result<Option<Head>, RequestError> {
+    pub(crate) async fn append(&self, mut head: Head, fragments: impl IntoIterator<Item = Bytes>) -> Result<Option<Head>, Failure> {
         for fragment in fragments {
             let next = head.then(&fragment);
             if !self.backend.transact(self.append_transaction(head, next, fragment)).await?.succeeded() {
@@ -104,7 +100,7 @@ impl<'a, B: Backend> Journal<'a, B> {
 
     /// Gives way to another writer whose record is unfinished at `base`, since an append would discard that record. Waits until it
     /// is finished or has stalled, and returns true if the head has moved.
-    pub(crate) async fn yield_to_writer(&self, base: Head) -> Result<bool, RequestError> {
+    pub(crate) async fn yield_to_writer(&self, base: Head) -> Result<bool, Failure> {
         mutant!(UnfinishedRecordInterrupted, return Ok(false));
         let runtime = self.backend.runtime();
         let mut head = base;
@@ -128,18 +124,18 @@ impl<'a, B: Backend> Journal<'a, B> {
     }
 
     /// False if nothing has ever been written. It is a plain read, and so needs no majority if `r` is smaller.
-    pub(crate) async fn exists(&self, r: Quorum) -> Result<bool, RequestError> {
+    pub(crate) async fn exists(&self, r: Quorum) -> Result<bool, Failure> {
         Ok(self.read_plain(JournalKey::Head, r).await?.is_some())
     }
 
     /// A head at or after every entry from before the call. It may never be committed, and its entries may not be readable yet.
     #[cfg(feature = "server")]
-    pub(crate) async fn peek(self) -> Result<Head, RequestError> {
+    pub(crate) async fn peek(self) -> Result<Head, Failure> {
         self.value_of(TransactionRequest { is_peek: true, ..self.read_transaction(JournalKey::Head) }).await
     }
 
     /// Reads the head, the catalog or the floor in a transaction, which orders it with all commits.
-    async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, RequestError> {
+    async fn read<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, Failure> {
         let mut read = self.read_transaction(key);
         mutant!(CatchUpPeeks, read.is_peek = matches!(key, JournalKey::Head));
         self.value_of(read).await
@@ -150,7 +146,7 @@ impl<'a, B: Backend> Journal<'a, B> {
         TransactionRequest::new([step]).with_detail(Detail::Values)
     }
 
-    async fn value_of<T: DeserializeOwned + Default>(&self, read: TransactionRequest) -> Result<T, RequestError> {
+    async fn value_of<T: DeserializeOwned + Default>(&self, read: TransactionRequest) -> Result<T, Failure> {
         let outcome = self.backend.transact(read).await?;
         let result = outcome.results.into_iter().next().ok_or_else(unexpected_reply)?;
         self.decode(result.previous.and_then(|previous| bytes_of(previous.value)))
@@ -159,24 +155,24 @@ impl<'a, B: Backend> Journal<'a, B> {
     /// Reads a key from `r` owners. A majority has an entry or a part once a transaction has read a head or a catalog that
     /// includes it, and it then no longer changes. A transaction would delay the commits, and would fail if a full disk kept it from
     /// repairing a replica.
-    async fn read_plain(&self, key: JournalKey, r: Quorum) -> Result<Option<Bytes>, RequestError> {
+    async fn read_plain(&self, key: JournalKey, r: Quorum) -> Result<Option<Bytes>, Failure> {
         let read = Read { r, consistency: Consistency::Strict, ..Read::of(key.of(self.database)) };
         Ok(read.send(self.backend).await?.into_found().and_then(|found| bytes_of(found.value)))
     }
 
     /// A missing key stands for the default value.
-    fn decode<T: DeserializeOwned + Default>(&self, stored: Option<Bytes>) -> Result<T, RequestError> {
+    fn decode<T: DeserializeOwned + Default>(&self, stored: Option<Bytes>) -> Result<T, Failure> {
         stored.map_or_else(|| Ok(T::default()), |bytes| serial::decode(&bytes).map_err(|error| self.unreadable(error)))
     }
 
-    fn unreadable(&self, error: FormatError) -> RequestError {
+    fn unreadable(&self, error: FormatError) -> Failure {
         let advice = if let FormatError::Version(_) = error {
             "upgrade henge"
         } else {
             "see `henge status`, or give up its contents with `henge restore --overwrite` or FLUSHDB"
         };
         let message = format!("the journal of serial database {} is unreadable: {error}; {advice}", self.database);
-        RequestError::new(FailureKind::Storage, message)
+        Failure::new(FailureKind::Storage, message)
     }
 
     fn put(&self, key: JournalKey, value: Bytes) -> KeyStep {
@@ -191,7 +187,7 @@ impl<'a, B: Backend> Journal<'a, B> {
     }
 
     /// Returns false if a condition was false.
-    async fn commit(&self, steps: impl IntoIterator<Item = KeyStep>) -> Result<bool, RequestError> {
+    async fn commit(&self, steps: impl IntoIterator<Item = KeyStep>) -> Result<bool, Failure> {
         Ok(self.backend.transact(transaction_of(steps)).await?.succeeded())
     }
 }

@@ -3,7 +3,7 @@
 use super::Journal;
 use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
-use crate::message::{Quorum, RequestError};
+use crate::message::{Failure, Quorum};
 use crate::ops::Backend;
 use crate::serial::{Fragments, Head, Record};
 
@@ -19,7 +19,7 @@ pub(crate) enum Resolution {
 
 impl<B: Backend> Journal<'_, B> {
     /// Finds out whether the fragments of a unique record follow `base`, whose time is `time_ms`. A failed call can be repeated.
-    pub(crate) async fn resolve(&self, base: Head, fragments: &Fragments, time_ms: u64) -> Result<Resolution, RequestError> {
+    pub(crate) async fn resolve(&self, base: Head, fragments: &Fragments, time_ms: u64) -> Result<Resolution, Failure> {
         let mut head = base;
         for fragment in fragments.clone() {
             if self.fence(head, time_ms).await? {
@@ -37,7 +37,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Appends an empty record at `head`, so that an append that is still on its way fails. False if the head has moved already.
-    async fn fence(&self, head: Head, time_ms: u64) -> Result<bool, RequestError> {
+    async fn fence(&self, head: Head, time_ms: u64) -> Result<bool, Failure> {
         mutant!(UnknownAppendUnfenced, return Ok(self.read::<Head>(JournalKey::Head).await? == head));
         let empty = Record { time_ms, effects: Vec::new() }.fragments(self.settings.fragment_bytes);
         Ok(self.append(head, empty).await?.is_some())

@@ -3,7 +3,7 @@
 use super::Journal;
 use super::catch_up::CatchUpError;
 use crate::message::journal_key::JournalKey;
-use crate::message::{FailureKind, RequestError, RestoreMode, Restored};
+use crate::message::{Failure, FailureKind, RestoreMode, Restored};
 use crate::ops::Backend;
 use crate::serial::{Catalog, Dataset, Effect, Head, Item, KeyChange, Record, Replay, Snapshot};
 
@@ -21,7 +21,7 @@ impl<B: Backend> Journal<'_, B> {
         first: usize,
         mode: RestoreMode,
         wall_ms: u64,
-    ) -> Result<Vec<Restored>, RequestError> {
+    ) -> Result<Vec<Restored>, Failure> {
         self.catch_up(copy, &mut |_, _| {}).await?;
         if copy.is_inside_record() && self.yield_to_writer(copy.head).await? {
             return Ok(Vec::new());
@@ -65,7 +65,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Appends effects that fit any dataset, and so needs no copy. `head` is a guess, and the result is the next one.
-    pub(crate) async fn overwrite(&self, head: Head, effects: Vec<Effect>) -> Result<Head, RequestError> {
+    pub(crate) async fn overwrite(&self, head: Head, effects: Vec<Effect>) -> Result<Head, Failure> {
         // The caller's clock may be ahead, and the peers would adopt its time.
         let fragments = Record { time_ms: Dataset::default().time_ms, effects }.fragments(self.settings.fragment_bytes);
         if let Some(head) = self.append(head, fragments.clone()).await? {
@@ -75,7 +75,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Makes the other writers wait for a moment, by beginning a record. That needs no current copy, so it is quick to repeat.
-    async fn pause_writers(&self) -> Result<Head, RequestError> {
+    async fn pause_writers(&self) -> Result<Head, Failure> {
         for _ in 0..PAUSE_ATTEMPTS_MAX {
             if let Some(head) = self.append(self.read(JournalKey::Head).await?, [Record::EMPTY_START]).await? {
                 return Ok(head);
@@ -85,7 +85,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Catches up, after emptying the database if its journal is damaged.
-    pub(crate) async fn reset_if_damaged(&self, copy: &mut Replay) -> Result<(), RequestError> {
+    pub(crate) async fn reset_if_damaged(&self, copy: &mut Replay) -> Result<(), Failure> {
         match self.catch_up(copy, &mut |_, _| {}).await {
             Err(CatchUpError::Damaged(..)) => self.reset().await,
             result => Ok(result?),
@@ -93,7 +93,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Empties the database with a snapshot that has no parts. This needs neither a readable journal nor free disk space.
-    pub(crate) async fn reset(&self) -> Result<(), RequestError> {
+    pub(crate) async fn reset(&self) -> Result<(), Failure> {
         let catalog: Catalog = self.read(JournalKey::Catalog).await?;
         let head: Head = self.read(JournalKey::Head).await?;
 
@@ -103,7 +103,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Makes a snapshot the whole database, if the head and the catalog are unchanged. Every copy then misses an entry, and reloads.
-    pub(super) async fn restart_from(&self, snapshot: Snapshot, head: Head, catalog: Catalog) -> Result<(), RequestError> {
+    pub(super) async fn restart_from(&self, snapshot: Snapshot, head: Head, catalog: Catalog) -> Result<(), Failure> {
         // The position must rise, or a peer that still trims the old journal would delete new entries.
         let next = std::cmp::max_by_key(head, catalog.snapshot.head, |head| head.position).then(&[]);
         let restarted = Catalog { snapshot: Snapshot { head: next, ..snapshot }, upload: None, ..catalog };
@@ -112,9 +112,9 @@ impl<B: Backend> Journal<'_, B> {
         if self.commit(swaps).await? { Ok(()) } else { Err(self.interference()) }
     }
 
-    fn interference(&self) -> RequestError {
+    fn interference(&self) -> Failure {
         let message = format!("other clients kept writing to serial database {} first; stop them and try again", self.database);
-        RequestError::new(FailureKind::Overloaded, message)
+        Failure::new(FailureKind::Overloaded, message)
     }
 }
 

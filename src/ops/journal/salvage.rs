@@ -3,7 +3,7 @@
 use super::Journal;
 use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
-use crate::message::{FailureKind, Quorum, RequestError};
+use crate::message::{Failure, FailureKind, Quorum};
 use crate::ops::Backend;
 use crate::serial::{Catalog, Dataset, Effect, Floor, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
@@ -31,7 +31,7 @@ impl<B: Backend> Journal<'_, B> {
     /// Reads the database up to the first fragment that `r` owners lack. It uses only plain reads, and so needs only those owners.
     ///
     /// A caller that could not run a round passes the `tail`. The read then continues past the head, which may be behind.
-    pub(crate) async fn salvage(&self, r: Quorum, tail: Option<&Tail>) -> Result<Salvage, RequestError> {
+    pub(crate) async fn salvage(&self, r: Quorum, tail: Option<&Tail>) -> Result<Salvage, Failure> {
         let catalog: Catalog = self.read_pointer(JournalKey::Catalog, r).await?;
         let head: Head = self.read_pointer(JournalKey::Head, r).await?;
 
@@ -58,7 +58,7 @@ impl<B: Backend> Journal<'_, B> {
         catalog: &Catalog,
         earlier: Option<Replay>,
         report_loss: impl FnOnce(),
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Failure> {
         mutant!(DamagedJournalStays, return Ok(()));
         let mut r = Quorum::All;
         mutant!(TruncationAsksMajority, r = Quorum::Default);
@@ -75,13 +75,13 @@ impl<B: Backend> Journal<'_, B> {
 
         let Some(snapshot) = self.upload(&mut current, dataset, async |_| {}).await? else { return Ok(()) };
         let result = self.restart_from(snapshot, head, current).await;
-        if damage.is_some() && matches!(result, Ok(()) | Err(RequestError { kind: FailureKind::Unknown, .. })) {
+        if damage.is_some() && matches!(result, Ok(()) | Err(Failure { kind: FailureKind::Unknown, .. })) {
             report_loss();
         }
         result
     }
 
-    pub(super) async fn has_all_parts(&self, snapshot: &Snapshot) -> Result<bool, RequestError> {
+    pub(super) async fn has_all_parts(&self, snapshot: &Snapshot) -> Result<bool, Failure> {
         Ok(self.visit(JournalKey::Part, snapshot.parts.clone(), Quorum::Default, None, |_| Ok(())).await?.is_continue())
     }
 
@@ -92,7 +92,7 @@ impl<B: Backend> Journal<'_, B> {
         head: Head,
         r: Quorum,
         tail: Option<&Tail>,
-    ) -> Result<(Replay, Option<FormatError>), RequestError> {
+    ) -> Result<(Replay, Option<FormatError>), Failure> {
         let floor: Floor = self.read_pointer(JournalKey::Floor, r).await?;
         if floor == Floor::default() {
             return self.salvage_entries(Replay::default(), head, r, tail).await;
@@ -104,7 +104,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Reads one snapshot, up to the first part that is missing or belongs to another.
-    async fn salvage_parts(&self, parts: Range<u64>, r: Quorum) -> Result<(Dataset, Option<FormatError>), RequestError> {
+    async fn salvage_parts(&self, parts: Range<u64>, r: Quorum) -> Result<(Dataset, Option<FormatError>), Failure> {
         let mut loading = Replay::default();
         let mut readable: Option<Dataset> = None;
         let apply = |part: &Bytes| {
@@ -135,7 +135,7 @@ impl<B: Backend> Journal<'_, B> {
         head: Head,
         r: Quorum,
         tail: Option<&Tail>,
-    ) -> Result<(Replay, Option<FormatError>), RequestError> {
+    ) -> Result<(Replay, Option<FormatError>), Failure> {
         let positions = copy.position().saturating_add(1)..head.position.saturating_add(1);
         let mut readable = copy.clone();
         let apply = |entry: &Bytes| {
@@ -156,12 +156,7 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Applies entries to `copy` for as long as a key or the tail has the next one.
-    async fn salvage_past_head(
-        &self,
-        mut copy: Replay,
-        r: Quorum,
-        tail: &Tail,
-    ) -> Result<(Replay, Option<FormatError>), RequestError> {
+    async fn salvage_past_head(&self, mut copy: Replay, r: Quorum, tail: &Tail) -> Result<(Replay, Option<FormatError>), Failure> {
         loop {
             let position = copy.position().wrapping_add(1);
             let stored = self.read_plain(JournalKey::Entry(position), r).await?;
@@ -187,7 +182,7 @@ impl<B: Backend> Journal<'_, B> {
         r: Quorum,
         tail: Option<&Tail>,
         mut apply: impl FnMut(&Bytes) -> Result<(), FormatError>,
-    ) -> Result<ControlFlow<FormatError>, RequestError> {
+    ) -> Result<ControlFlow<FormatError>, Failure> {
         for first in numbers.clone().step_by(READ_KEYS) {
             let batch = (first..numbers.end).take(READ_KEYS);
             let fragments = self.read_fragments(batch.clone().map(key_of), r).await?;
@@ -205,7 +200,7 @@ impl<B: Backend> Journal<'_, B> {
         Ok(ControlFlow::Continue(()))
     }
 
-    async fn read_pointer<T: DeserializeOwned + Default>(&self, key: JournalKey, r: Quorum) -> Result<T, RequestError> {
+    async fn read_pointer<T: DeserializeOwned + Default>(&self, key: JournalKey, r: Quorum) -> Result<T, Failure> {
         self.decode(self.read_plain(key, r).await?)
     }
 }

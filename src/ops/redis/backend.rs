@@ -6,9 +6,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{
-    DatabaseId, Manifest, PlainReply, PlainRequest, RequestError, TransactionOutcome, TransactionRequest, TransactionResult,
-};
+use crate::message::{DatabaseId, Failure, Manifest, Reply, Request, TransactionOutcome, TransactionRequest, TransactionResult};
 use crate::object::Publication;
 use crate::ops::Backend;
 use crate::ops::s3::UploadId;
@@ -18,7 +16,7 @@ use std::sync::Arc;
 /// The rights of a user, for any thread. See [`RedisBackend`] for its methods.
 #[allow(missing_docs, reason = "they are those of the backend")]
 pub trait Authority: Send + Sync {
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError>;
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
 
     fn may(&self, action: Action<'_>) -> bool;
 
@@ -27,7 +25,7 @@ pub trait Authority: Send + Sync {
 
 /// A user with all rights.
 impl Authority for () {
-    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -46,7 +44,7 @@ pub type Authorizer = Arc<dyn Authority>;
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
 pub trait RedisBackend: Backend + Clone + 'static {
     /// Fails unless the user may do this.
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError>;
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
 
     /// True if the user may do this. A backend that counts refusals does not count this one.
     fn may(&self, action: Action<'_>) -> bool {
@@ -111,7 +109,7 @@ pub trait RedisBackend: Backend + Clone + 'static {
     fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionResult>;
 
     /// Like [`Backend::call`], for a caller that has the lock of the request's key.
-    fn call_locked(&self, request: PlainRequest) -> impl Future<Output = PlainReply>;
+    fn call_locked(&self, request: Request) -> impl Future<Output = Reply>;
 
     /// Releases a lock under which this many commands have run. The lock may not have been granted, or even requested.
     fn unlock(&self, id: LockId, commands: u32);
@@ -122,13 +120,13 @@ pub trait RedisBackend: Backend + Clone + 'static {
         publication: Publication,
         prefix: Option<Manifest>,
         data: Bytes,
-    ) -> impl Future<Output = Result<Uploaded, RequestError>>;
+    ) -> impl Future<Output = Result<Uploaded, Failure>>;
 
     /// Aborts a multipart upload to `key`, if it is still in progress.
-    fn abort_upload(&self, key: Bytes, id: UploadId) -> impl Future<Output = Result<(), RequestError>>;
+    fn abort_upload(&self, key: Bytes, id: UploadId) -> impl Future<Output = Result<(), Failure>>;
 
     /// Passes an object's data to `visit`, in order, until that returns false.
-    fn download(&self, object: Manifest, visit: impl FnMut(&[u8]) -> bool) -> impl Future<Output = Result<(), RequestError>>;
+    fn download(&self, object: Manifest, visit: impl FnMut(&[u8]) -> bool) -> impl Future<Output = Result<(), Failure>>;
 }
 
 /// The result of [`RedisBackend::upload`].

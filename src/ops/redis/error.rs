@@ -2,7 +2,7 @@
 
 use super::response::Response;
 use crate::message::operation::OperationError;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -142,8 +142,8 @@ impl Response {
     }
 }
 
-impl From<RequestError> for Response {
-    fn from(failure: RequestError) -> Response {
+impl From<Failure> for Response {
+    fn from(failure: Failure) -> Response {
         let code = match failure.kind {
             _ if failure.is_permission_denied() => ErrorCode::NoPerm,
             FailureKind::BadRequest | FailureKind::BadContext | FailureKind::TooManySiblings => ErrorCode::Generic,
@@ -166,7 +166,7 @@ impl From<OperationError> for Response {
     fn from(error: OperationError) -> Response {
         match error {
             OperationError::WrongType => ErrorCode::WrongType.reply(error.to_string()),
-            OperationError::Failed(_) | OperationError::NeedsTransaction => RequestError::from(error).into(),
+            OperationError::Failed(_) | OperationError::NeedsTransaction => Failure::from(error).into(),
             other => Response::invalid(other.to_string()),
         }
     }
@@ -176,7 +176,7 @@ impl From<OperationError> for Response {
 mod tests {
     use super::*;
 
-    fn text_of(failure: RequestError) -> String {
+    fn text_of(failure: Failure) -> String {
         let Response::Error(error) = failure.into() else { panic!("no error") };
         error.to_string()
     }
@@ -196,9 +196,9 @@ mod tests {
             (Storage, "MISCONF"),
             (OutOfMemory, "OOM"),
         ] {
-            let failure = RequestError::new(kind, "too few").retry_after(50);
+            let failure = Failure::new(kind, "too few").retry_after(50);
             assert_eq!(text_of(failure.clone()), format!("{code} too few (retry in 50 ms)"));
-            assert_eq!(text_of(RequestError { retry_after_ms: 0, ..failure }), format!("{code} too few"));
+            assert_eq!(text_of(Failure { retry_after_ms: 0, ..failure }), format!("{code} too few"));
         }
     }
 

@@ -4,7 +4,7 @@ use super::{Algorithm, Code, Digests, Error};
 use crate::auth::Action;
 use crate::limits::S3_INLINE_BYTES_MAX;
 use crate::limits::s3::{PART_BYTES_MIN, RETRY_MS};
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::object::writer::ChunkWriter;
 use crate::ops::{Backend, Retry};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ pub trait S3Backend: Backend + Clone {
     type Objects: crate::object::Backend;
 
     /// Fails unless the user may do this.
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError>;
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
 
     /// Like `authorize`, but a refusal is not counted.
     fn may(&self, action: Action<'_>) -> bool;
@@ -56,7 +56,7 @@ impl Default for Sizes {
 }
 
 /// Repeats a read while it fails transiently. No failure of a read leaves an outcome unknown.
-pub(super) async fn retry_read<T, F: Future<Output = Result<T, RequestError>>>(
+pub(super) async fn retry_read<T, F: Future<Output = Result<T, Failure>>>(
     backend: &impl Backend,
     read: impl Fn() -> F,
 ) -> Result<T, Error> {
@@ -68,7 +68,7 @@ pub(super) async fn retry_read<T, F: Future<Output = Result<T, RequestError>>>(
 }
 
 /// Repeats a write while it is refused for the moment, and so certainly has had no effect.
-pub(super) async fn retry_write<T, E: Into<RequestError>, F: Future<Output = Result<T, E>>>(
+pub(super) async fn retry_write<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
     backend: &impl Backend,
     write: impl Fn() -> F,
 ) -> Result<T, Error> {

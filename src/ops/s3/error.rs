@@ -1,6 +1,6 @@
 //! The errors of S3.
 
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 
 /// A write that fails with any code but [`Code::InternalError`] has had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -76,8 +76,8 @@ impl Code {
     }
 }
 
-impl From<RequestError> for Error {
-    fn from(failure: RequestError) -> Error {
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
         let code = match failure.kind {
             _ if failure.is_permission_denied() => Code::AccessDenied,
             FailureKind::BadRequest | FailureKind::BadContext | FailureKind::TooManySiblings => Code::InvalidRequest,

@@ -16,7 +16,7 @@ use crate::auth::{Action, UPLOADS_ROOT};
 use crate::base::msgpack;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
-use crate::message::{Body, Expiry, Extent, KeyStep, Manifest, ObjectId, RequestError, Typed};
+use crate::message::{Body, Expiry, Extent, Failure, KeyStep, Manifest, ObjectId, Typed};
 use crate::object::assembly::{Assembly, Table};
 use crate::object::{Backend, Download, Publication};
 use crate::ops::{Change, Runtime, Write, WriteOptions};
@@ -81,7 +81,7 @@ impl UploadId {
     }
 
     /// Aborts the upload to `key` if it is in progress, whether or not its bucket exists. Checks no rights.
-    pub async fn abort(self, objects: impl Backend, key: Bytes) -> Result<(), RequestError> {
+    pub async fn abort(self, objects: impl Backend, key: Bytes) -> Result<(), Failure> {
         Assembly::of(objects, key, self.object).abort().await?;
         Ok(())
     }

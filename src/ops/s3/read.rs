@@ -5,7 +5,7 @@ use super::backend::retry_read;
 use super::tags::Tagging;
 use super::{Attributes, Bucket, Code, EntityTag, Error, Headers, S3Backend};
 use crate::broken::mutant;
-use crate::message::{ETag, Manifest, Members, Quorum, RequestError, Value};
+use crate::message::{ETag, Failure, Manifest, Members, Quorum, Value};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Backend, Consistency, Part, Read};
 use base64::Engine;
@@ -164,7 +164,7 @@ pub(super) fn no_such_key() -> Error {
 }
 
 /// True if the key holds an object with S3's metadata, whether or not its bucket exists.
-pub(in crate::ops) async fn is_written_by_s3(backend: &impl Backend, key: &Bytes) -> Result<bool, RequestError> {
+pub(in crate::ops) async fn is_written_by_s3(backend: &impl Backend, key: &Bytes) -> Result<bool, Failure> {
     // A quorum can miss an object that a scan has already found.
     let read =
         Read { consistency: Consistency::Linearizable, part: Part::SUMMARY, last_writer_wins: true, ..Read::of(key.clone()) };

@@ -6,7 +6,7 @@
 
 use super::Cluster;
 use crate::broken::mutant;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 
 impl Cluster {
     #[inline]
@@ -16,9 +16,9 @@ impl Cluster {
 
     /// Fails if this peer must not start or forward a write or a transaction yet.
     #[inline]
-    pub fn check_upgraded(&self) -> Result<(), RequestError> {
+    pub fn check_upgraded(&self) -> Result<(), Failure> {
         mutant!(WritesBeforeUpgrade, return Ok(()));
-        if self.awaits_upgrade() { Err(RequestError::new(FailureKind::Unavailable, self.describe_upgrade())) } else { Ok(()) }
+        if self.awaits_upgrade() { Err(Failure::new(FailureKind::Unavailable, self.describe_upgrade())) } else { Ok(()) }
     }
 
     /// What the upgrade waits for, and what to do about it.

@@ -3,13 +3,13 @@
 use crate::coordinator::feed::{Cursor, CursorKey};
 use crate::limits::{CHANGES_KEY_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS_MAX, CURSOR_BYTES_MAX, KEY_BYTES_MAX};
 use crate::message::changes::{ChangesRequest, Subject};
-use crate::message::{FailureKind, RequestError, is_reserved_name, key_name};
+use crate::message::{Failure, FailureKind, is_reserved_name, key_name};
 use crate::peer::cluster::Cluster;
 use crate::ring::routing_key;
 use bytes::Bytes;
 use std::ops::Range;
 
-pub(super) fn check_request(request: &ChangesRequest) -> Result<(), RequestError> {
+pub(super) fn check_request(request: &ChangesRequest) -> Result<(), Failure> {
     check_subject(&request.subject)?;
     if !(1..=CHANGES_PAGE_KEYS_MAX).contains(&(request.limit as usize)) {
         return Err(bad_request(format!("the limit must be 1 to {CHANGES_PAGE_KEYS_MAX} events, got {}", request.limit)));
@@ -25,7 +25,7 @@ pub(super) fn check_request(request: &ChangesRequest) -> Result<(), RequestError
     if refresh.len() > CHANGES_PAGE_KEYS_MAX || refresh.iter().map(Bytes::len).sum::<usize>() > CHANGES_KEY_BYTES_MAX {
         let message =
             format!("a request can refresh at most {CHANGES_PAGE_KEYS_MAX} keys, of {CHANGES_KEY_BYTES_MAX} bytes in all");
-        return Err(RequestError::new(FailureKind::TooLarge, message));
+        return Err(Failure::new(FailureKind::TooLarge, message));
     }
     // The caller's rights have been checked only for the subject.
     if refresh.iter().any(|key| key.is_empty() || key.len() > KEY_BYTES_MAX || !request.subject.covers(key)) {
@@ -34,11 +34,11 @@ pub(super) fn check_request(request: &ChangesRequest) -> Result<(), RequestError
     Ok(())
 }
 
-fn check_subject(subject: &Subject) -> Result<(), RequestError> {
+fn check_subject(subject: &Subject) -> Result<(), Failure> {
     let name = subject.as_bytes();
     if name.len() > KEY_BYTES_MAX {
         let message = format!("a key or prefix must be at most {KEY_BYTES_MAX} bytes, got {}", name.len());
-        return Err(RequestError::new(FailureKind::TooLarge, message));
+        return Err(Failure::new(FailureKind::TooLarge, message));
     }
     if matches!(subject, Subject::Key(key) if key.is_empty()) {
         return Err(bad_request("a key must not be empty"));
@@ -50,7 +50,7 @@ fn check_subject(subject: &Subject) -> Result<(), RequestError> {
 }
 
 /// Requires: the cluster is formed.
-pub(super) fn open_cursor(cluster: &Cluster, key: &CursorKey, request: &ChangesRequest) -> Result<Cursor, RequestError> {
+pub(super) fn open_cursor(cluster: &Cluster, key: &CursorKey, request: &ChangesRequest) -> Result<Cursor, Failure> {
     if request.cursor.is_empty() {
         return Ok(Cursor::start(partitions_of(cluster, &request.subject)));
     }
@@ -66,6 +66,6 @@ fn partitions_of(cluster: &Cluster, subject: &Subject) -> Range<u16> {
     partition..partition + 1
 }
 
-fn bad_request(message: impl Into<String>) -> RequestError {
-    RequestError::new(FailureKind::BadRequest, message.into())
+fn bad_request(message: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::BadRequest, message.into())
 }

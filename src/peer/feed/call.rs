@@ -7,7 +7,7 @@ use crate::broken::mutant;
 use crate::coordinator::feed::{Comparison, Cursor, Finding, Replicas};
 use crate::limits::CURSOR_BYTES_MAX;
 use crate::message::changes::{Answer, ChangesPage, ChangesReply, ChangesRequest, ChangesResult, FeedMessage};
-use crate::message::{FailureKind, Found, OperationId, RequestError};
+use crate::message::{Failure, FailureKind, Found, OperationId};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
@@ -237,7 +237,7 @@ impl FeedCall {
         if elapsed_ms >= RETRY_MS_MAX {
             let Finding::NoMajority(partition) = finding else { return self.respond(cx, services, cursor, Vec::new()) };
             let message = format!("no majority of the owners of partition {} has answered; try again", partition.0);
-            return Some(Err(RequestError::new(FailureKind::Unavailable, message)));
+            return Some(Err(Failure::new(FailureKind::Unavailable, message)));
         }
 
         // Keys are delivered only in reply to a cursor that the consumer has.

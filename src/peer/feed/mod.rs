@@ -14,7 +14,7 @@ use super::{Effect, Now, Origin, PeerMessage, Response};
 use crate::broken::mutant;
 use crate::coordinator::feed::CursorKey;
 use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage, Subject};
-use crate::message::{FailureKind, Lsn, OperationId, RequestError};
+use crate::message::{Failure, FailureKind, Lsn, OperationId};
 use crate::ring::MemberId;
 use call::{Ending, FeedCall, Stage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,17 +70,17 @@ impl Feeds {
         }
     }
 
-    fn make_room(&mut self, cx: &mut Cx<'_>, services: &Services<'_>) -> Result<(), RequestError> {
+    fn make_room(&mut self, cx: &mut Cx<'_>, services: &Services<'_>) -> Result<(), Failure> {
         if self.is_draining {
             let message = format!("{} is stopping; use another peer", cx.cluster.config().name);
-            return Err(RequestError::new(FailureKind::Unavailable, message));
+            return Err(Failure::new(FailureKind::Unavailable, message));
         }
 
         while self.bytes >= services.replica.store().memory().bytes_max / MEMORY_SHARE {
             let old = self.calls.values().take_while(|call| call.arrived_ms + DISPLACEABLE_MS <= cx.now.monotonic_ms);
             let Some(oldest) = old.filter(|call| matches!(call.stage, Stage::Waiting)).map(|call| call.id).next() else {
                 let message = format!("{} has no memory for further requests for changes; try again", cx.cluster.config().name);
-                return Err(RequestError::new(FailureKind::Overloaded, message));
+                return Err(Failure::new(FailureKind::Overloaded, message));
             };
             self.update(cx, oldest, |call, cx| call.end_early(cx));
         }

@@ -3,7 +3,7 @@
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
-use crate::message::PlainRequest;
+use crate::message::Request;
 use crate::message::heartbeat::Stage;
 use crate::message::lock::{LockMode, LockName};
 use crate::peer::Origin;
@@ -61,7 +61,7 @@ pub(super) enum PendingCall {
     /// An update at this peer, with its key if it begins with a read.
     Update(UpdateId, Option<Bytes>),
     /// Another peer's SET.
-    Handover(ReplyTo, Box<PlainRequest>),
+    Handover(ReplyTo, Box<Request>),
 }
 
 impl Claim {

@@ -11,7 +11,7 @@ use super::delegation::choose_coordinator;
 use crate::broken::mutant;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::LockId;
-use crate::message::{FailureKind, OperationId, PlainRequest, PlainWrite};
+use crate::message::{FailureKind, OperationId, PlainWrite, Request};
 use crate::peer::cluster::health::Criterion;
 use crate::peer::env::Cx;
 use crate::peer::request::admit::deadline;
@@ -91,7 +91,7 @@ impl Locks {
         cx.outgoing.handover_locks.insert((sender, operation), id);
 
         // The sender's timeout limits when the write starts, which then has the default.
-        let request = Box::new(PlainRequest::Write(PlainWrite { deadline_ms: 0, ..write.clone() }));
+        let request = Box::new(Request::Write(PlainWrite { deadline_ms: 0, ..write.clone() }));
         let waiting = Some(PendingCall::Handover(ReplyTo::Peer(sender, operation), request));
         self.add_claim(cx, id, Claim { waiting, ..self.exclusive_claim(cx, &write.key) });
     }

@@ -32,7 +32,7 @@ use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockNeed, LockRequest};
-use crate::message::{FailureKind, Lsn, OperationId, PlainReply, RequestError, TransactionRequest};
+use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, TransactionRequest};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use bytes::Bytes;
@@ -247,8 +247,8 @@ impl Locks {
             Some(PendingCall::Handover(to, _)) => {
                 self.handovers.end_wait(cx, id);
                 // After any other failure, the sender would try again.
-                let failure = RequestError::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
-                send_uncounted(cx, to, PlainReply::Failed(failure), Lsn(0));
+                let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
+                send_uncounted(cx, to, Reply::Failed(failure), Lsn(0));
             }
             None if claim.is_ordered || !claim.is_counted => {}
             None => self.unordered_commands += u64::from(commands),
@@ -485,7 +485,7 @@ impl Locks {
                 PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest }),
                 PendingCall::Handover(to, request) => {
                     if let Some(kind) = self.handovers.end_wait(cx, id) {
-                        send_uncounted(cx, to, PlainReply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
+                        send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
                     } else {
                         let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
                         requests.admit(cx, replica, to, *request, LookupHint::default(), Some(&locked));

@@ -23,7 +23,7 @@ use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::forwarding::ForwardMessage;
 use crate::message::lock::LockId;
 use crate::message::values::{BriefReply, ValueMessage};
-use crate::message::{Lsn, OperationId, PlainRequest, Recipients};
+use crate::message::{Lsn, OperationId, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAcks;
 use sends::Queued;
@@ -192,7 +192,7 @@ impl Outgoing {
                 self.loopback.push_back(PeerMessage::Forwarding(message));
             } else if cluster.links().contains_key(&to) {
                 match message.request() {
-                    Some(PlainRequest::Read(_)) => latency.on_read_sent(to, since_ms),
+                    Some(Request::Read(_)) => latency.on_read_sent(to, since_ms),
                     _ => latency.on_write_sent(to, since_ms),
                 }
                 outbox.push(Effect::send(to, PeerMessage::Forwarding(message), Lsn(0)));

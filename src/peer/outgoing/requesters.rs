@@ -2,7 +2,7 @@
 
 use super::UpdateId;
 use crate::abandonment::SharedRequester;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::peer::{Effect, Origin};
 use slotmap::SecondaryMap;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Requesters {
 
 /// The end of a write that its client has given up. Only a client that has closed just its sending side sees it.
 #[cold]
-pub(in crate::peer) fn abandoned() -> RequestError {
+pub(in crate::peer) fn abandoned() -> Failure {
     let message = "the write was held up, and its client has closed the connection meanwhile; nothing was written";
-    RequestError::new(FailureKind::Unavailable, message)
+    Failure::new(FailureKind::Unavailable, message)
 }

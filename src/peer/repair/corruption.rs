@@ -347,7 +347,7 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
     let mut context = lost.context.clone();
     context.union_with(&superseded);
     context.subtract(&unknown);
-    Some((Entry::of(versions, context), given_up))
+    Some((Entry::new(versions, context), given_up))
 }
 
 /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.

@@ -197,7 +197,7 @@ impl AntiEntropy {
                 self.pulls.mark_ready(pull);
                 return Ok(());
             }
-            PulledItem::Context { context, .. } => pack(&Entry::of(Vec::new(), context.clone())),
+            PulledItem::Context { context, .. } => pack(&Entry::new(Vec::new(), context.clone())),
             PulledItem::Entry { packed, .. } => packed.clone(),
         };
 

@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::hinted_handoff::{Delivery, Handoff, delivery_message};
-use crate::message::{DebtStatus, Lsn, OperationId, RequestError};
+use crate::message::{DebtStatus, Failure, Lsn, OperationId};
 use crate::peer::Now;
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
@@ -140,7 +140,7 @@ impl HintSender {
     }
 
     /// Backs off, if `id` is a delivery.
-    pub fn on_hint_refused(&mut self, now: Now, from: MemberId, id: OperationId, error: &RequestError) {
+    pub fn on_hint_refused(&mut self, now: Now, from: MemberId, id: OperationId, error: &Failure) {
         if self.handoff.on_refused(now.monotonic_ms, id, from) {
             tracing::debug!(?from, reason = error.message, "the hint target rejected a hint");
         }

@@ -6,7 +6,7 @@ use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
-use crate::message::{Applied, Apply, DotReport, FailureKind, Lsn, OperationId, RequestError, is_internal_key, may_use_reserve};
+use crate::message::{Applied, Apply, DotReport, Failure, FailureKind, Lsn, OperationId, is_internal_key, may_use_reserve};
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -134,7 +134,7 @@ impl Replica {
         let is_hint = !is_holder || !apply.hint_targets().is_empty();
         if is_hint && !self.accepts_hint(cx.cluster, partition, apply.hint_targets()) {
             let reason = format!("{} does not own partition {}", cx.cluster.config().name, partition.0);
-            refuse_write(cx, from, apply.operation, RequestError::new(FailureKind::Unavailable, reason));
+            refuse_write(cx, from, apply.operation, Failure::new(FailureKind::Unavailable, reason));
             return None;
         }
         if apply.is_optional_hint() && self.store.is_hint_costly(partition, &apply.key, &apply.entry) {
@@ -144,7 +144,7 @@ impl Replica {
         let applied = match self.check_admission(cx.cluster, from, partition, write) {
             Ok(Admission::LacksValues) => {
                 self.declined.push((partition, from));
-                refuse_write(cx, from, apply.operation, RequestError::lacks_values());
+                refuse_write(cx, from, apply.operation, Failure::lacks_values());
                 return None;
             }
             Ok(Admission::Ready) if !is_holder => self.apply_as_hint(cx, from, partition, apply),
@@ -359,7 +359,7 @@ impl Replica {
 
 /// Tells a coordinator that its write was not stored.
 #[cold]
-pub(in crate::peer) fn refuse_write(cx: &mut Cx<'_>, to: MemberId, operation: OperationId, error: RequestError) {
+pub(in crate::peer) fn refuse_write(cx: &mut Cx<'_>, to: MemberId, operation: OperationId, error: Failure) {
     let refusal = Box::new(WriteRefusal { operation, error });
     if to == cx.cluster.me() {
         cx.outgoing.loopback.push_back(PeerMessage::Refusal(refusal));

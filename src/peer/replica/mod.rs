@@ -23,7 +23,7 @@ use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::membership::paxos::Ballot;
 use crate::message::folders::FolderAsk;
-use crate::message::{Apply, FailureKind, Fetch, Lsn, OperationId, RequestError, is_internal_key};
+use crate::message::{Apply, Failure, FailureKind, Fetch, Lsn, OperationId, is_internal_key};
 use crate::peer::PeerMessage;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
@@ -115,8 +115,8 @@ pub(super) enum Refusal {
     Unreadable(String),
 }
 
-impl From<Refusal> for RequestError {
-    fn from(refusal: Refusal) -> RequestError {
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
         let kind = match refusal {
             Refusal::NotServed(_) | Refusal::WrongPartition { .. } | Refusal::Incomplete { .. } => FailureKind::Unavailable,
             Refusal::Lagging { .. } | Refusal::OutOfMemory { .. } | Refusal::RoundLacksMemory { .. } => FailureKind::OutOfMemory,
@@ -124,7 +124,7 @@ impl From<Refusal> for RequestError {
                 FailureKind::Storage
             }
         };
-        RequestError::new(kind, refusal.to_string())
+        Failure::new(kind, refusal.to_string())
     }
 }
 

@@ -16,9 +16,7 @@ use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{
-    Change, FailureKind, Lsn, PlainRead, PlainRequest, PlainWrite, Quorum, RequestError, WriteExpiry, is_chunk_key,
-};
+use crate::message::{Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Request, WriteExpiry, is_chunk_key};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -36,15 +34,15 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
-        request: PlainRequest,
+        request: Request,
         lookup: LookupHint,
         locked: Option<&Locked>,
     ) {
         let admitted = match request {
-            PlainRequest::Read(read) => self.admit_read(cx, replica, to, read, lookup, locked),
-            PlainRequest::Write(write) => self.admit_write(cx, replica, to, write, lookup, locked),
-            PlainRequest::Scan { list, delimiter, direction } => self.start_scan(cx, replica, to, &list, delimiter, direction),
-            PlainRequest::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
+            Request::Read(read) => self.admit_read(cx, replica, to, read, lookup, locked),
+            Request::Write(write) => self.admit_write(cx, replica, to, write, lookup, locked),
+            Request::Scan { list, delimiter, direction } => self.start_scan(cx, replica, to, &list, delimiter, direction),
+            Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
             _ => unreachable!("admin requests are handled by the peer"),
         };
 
@@ -55,7 +53,7 @@ impl Requests {
 
     /// Rejects data requests before the cluster is formed, when this peer leaves it, and under overload.
     #[inline]
-    pub(super) fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), RequestError> {
+    pub(super) fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), Failure> {
         match cluster.topology() {
             None => Err(not_formed(cluster)),
             Some(_) if cluster.is_departing() => Err(departing(cluster)),
@@ -65,24 +63,18 @@ impl Requests {
     }
 
     #[cold]
-    fn overloaded(&self, cluster: &Cluster) -> RequestError {
+    fn overloaded(&self, cluster: &Cluster) -> Failure {
         let message = format!(
             "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again shortly",
             cluster.config().name,
             self.in_flight()
         );
-        RequestError::new(FailureKind::Overloaded, message)
+        Failure::new(FailureKind::Overloaded, message)
     }
 
     /// The checks common to reads and writes. Returns the key's partition.
     #[inline(always)]
-    pub fn admit_key(
-        &self,
-        cluster: &Cluster,
-        replica: &Replica,
-        key: &[u8],
-        lookup: LookupHint,
-    ) -> Result<PartitionId, RequestError> {
+    pub fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], lookup: LookupHint) -> Result<PartitionId, Failure> {
         self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(bad_key_length(key));
@@ -99,19 +91,19 @@ impl Requests {
         write: PlainWrite,
         lookup: LookupHint,
         locked: Option<&Locked>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Failure> {
         let partition = self.admit_key(cx.cluster, replica, &write.key, lookup)?;
         cx.cluster.check_upgraded()?;
         check_requested_expiry(cx, &write)?;
 
         // A lock may name the coordinator. Otherwise the ring and the health of the owners decide.
         if let Some((owner, lock)) = locked.and_then(Locked::target) {
-            self.forward(cx, replica, to, owner, PlainRequest::Write(write), lock);
+            self.forward(cx, replica, to, owner, Request::Write(write), lock);
             return Ok(());
         }
         let arrival = Arrival::of_write(cx.cluster, to, partition, &write);
         if let Assignment::Forward(owner) = self.choose_coordinator(cx, replica, arrival)? {
-            self.forward(cx, replica, to, owner, PlainRequest::Write(write), None);
+            self.forward(cx, replica, to, owner, Request::Write(write), None);
             return Ok(());
         }
 
@@ -172,7 +164,7 @@ impl Requests {
 
     /// Rejects a new chunk of a large value while uploads wait for the chunks of evicted objects to be deleted.
     #[inline]
-    fn check_room_for_chunk(&self, cluster: &Cluster, key: &[u8], intent: &Intent) -> Result<(), RequestError> {
+    fn check_room_for_chunk(&self, cluster: &Cluster, key: &[u8], intent: &Intent) -> Result<(), Failure> {
         if self.defers_chunks && is_chunk_key(key) && !intent.only_removes() { Err(awaits_lease(cluster)) } else { Ok(()) }
     }
 
@@ -186,18 +178,18 @@ impl Requests {
         read: PlainRead,
         lookup: LookupHint,
         locked: Option<&Locked>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Failure> {
         let partition = self.admit_key(cx.cluster, replica, &read.key, lookup)?;
         let is_local = cx.cluster.is_owner(partition) && cx.cluster.is_fit_to_coordinate();
 
         if let Some((owner, lock)) = locked.and_then(Locked::target) {
-            self.forward(cx, replica, to, owner, PlainRequest::Read(read), lock);
+            self.forward(cx, replica, to, owner, Request::Read(read), lock);
             return Ok(());
         }
         if !is_local {
             let arrival = Arrival::of_read(cx.cluster, to, partition, read.r);
             if let Assignment::Forward(owner) = self.choose_coordinator(cx, replica, arrival)? {
-                self.forward(cx, replica, to, owner, PlainRequest::Read(read), None);
+                self.forward(cx, replica, to, owner, Request::Read(read), None);
                 return Ok(());
             }
         }
@@ -238,10 +230,10 @@ pub(super) fn read_params(
     read: PlainRead,
     partition: PartitionId,
     deadline_ms: u64,
-) -> Result<ReadParams, RequestError> {
+) -> Result<ReadParams, Failure> {
     let r = read_quorum(cx.cluster.route(partition), read.r)?;
     check_read_quorum(cx, partition, r)?;
-    let (mode, path) = ReadMode::of(read.part).map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()))?;
+    let (mode, path) = ReadMode::of(read.part).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
     let must_see = optional_context(cx.cluster, &read.key, &read.session)?.filter(|signed| !signed.live.is_empty());
 
     Ok(ReadParams {
@@ -263,10 +255,10 @@ pub(super) fn read_params(
 
 /// Rejects an expiry that no coordinator should get, or that this peer's clock may have made wrong.
 #[inline]
-fn check_requested_expiry(cx: &Cx<'_>, write: &PlainWrite) -> Result<(), RequestError> {
+fn check_requested_expiry(cx: &Cx<'_>, write: &PlainWrite) -> Result<(), Failure> {
     // A counter's TTL hides only earlier amounts, so the increment would outlive a time in the past.
     if matches!(write.change, Change::Increment { .. }) && matches!(write.expiry, WriteExpiry::At(_) | WriteExpiry::Inherited(_)) {
-        return Err(RequestError::new(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL"));
+        return Err(Failure::new(FailureKind::BadRequest, "an increment cannot expire at a fixed time; give it a TTL"));
     }
 
     // A frontend may have computed the time from a skewed clock, and one that is an hour behind would delete the key. Frontends
@@ -303,7 +295,7 @@ fn write_concern(
     mut strict: bool,
     intent: &Intent,
     has_context: bool,
-) -> Result<(Quorum, WriteConcern), RequestError> {
+) -> Result<(Quorum, WriteConcern), Failure> {
     let route = cluster.route(partition);
     if needs_majority(intent) {
         strict = true;
@@ -319,7 +311,7 @@ fn write_concern(
 
 /// Rejects a write that lacks a quorum. During a ring change it needs one among both the old and the new owners.
 #[inline(always)]
-fn check_replicas(cx: &Cx<'_>, partition: PartitionId, quorum: Quorum, concern: WriteConcern) -> Result<(), RequestError> {
+fn check_replicas(cx: &Cx<'_>, partition: PartitionId, quorum: Quorum, concern: WriteConcern) -> Result<(), Failure> {
     let route = cx.cluster.route(partition);
     check_write_quorum(cx, partition, route.owners(), concern)?;
     if let Some(owners) = route.joint_owners() {
@@ -330,12 +322,12 @@ fn check_replicas(cx: &Cx<'_>, partition: PartitionId, quorum: Quorum, concern: 
 
 /// Rejects a write that depends on the key's current value, if this peer is a fallback node and so has no replica of it.
 #[inline]
-fn check_current_value(cluster: &Cluster, partition: PartitionId, intent: &Intent, has_context: bool) -> Result<(), RequestError> {
+fn check_current_value(cluster: &Cluster, partition: PartitionId, intent: &Intent, has_context: bool) -> Result<(), Failure> {
     let is_expiry = matches!(intent, Intent::Expire { .. });
     if !cluster.is_holder(partition) && (!has_context || is_expiry) && intent.needs_view() {
         let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
              current value: try again when an owner is up, or write the whole key";
-        return Err(RequestError::new(FailureKind::Unavailable, message));
+        return Err(Failure::new(FailureKind::Unavailable, message));
     }
     Ok(())
 }
@@ -354,11 +346,11 @@ fn confirms_majority(
 }
 
 #[cold]
-fn awaits_lease(cluster: &Cluster) -> RequestError {
+fn awaits_lease(cluster: &Cluster) -> Failure {
     let name = &cluster.config().name;
     let message =
         format!("the disk of {name} has no room for large values until earlier ones have outlived --object-lease: try later");
-    RequestError::new(FailureKind::Overloaded, message)
+    Failure::new(FailureKind::Overloaded, message)
 }
 
 /// Rejects a write that adds a key or an expiry entry while memory is low.
@@ -369,7 +361,7 @@ fn check_memory(
     key: &Bytes,
     expiry: WriteExpiry,
     intent: &Intent,
-) -> Result<(), RequestError> {
+) -> Result<(), Failure> {
     let store = replica.store();
     if !store.is_short_of_memory() || intent.only_removes() {
         return Ok(());
@@ -390,12 +382,12 @@ fn check_memory(
         cluster.config().name,
         if is_new_key { "new keys" } else { "new expiries" }
     );
-    Err(RequestError::new(FailureKind::OutOfMemory, message))
+    Err(Failure::new(FailureKind::OutOfMemory, message))
 }
 
 /// The time at which the values of a write expire.
 #[inline(always)]
-fn expiry_time(cx: &Cx<'_>, expiry: WriteExpiry, intent: &Intent) -> Result<ExpiresAt, RequestError> {
+fn expiry_time(cx: &Cx<'_>, expiry: WriteExpiry, intent: &Intent) -> Result<ExpiresAt, Failure> {
     let is_increment = matches!(intent, Intent::Increment { .. });
     let expires_at = resolve_expiry(cx, requested_expiry(cx, expiry, is_increment))?;
     mutant!(
@@ -420,7 +412,7 @@ fn requested_expiry(cx: &Cx<'_>, expiry: WriteExpiry, is_increment: bool) -> Wri
 
 /// Converts an expiry to a time. Rejects one that is too far away.
 #[inline]
-fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, RequestError> {
+fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Failure> {
     let expires_at = match expiry {
         WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(ExpiresAt::NEVER),
         WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(PrepareError::TtlTooLong.into()),
@@ -435,15 +427,15 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<ExpiresAt, Request
     if expires_at.exceeds_ttl(TTL_MS_MAX, cx.now.wall_ms) { Err(PrepareError::TtlTooLong.into()) } else { Ok(expires_at) }
 }
 
-pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), RequestError> {
+pub(super) fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Failure> {
     let Some(skew) = cx.cluster.clock_skew_warning(cx.now) else { return Ok(()) };
     let message = format!("{} cannot {action}: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
-    Err(RequestError::new(FailureKind::Unavailable, message))
+    Err(Failure::new(FailureKind::Unavailable, message))
 }
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
 #[inline]
-fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), RequestError> {
+fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), Failure> {
     let cluster = cx.cluster;
     let owners = cx.cluster.owners_of(partition);
     let live = cluster.count_live(owners);
@@ -458,7 +450,7 @@ fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<()
 
 /// Rejects the use of fallback nodes just after startup, while the missing owners are probably up and about to link.
 #[cold]
-fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<(), RequestError> {
+fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<(), Failure> {
     mutant!(SloppyAtStartup, return Ok(()));
     let expected = owners.iter().filter(|owner| cx.cluster.is_live(**owner) || cx.cluster.expects_first_link(**owner));
     if cx.stats.uptime_ms(cx.now) >= STARTUP_LINKS_MS || expected.count() < needed {
@@ -469,12 +461,12 @@ fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<
         "{} has just started and is still connecting to the key's owners: nothing was done; try again, or try another peer",
         cx.cluster.config().name
     );
-    Err(RequestError::new(FailureKind::Unavailable, message))
+    Err(Failure::new(FailureKind::Unavailable, message))
 }
 
 /// Rejects a write if fewer than W eligible replicas are reachable.
 #[inline]
-fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], concern: WriteConcern) -> Result<(), RequestError> {
+fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], concern: WriteConcern) -> Result<(), Failure> {
     let cluster = cx.cluster;
     let WriteConcern { w, strict, needs_owners } = concern;
     let live = cluster.count_live(owners);
@@ -495,12 +487,12 @@ fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], 
             "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
              done; read the key first and delete with the returned context, or wait until they are back"
         );
-        return Err(RequestError::new(FailureKind::Unavailable, message));
+        return Err(Failure::new(FailureKind::Unavailable, message));
     }
     Err(too_few_replicas(cluster, live, w, "W", owners))
 }
 
-pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, owners: &[MemberId]) -> RequestError {
+pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, owners: &[MemberId]) -> Failure {
     let down = owners.iter().filter(|owner| !cluster.is_live(**owner)).map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>();
     let message = format!(
         "{live} of the key's {} owners can be reached, and {name}={needed} are needed (down: {}): nothing was done; bring them \
@@ -508,34 +500,34 @@ pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, na
         owners.len(),
         down.join(", ")
     );
-    RequestError::new(FailureKind::Unavailable, message)
+    Failure::new(FailureKind::Unavailable, message)
 }
 
 #[inline]
-fn optional_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, RequestError> {
+fn optional_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, Failure> {
     if context.is_empty() { Ok(None) } else { verify_context(cluster, key, context).map(Some) }
 }
 
-fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<SignedContext>, RequestError> {
+fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<SignedContext>, Failure> {
     if context.len() > CONTEXT_BYTES_MAX {
         let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
-        return Err(RequestError::new(FailureKind::TooLarge, message));
+        return Err(Failure::new(FailureKind::TooLarge, message));
     }
     match SignedContext::verify(context, &cluster.signing_keys(), key) {
         Ok(signed) => Ok(Box::new(signed)),
-        Err(error) => Err(RequestError::new(FailureKind::BadContext, error.to_string())),
+        Err(error) => Err(Failure::new(FailureKind::BadContext, error.to_string())),
     }
 }
 
-pub(in crate::peer) fn not_formed(cluster: &Cluster) -> RequestError {
+pub(in crate::peer) fn not_formed(cluster: &Cluster) -> Failure {
     let message = format!("{} belongs to no cluster yet: {}", cluster.config().name, cluster.advice_without_cluster());
-    RequestError::new(FailureKind::NotFormed, message)
+    Failure::new(FailureKind::NotFormed, message)
 }
 
 #[cold]
-fn bad_key_length(key: &[u8]) -> RequestError {
+fn bad_key_length(key: &[u8]) -> Failure {
     let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
-    RequestError::new(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message)
+    Failure::new(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message)
 }
 
 pub(in crate::peer) fn deadline(now: Now, requested_ms: u32) -> u64 {
@@ -545,16 +537,16 @@ pub(in crate::peer) fn deadline(now: Now, requested_ms: u32) -> u64 {
 
 /// A leaver's links close when the change ends, so it must have no request in flight by then.
 #[cold]
-fn departing(cluster: &Cluster) -> RequestError {
+fn departing(cluster: &Cluster) -> Failure {
     let message = format!("{} is leaving or has left the cluster; nothing was done; try another peer", cluster.config().name);
-    RequestError::new(FailureKind::Unavailable, message).retry_after(0)
+    Failure::new(FailureKind::Unavailable, message).retry_after(0)
 }
 
 #[cold]
-pub(in crate::peer) fn unconfirmed(cluster: &Cluster) -> RequestError {
+pub(in crate::peer) fn unconfirmed(cluster: &Cluster) -> Failure {
     let message = format!(
         "{} was rebuilt, and too few members have confirmed its ring; nothing was done; try another peer",
         cluster.config().name
     );
-    RequestError::new(FailureKind::Unavailable, message)
+    Failure::new(FailureKind::Unavailable, message)
 }

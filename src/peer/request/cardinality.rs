@@ -8,7 +8,7 @@ use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{LocalRead, Merged, Read, Target, read_reply};
-use crate::message::{FoundMembers, Lsn, PlainReply};
+use crate::message::{FoundMembers, Lsn, Reply};
 use crate::peer::env::Cx;
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::vclock::MemberQuery;
@@ -35,7 +35,7 @@ impl Requests {
             }
             _ if is_confirmed => reply_with_cardinality(cx, &params, local, merged.answered),
             ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } if query.may_decline => {
-                send_reply(cx, params.to, PlainReply::Diverged { answered: merged.answered }, Lsn(0));
+                send_reply(cx, params.to, Reply::Diverged { answered: merged.answered }, Lsn(0));
             }
             ReadMode::Cardinality { attempts, .. } if *attempts + 1 < ATTEMPTS_MAX => {
                 *attempts += 1;
@@ -52,7 +52,7 @@ pub(super) fn reply_with_cardinality(cx: &mut Cx<'_>, params: &ReadParams, local
     let LocalCardinality { report, sample: LocalRead { entry, .. }, after } = local;
     let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let reply = match read_reply(&merged, &params.key, Target::Sample(None), cx.now.wall_ms, params.last_writer_wins) {
-        PlainReply::Found(sample) => PlainReply::Members(Box::new(FoundMembers { sample, report })),
+        Reply::Found(sample) => Reply::Members(Box::new(FoundMembers { sample, report })),
         missing => missing,
     };
     send_reply(cx, params.to, reply, after);

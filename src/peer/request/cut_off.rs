@@ -7,7 +7,7 @@
 use super::Requests;
 use super::operation::{Machine, send_reply};
 use crate::broken::mutant;
-use crate::message::{FailureKind, Lsn, OperationId, PlainReply, PlainRequest};
+use crate::message::{FailureKind, Lsn, OperationId, Reply, Request};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
@@ -15,8 +15,8 @@ use crate::storage::LookupHint;
 
 impl Requests {
     /// Checks an owner's response to a forwarded write for hints to owners that this peer reaches.
-    pub(super) fn check_forwarded_write(&self, cx: &mut Cx<'_>, owner: MemberId, reply: &PlainReply) {
-        if let PlainReply::Written(receipt) = reply
+    pub(super) fn check_forwarded_write(&self, cx: &mut Cx<'_>, owner: MemberId, reply: &Reply) {
+        if let Reply::Written(receipt) = reply
             && receipt.stood_in.iter().flat_map(|fallback| fallback.hint_targets()).any(|target| cx.cluster.is_live(*target))
         {
             cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
@@ -30,13 +30,13 @@ impl Requests {
         replica: &mut Replica,
         id: OperationId,
         owner: MemberId,
-        reply: &PlainReply,
+        reply: &Reply,
     ) -> bool {
         mutant!(SloppyReadKept, return false);
         // A wrong clock is the last resort. Without it, no key could be read once the clocks of all its owners have jumped.
         let lacked_owners = match reply {
-            PlainReply::Found(found) => found.stood_in > 0 && !cx.cluster.has_wrong_clock(),
-            PlainReply::Failed(failure) => failure.kind == FailureKind::Unavailable,
+            Reply::Found(found) => found.stood_in > 0 && !cx.cluster.has_wrong_clock(),
+            Reply::Failed(failure) => failure.kind == FailureKind::Unavailable,
             _ => false,
         };
         if !lacked_owners {
@@ -45,7 +45,7 @@ impl Requests {
 
         let Some(operation) = self.operations.get(&id) else { return false };
         let Machine::Forward(forwarding) = &operation.machine else { return false };
-        let Some(PlainRequest::Read(read)) = forwarding.request() else { return false };
+        let Some(Request::Read(read)) = forwarding.request() else { return false };
 
         let partition = cx.cluster.partition_of(&read.key);
         let owners = cx.cluster.owners_of(partition);
@@ -58,7 +58,7 @@ impl Requests {
         let to = operation.to;
         let deadline_ms = operation.deadline_ms;
         self.operations.remove(&id);
-        if matches!(reply, PlainReply::Found(_)) {
+        if matches!(reply, Reply::Found(_)) {
             cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
         }
 

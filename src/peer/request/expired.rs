@@ -4,7 +4,7 @@
 use super::operation::PendingWrite;
 use crate::broken::mutant;
 use crate::coordinator::{Cutoff, Intent};
-use crate::message::{KeyRead, RequestError};
+use crate::message::{Failure, KeyRead};
 use crate::peer::env::Cx;
 use crate::storage::{Part, Store};
 use crate::vclock::{CheckedTime, DotSet, Entry, Path, Size};
@@ -41,7 +41,7 @@ pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry
 
 /// The time by which a change of expiry deletes the values that it must not revive. Fails if it has some, and no checked time.
 #[inline]
-pub(super) fn time_of_expiry_change(cx: &Cx<'_>, write: &PendingWrite, entry: &Entry) -> Result<CheckedTime, RequestError> {
+pub(super) fn time_of_expiry_change(cx: &Cx<'_>, write: &PendingWrite, entry: &Entry) -> Result<CheckedTime, Failure> {
     if !matches!(write.intent, Intent::Expire { .. }) {
         return Ok(CheckedTime::EPOCH);
     }
@@ -52,7 +52,7 @@ pub(super) fn time_of_expiry_change(cx: &Cx<'_>, write: &PendingWrite, entry: &E
     let expiries = entry.expiries();
     let has_expired_values = entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
     if has_expired_values || write.expires_at.has_passed(cx.now.wall_ms) {
-        return Err(RequestError::unchecked_clock());
+        return Err(Failure::unchecked_clock());
     }
     Ok(CheckedTime::EPOCH)
 }

@@ -6,7 +6,7 @@ use super::operation::{ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Target, read_reply};
-use crate::message::{Found, PlainReply, RequestError};
+use crate::message::{Failure, Found, Reply};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{FeedId, FeedRead, FeedValue};
 use crate::peer::replica::Replica;
@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 impl Requests {
     /// Fails unless this peer can coordinate a feed's comparisons and reads.
-    pub fn check_feed(&self, cx: &Cx<'_>, replica: &Replica) -> Result<(), RequestError> {
+    pub fn check_feed(&self, cx: &Cx<'_>, replica: &Replica) -> Result<(), Failure> {
         self.check_serving(cx.cluster, replica)?;
         if !cx.cluster.is_confirmed() {
             return Err(unconfirmed(cx.cluster));
@@ -59,7 +59,7 @@ pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId,
 
     let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
     let found = match read_reply(merged, key, target, cx.now.wall_ms, lww) {
-        PlainReply::Found(found) => Some(with_first_expiry(found, &merged.entry, cx.now.wall_ms)),
+        Reply::Found(found) => Some(with_first_expiry(found, &merged.entry, cx.now.wall_ms)),
         _ => None,
     };
     let value = FeedValue { key: key.clone(), found, hashes: replica.store().hashes_of(key, &merged.entry) };

@@ -13,9 +13,7 @@ use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::SILENCE_MS;
 use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
-use crate::message::{
-    Attempt, FailureKind, Lsn, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest,
-};
+use crate::message::{Attempt, Failure, FailureKind, Lsn, OperationId, PlainWrite, Reply, Request, TransactionRequest};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
@@ -35,7 +33,7 @@ pub(in crate::peer) struct Forwarding {
 enum ForwardedCall {
     Request {
         /// Kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
-        request: Option<Box<PlainRequest>>,
+        request: Option<Box<Request>>,
         /// The session and sequence number, if this is the first attempt of a write.
         write_id: Option<(u64, u64)>,
     },
@@ -47,11 +45,11 @@ impl Forwarding {
     pub(super) fn is_write(&self) -> bool {
         match self.transaction() {
             Some(call) => !call.transaction.is_read_only(),
-            None => !matches!(self.request(), Some(PlainRequest::Read(_))),
+            None => !matches!(self.request(), Some(Request::Read(_))),
         }
     }
 
-    pub(super) fn request(&self) -> Option<&PlainRequest> {
+    pub(super) fn request(&self) -> Option<&Request> {
         if let ForwardedCall::Request { request, .. } = &self.call { request.as_deref() } else { None }
     }
 
@@ -95,9 +93,9 @@ impl Requests {
         cx: &Cx<'_>,
         replica: &Replica,
         target: MemberId,
-        request: &mut PlainRequest,
+        request: &mut Request,
     ) -> Option<(u64, u64)> {
-        let PlainRequest::Write(PlainWrite { key, retry, .. }) = request else { return None };
+        let Request::Write(PlainWrite { key, retry, .. }) = request else { return None };
 
         let mut retry = retry.as_mut();
         mutant!(ForwardUnrecorded, retry = retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))));
@@ -173,7 +171,7 @@ impl Requests {
         replica: &Replica,
         to: ReplyTo,
         target: MemberId,
-        mut request: PlainRequest,
+        mut request: Request,
         lock: Option<LockUse>,
     ) {
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
@@ -181,12 +179,12 @@ impl Requests {
 
         let kept = may_try_next_owner(cx, &request, lock).then(|| Box::new(request.clone()));
 
-        if let PlainRequest::Read(read) = &request {
+        if let Request::Read(read) = &request {
             let owners = cx.health().classify(cx.cluster.owners_of(cx.cluster.partition_of(&read.key)));
             probe_slow_owners(cx, &read.key, &owners);
         }
 
-        let is_read = matches!(request, PlainRequest::Read(_));
+        let is_read = matches!(request, Request::Read(_));
         let id = self.begin_forward(cx, to, target, deadline_ms, ForwardedCall::Request { request: kept, write_id });
         let clock = lock.map(|lock| clock_to_send(cx, lock));
         cx.outgoing.forward(target, ForwardMessage { id, clock, body: ForwardBody::Request(request, lock) });
@@ -232,7 +230,7 @@ impl Requests {
         };
         let [(target, _)] = forwarding.targets[..] else { return false };
         let Some(mut request) = forwarding.request().cloned() else { return false };
-        if !matches!(&request, PlainRequest::Write(write) if is_returnable(write)) {
+        if !matches!(&request, Request::Write(write) if is_returnable(write)) {
             return false;
         }
 
@@ -254,7 +252,7 @@ impl Requests {
     }
 
     /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
-    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, reply: PlainReply) {
+    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, reply: Reply) {
         cx.latency.on_forwarded(from);
 
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
@@ -272,7 +270,7 @@ impl Requests {
         }
 
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
-        let has_failed = |kind| matches!(&reply, PlainReply::Failed(failure) if failure.kind == kind);
+        let has_failed = |kind| matches!(&reply, Reply::Failed(failure) if failure.kind == kind);
         let mut lacks_space = forwarding.is_write() && (has_failed(FailureKind::Storage) || has_failed(FailureKind::OutOfMemory));
         mutant!(FullOwnerFailsWrite, lacks_space = false);
         let is_unavailable = has_failed(FailureKind::Unavailable) || lacks_space;
@@ -286,7 +284,7 @@ impl Requests {
         }
 
         self.check_forwarded_write(cx, from, &reply);
-        if !is_last && matches!(reply, PlainReply::Failed(_)) {
+        if !is_last && matches!(reply, Reply::Failed(_)) {
             return;
         }
         if self.take_over_read(cx, replica, id, from, &reply) {
@@ -299,7 +297,7 @@ impl Requests {
                 cx.latency.record_forward(member, cx.now.monotonic_ms.saturating_sub(since), false);
             }
             if let Some((session, number)) = forwarding.write_id()
-                && let PlainReply::Failed(failure) = &reply
+                && let Reply::Failed(failure) = &reply
                 && failure.kind != FailureKind::Unknown
             {
                 // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
@@ -337,8 +335,8 @@ impl Requests {
 }
 
 /// False for a write that is tied to the owner to which it is forwarded.
-fn may_try_next_owner(cx: &Cx<'_>, request: &PlainRequest, lock: Option<LockUse>) -> bool {
-    let PlainRequest::Write(write) = request else { return true };
+fn may_try_next_owner(cx: &Cx<'_>, request: &Request, lock: Option<LockUse>) -> bool {
+    let Request::Write(write) = request else { return true };
     if lock == Some(LockUse::Acquire) {
         // The next owner would write without the lock. The update takes it here instead.
         return false;
@@ -375,8 +373,8 @@ fn is_returnable(write: &PlainWrite) -> bool {
 }
 
 /// Gives a write only the time that is left until its deadline (monotonic milliseconds).
-fn limit_timeout(cx: &Cx<'_>, request: &mut PlainRequest, deadline_ms: u64) {
-    if let PlainRequest::Write(write) = request {
+fn limit_timeout(cx: &Cx<'_>, request: &mut Request, deadline_ms: u64) {
+    if let Request::Write(write) = request {
         write.deadline_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
     }
 }
@@ -393,6 +391,6 @@ fn clock_to_send(cx: &Cx<'_>, lock: LockUse) -> Timestamp {
 }
 
 #[cold]
-pub(in crate::peer) fn arrived_late(cluster: &Cluster, kind: FailureKind) -> RequestError {
-    RequestError::new(kind, format!("the request reached {} too late for its timeout; try again", cluster.config().name))
+pub(in crate::peer) fn arrived_late(cluster: &Cluster, kind: FailureKind) -> Failure {
+    Failure::new(kind, format!("the request reached {} too late for its timeout; try again", cluster.config().name))
 }

@@ -13,7 +13,7 @@ use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, SILENCE_MS};
 use crate::message::channel::ChannelCall;
 use crate::message::values::BriefReply;
-use crate::message::{Lsn, OperationId, Part, PlainReply, PlainRequest, TransactionRequest, is_chunk_key};
+use crate::message::{Lsn, OperationId, Part, Reply, Request, TransactionRequest, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -49,9 +49,9 @@ impl LargeReplies {
         from: MemberId,
         to: ReplyTo,
         forwarding: &Forwarding,
-        reply: &PlainReply,
+        reply: &Reply,
     ) -> bool {
-        let (ReplyTo::Part(part), PlainReply::Found(found)) = (to, reply) else { return false };
+        let (ReplyTo::Part(part), Reply::Found(found)) = (to, reply) else { return false };
         let Some(cost) = found.large_read_cost() else { return false };
 
         self.0.retain(|_, earlier| cx.now.monotonic_ms < earlier.until_ms);
@@ -70,7 +70,7 @@ impl LargeReplies {
 
 /// Tells the caller to repeat a forwarded read as a large one. False unless it is one of several reads of a call.
 pub(super) fn leave_out(cx: &mut Cx<'_>, to: ReplyTo, forwarding: &Forwarding, cost: u32) -> bool {
-    let (ReplyTo::Part(part), Some(PlainRequest::Read(read))) = (to, forwarding.request()) else { return false };
+    let (ReplyTo::Part(part), Some(Request::Read(read))) = (to, forwarding.request()) else { return false };
     if cx.outgoing.groups.is_alone(part) {
         return false;
     }
@@ -84,7 +84,7 @@ pub(super) fn leave_out(cx: &mut Cx<'_>, to: ReplyTo, forwarding: &Forwarding, c
 pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica, call: &Call) -> Option<usize> {
     match call {
         Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], || Part::Whole),
-        Call::Request(PlainRequest::Read(read)) => cost_of_part(cluster, replica, &read.key, || read.part.clone()),
+        Call::Request(Request::Read(read)) => cost_of_part(cluster, replica, &read.key, || read.part.clone()),
         _ => cost_of_transaction(cluster, replica, call.transaction()?),
     }
 }
@@ -108,7 +108,7 @@ pub(in crate::peer) fn forwarded_large_read(
     match message {
         // Chunks have a congestion window of their own.
         PeerMessage::Forwarding(message)
-            if let Some(PlainRequest::Read(read)) = message.request()
+            if let Some(Request::Read(read)) = message.request()
                 && !is_chunk_key(&read.key) =>
         {
             Some((message.id, cost_of_part(cluster, replica, &read.key, || read.part.clone())?, read.deadline_ms))

@@ -13,7 +13,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::BriefReply;
-use crate::message::{FailureKind, KeyRead, Lsn, OperationId, PlainReply, Quorum, RequestError};
+use crate::message::{Failure, FailureKind, KeyRead, Lsn, OperationId, Quorum, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{FeedId, FeedRead, Part, UpdateId};
@@ -374,11 +374,11 @@ impl Requests {
             }
         };
 
-        self.fail(cx, replica, id, RequestError::new(kind, message));
+        self.fail(cx, replica, id, Failure::new(kind, message));
     }
 
     /// Ends an operation with a failure.
-    pub fn fail(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, failure: RequestError) {
+    pub fn fail(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, failure: Failure) {
         let Some(operation) = self.operations.remove(&id) else { return };
         if let Machine::Write { write, .. } = &operation.machine {
             self.probes.remove(&(write.key().clone(), id));
@@ -423,8 +423,8 @@ impl Requests {
 }
 
 /// Sends an operation's result, and counts it if it is a failure.
-pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: PlainReply, after: Lsn) {
-    if matches!(reply, PlainReply::Failed(_)) {
+pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
+    if matches!(reply, Reply::Failed(_)) {
         cx.stats.counts_mut().failed += 1;
     }
     send_uncounted(cx, to, reply, after);
@@ -432,14 +432,14 @@ pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: PlainRepl
 
 /// Sends a reply without counting it.
 #[inline]
-pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: PlainReply, after: Lsn) {
+pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: Reply, after: Lsn) {
     match to {
         ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
         ReplyTo::Part(part) => cx.outgoing.groups.reply(part, BriefReply::take(&mut reply), after, cx.outbox),
         ReplyTo::Update(id) => cx.outgoing.answers.push(after, (id, reply.into())),
         ReplyTo::Peer(member, operation) => {
             cx.outgoing.end_handover(member, operation, after);
-            let mut needs_clock = matches!(reply, PlainReply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
+            let mut needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
             mutant!(DelegateKeepsClock, needs_clock = false);
             let clock = needs_clock.then(|| cx.clock.next(cx.now.wall_ms));
             cx.outbox.push(Effect::send(member, ForwardMessage { id: operation, clock, body: ForwardBody::Reply(reply) }, after));

@@ -23,8 +23,8 @@ use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS};
 use crate::message::operation::Edit;
 use crate::message::writes::MergeResult;
 use crate::message::{
-    Change, Condition, Expiry, FailureKind, KeyStep, Lsn, Manifest, Missing, OperationId, PlainReply, RequestError,
-    TransactionRequest, is_internal_key,
+    Change, Condition, Expiry, Failure, FailureKind, KeyStep, Lsn, Manifest, Missing, OperationId, Reply, TransactionRequest,
+    is_internal_key,
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -54,18 +54,18 @@ pub(super) enum NotPrepared {
     /// The write changes a large object's expiry. A plain write could be acknowledged while a collector retires the object.
     NeedsTransaction,
     /// The write ends with this reply.
-    Reply(Box<PlainReply>),
+    Reply(Box<Reply>),
 }
 
-impl From<RequestError> for NotPrepared {
-    fn from(rejection: RequestError) -> NotPrepared {
+impl From<Failure> for NotPrepared {
+    fn from(rejection: Failure) -> NotPrepared {
         NotPrepared::Reply(Box::new(rejection.into()))
     }
 }
 
 impl From<PrepareError> for NotPrepared {
     fn from(error: PrepareError) -> NotPrepared {
-        RequestError::from(error).into()
+        Failure::from(error).into()
     }
 }
 
@@ -95,7 +95,7 @@ impl Requests {
                 let key = pending.key.clone();
                 let id = self.suspend(cx, caller, pending);
                 if let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked) {
-                    self.fail(cx, replica, id, RequestError::unreadable(reason));
+                    self.fail(cx, replica, id, Failure::unreadable(reason));
                 }
             }
         }
@@ -114,7 +114,7 @@ impl Requests {
         if let Err(blocked) = ready.and_then(|()| self.try_resume_write(cx, replica, id))
             && let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked)
         {
-            self.fail(cx, replica, id, RequestError::unreadable(reason));
+            self.fail(cx, replica, id, Failure::unreadable(reason));
         }
     }
 
@@ -376,10 +376,10 @@ impl Requests {
 
 /// Issues consecutive dots and returns the first.
 #[inline]
-fn issue_dots(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, count: u32) -> Result<Dot, RequestError> {
+fn issue_dots(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, count: u32) -> Result<Dot, Failure> {
     if !replica.store().can_issue_dots(partition, count) {
         let message = format!("{} is out of version ids and is restarting; nothing was written, try again", cluster.config().name);
-        return Err(RequestError::new(FailureKind::Unavailable, message));
+        return Err(Failure::new(FailureKind::Unavailable, message));
     }
     Ok(replica.store_mut().issue_dots(partition, count))
 }
@@ -403,10 +403,10 @@ fn expiry_transaction(key: Bytes, expires_at: ExpiresAt) -> TransactionRequest {
 }
 
 /// The response to an expiry request whose majority read found no value.
-fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: &Entry) -> PlainReply {
+fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: &Entry) -> Reply {
     let mut entry = entry.clone();
     entry.fill(clock_for(cluster, replica, pending.partition));
     let answered = (cluster.owners_of(pending.partition).len() / 2 + 1) as u8;
     let signed = SignedContext { live: DotSet::new(), context: entry.context().clone() };
-    PlainReply::Missing(Missing { context: signed.sign(&cluster.signing_keys(), &pending.key), answered })
+    Reply::Missing(Missing { context: signed.sign(&cluster.signing_keys(), &pending.key), answered })
 }

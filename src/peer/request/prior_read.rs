@@ -5,7 +5,7 @@ use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::Intent;
-use crate::message::{FailureKind, OperationId, RequestError};
+use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
@@ -125,7 +125,7 @@ impl Requests {
         }
 
         let message = "too few owners of the key responded to the read that precedes this write: try again later";
-        self.fail(cx, replica, id, RequestError::new(FailureKind::Unavailable, message));
+        self.fail(cx, replica, id, Failure::new(FailureKind::Unavailable, message));
     }
 }
 

@@ -5,24 +5,24 @@
 
 use crate::coordinator::quorum_size;
 use crate::membership::Route;
-use crate::message::{FailureKind, Quorum, RequestError};
+use crate::message::{Failure, FailureKind, Quorum};
 
 #[inline(always)]
-pub(super) fn read_quorum(route: &Route, r: Quorum) -> Result<usize, RequestError> {
+pub(super) fn read_quorum(route: &Route, r: Quorum) -> Result<usize, Failure> {
     match quorum_size(r, route.owners().len(), "R") {
         Ok(size) => Ok(size),
         Err(_) if fits(r, route.old().len().max(route.target().len())) => Ok(route.owners().len()),
-        Err(message) => Err(RequestError::new(FailureKind::BadRequest, message)),
+        Err(message) => Err(Failure::new(FailureKind::BadRequest, message)),
     }
 }
 
 #[inline(always)]
-pub(super) fn write_quorum(route: &Route, w: Quorum) -> Result<usize, RequestError> {
+pub(super) fn write_quorum(route: &Route, w: Quorum) -> Result<usize, Failure> {
     match quorum_size(w, route.owners().len(), "W") {
         Ok(size) => Ok(size),
         Err(_) if route.joint_owners().is_some_and(|owners| fits(w, owners.len())) => Ok(route.owners().len()),
         Err(_) if fits(w, route.target().len()) => Err(too_early(route)),
-        Err(message) => Err(RequestError::new(FailureKind::BadRequest, message)),
+        Err(message) => Err(Failure::new(FailureKind::BadRequest, message)),
     }
 }
 
@@ -31,14 +31,14 @@ fn fits(quorum: Quorum, owners: usize) -> bool {
 }
 
 #[cold]
-fn too_early(route: &Route) -> RequestError {
+fn too_early(route: &Route) -> Failure {
     let message = format!(
         "W cannot be met yet: the key's replicas are growing from {} to {}, and the new ones receive no writes before the \
          dual-write phase; nothing was done; try again shortly",
         route.old().len(),
         route.target().len()
     );
-    RequestError::new(FailureKind::Unavailable, message)
+    Failure::new(FailureKind::Unavailable, message)
 }
 
 #[cfg(test)]
@@ -48,7 +48,7 @@ mod tests {
     use crate::ring::MemberId;
     use FailureKind::{BadRequest, Unavailable};
 
-    type Size = fn(&Route, Quorum) -> Result<usize, RequestError>;
+    type Size = fn(&Route, Quorum) -> Result<usize, Failure>;
 
     /// The result in each phase of a change from `old` to `target` owners.
     fn by_phase(size: Size, old: u128, target: u128, count: u8) -> [Result<usize, FailureKind>; 7] {

@@ -6,7 +6,7 @@ use super::prepare::{as_view, clock_for};
 use crate::broken::mutant;
 use crate::coordinator::{Draft, FirstAttempt, Plan, ReceiptContext, RecordedWrite};
 use crate::message::plain_write::WriteDigest;
-use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, PlainReply, RequestError, Retry};
+use crate::message::{DotFilter, DotReport, Failure, FailureKind, Lsn, OperationId, Reply, Retry};
 use crate::peer::Now;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -44,14 +44,14 @@ impl Requests {
         replica: &Replica,
         retry: Retry,
         id: WriteId,
-    ) -> Result<Option<Box<RecordedWrite>>, RequestError> {
+    ) -> Result<Option<Box<RecordedWrite>>, Failure> {
         let first_attempt = self.dedup.get(retry.session, retry.number);
         if first_attempt.is_some_and(|first| !id.is_retry_of(first)) {
             let message = format!(
                 "write number {} of this session was already used for a different request: give each write a unique number",
                 retry.number
             );
-            return Err(RequestError::new(FailureKind::BadRequest, message));
+            return Err(Failure::new(FailureKind::BadRequest, message));
         }
 
         let generation = replica.store().generation();
@@ -61,7 +61,7 @@ impl Requests {
                 "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
                 cx.cluster.config().name
             );
-            return Err(RequestError::new(FailureKind::Unknown, message));
+            return Err(Failure::new(FailureKind::Unknown, message));
         }
 
         let is_retry_here = retry.first.is_some_and(|first| first.member == cx.cluster.me());
@@ -72,7 +72,7 @@ impl Requests {
                  effect",
                 cx.cluster.config().name
             );
-            return Err(RequestError::new(FailureKind::Unknown, message));
+            return Err(Failure::new(FailureKind::Unknown, message));
         }
         Ok(first_attempt.cloned().map(Box::new))
     }
@@ -100,7 +100,7 @@ impl Requests {
             FirstAttempt::UnderWay => {}
             FirstAttempt::Acknowledged(acknowledged) => {
                 let Some(operation) = self.operations.remove(&id) else { return };
-                send_reply(cx, operation.to, PlainReply::Written(acknowledged.receipt.clone()), Lsn(0));
+                send_reply(cx, operation.to, Reply::Written(acknowledged.receipt.clone()), Lsn(0));
             }
             FirstAttempt::Unknown => {
                 let message = format!(
@@ -108,7 +108,7 @@ impl Requests {
                      effect: read the key to check, or delete it again with a new write number",
                     cx.cluster.config().name
                 );
-                self.fail(cx, replica, id, RequestError::new(FailureKind::Unknown, message));
+                self.fail(cx, replica, id, Failure::new(FailureKind::Unknown, message));
             }
         }
     }
@@ -121,14 +121,14 @@ pub(super) fn plan_retry(
     pending: &PendingWrite,
     entry: &Entry,
     first_attempt: &RecordedWrite,
-) -> Result<Plan, RequestError> {
+) -> Result<Plan, Failure> {
     let partition = pending.partition;
     let key = pending.key.clone();
     if !cx.cluster.is_holder(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
         let message =
             "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                 .to_string();
-        return Err(RequestError::new(FailureKind::Unknown, message));
+        return Err(Failure::new(FailureKind::Unknown, message));
     }
 
     let key_id = (partition, key);
@@ -143,7 +143,7 @@ pub(super) fn plan_retry(
              the key to check, or write again with a new write number",
             cx.cluster.config().name
         );
-        return Err(RequestError::new(FailureKind::Unknown, message));
+        return Err(Failure::new(FailureKind::Unknown, message));
     }
 
     let (_, key) = key_id;
@@ -156,7 +156,7 @@ pub(super) fn plan_retry(
              effect",
             cx.cluster.config().name
         );
-        return Err(RequestError::new(FailureKind::Unknown, message));
+        return Err(Failure::new(FailureKind::Unknown, message));
     }
 
     // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.

@@ -6,7 +6,7 @@ use super::admit::{too_few_replicas, unconfirmed};
 use super::operation::ReplyTo;
 use crate::broken::mutant;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, Change, FailureKind, PlainWrite, Quorum, RequestError, Retry};
+use crate::message::{Attempt, Change, Failure, FailureKind, PlainWrite, Quorum, Retry};
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::{Criterion, Purpose};
 use crate::peer::env::Cx;
@@ -63,12 +63,7 @@ impl<'a> Arrival<'a> {
 impl Requests {
     /// Decides which peer coordinates a request. Fails if none may.
     #[inline]
-    pub(super) fn choose_coordinator(
-        &self,
-        cx: &Cx<'_>,
-        replica: &Replica,
-        arrival: Arrival<'_>,
-    ) -> Result<Assignment, RequestError> {
+    pub(super) fn choose_coordinator(&self, cx: &Cx<'_>, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, Failure> {
         let cluster = cx.cluster;
 
         // Only the coordinator of the first attempt can deduplicate a retry.
@@ -106,7 +101,7 @@ impl Requests {
 
     /// An owner coordinates a request itself, unless it has a wrong clock or lacks memory or disk space.
     #[inline]
-    fn assign_at_owner(&self, cx: &Cx<'_>, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, RequestError> {
+    fn assign_at_owner(&self, cx: &Cx<'_>, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, Failure> {
         let Arrival { partition, write, .. } = arrival;
         // Two full owners would pass a write back and forth, and a retry must stay where its first attempt went.
         let may_forward = !arrival.was_forwarded() && arrival.named_attempt().is_none();
@@ -165,25 +160,25 @@ fn must_follow(cluster: &Cluster, arrival: Arrival<'_>, first: Attempt) -> bool 
 }
 
 /// Sends a retry to the coordinator of its first attempt. If that cannot take it, the write's outcome is unknown.
-fn follow_first_attempt(cluster: &Cluster, arrival: Arrival<'_>, first: MemberId) -> Result<Assignment, RequestError> {
+fn follow_first_attempt(cluster: &Cluster, arrival: Arrival<'_>, first: MemberId) -> Result<Assignment, Failure> {
     // The original coordinator would not have forwarded the retry if it still had the dedup entry.
     if matches!(arrival.to, ReplyTo::Peer(from, _) if from == first) {
         let name = cluster.name_of(first);
         let message = format!("{name} no longer has a record of the first attempt: read the key to see whether it took effect");
-        return Err(RequestError::new(FailureKind::Unknown, message));
+        return Err(Failure::new(FailureKind::Unknown, message));
     }
     if !cluster.is_live(first) {
         let message = format!(
             "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
             cluster.name_of(first)
         );
-        return Err(RequestError::new(FailureKind::Unknown, message));
+        return Err(Failure::new(FailureKind::Unknown, message));
     }
     Ok(Assignment::Forward(first))
 }
 
 /// A rebuilt peer coordinates nothing until enough members have confirmed its ring.
-fn assign_while_unconfirmed(cx: &Cx<'_>, arrival: Arrival<'_>) -> Result<Assignment, RequestError> {
+fn assign_while_unconfirmed(cx: &Cx<'_>, arrival: Arrival<'_>) -> Result<Assignment, Failure> {
     if !arrival.was_forwarded()
         && let Some(other) = other_owner(cx, arrival.partition, arrival.purpose)
     {
@@ -217,7 +212,7 @@ fn fitter_owner(cx: &Cx<'_>, arrival: Arrival<'_>, lacks_memory: bool) -> Option
 }
 
 /// Any other peer forwards a request to the best owner. If none is reachable, fallback nodes serve it (Dynamo, §4.6).
-fn assign_at_non_owner(cx: &Cx<'_>, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, RequestError> {
+fn assign_at_non_owner(cx: &Cx<'_>, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, Failure> {
     let Arrival { partition, purpose, write, .. } = arrival;
     match (cx.health().best_owner(partition, purpose, |_| true), write) {
         // Any peer can coordinate a read from fallback nodes.
@@ -230,14 +225,14 @@ fn assign_at_non_owner(cx: &Cx<'_>, replica: &Replica, arrival: Arrival<'_>) -> 
 }
 
 /// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query.
-fn assign_at_fallback(cluster: &Cluster, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, RequestError> {
+fn assign_at_fallback(cluster: &Cluster, replica: &Replica, arrival: Arrival<'_>) -> Result<Assignment, Failure> {
     if arrival.named_attempt().is_some() {
         let message = format!(
             "{} has no record of the first attempt, and no owner of the key is reachable: read the key later to see whether it \
              took effect",
             cluster.config().name
         );
-        return Err(RequestError::new(FailureKind::Unknown, message));
+        return Err(Failure::new(FailureKind::Unknown, message));
     }
     match cluster.live_fallbacks(arrival.partition).next() {
         Some(first) if first != cluster.me() && !arrival.was_forwarded() => Ok(Assignment::Forward(first)),
@@ -247,31 +242,31 @@ fn assign_at_fallback(cluster: &Cluster, replica: &Replica, arrival: Arrival<'_>
 }
 
 #[cold]
-fn cannot_coordinate_retry(cluster: &Cluster) -> RequestError {
+fn cannot_coordinate_retry(cluster: &Cluster) -> Failure {
     let message = format!(
         "{} received the first attempt and cannot coordinate the retry: read the key to see whether the write took effect",
         cluster.config().name
     );
-    RequestError::new(FailureKind::Unknown, message)
+    Failure::new(FailureKind::Unknown, message)
 }
 
 #[cold]
-fn is_no_owner(cluster: &Cluster, partition: PartitionId) -> RequestError {
+fn is_no_owner(cluster: &Cluster, partition: PartitionId) -> Failure {
     let name = &cluster.config().name;
     let message = format!("{name} does not own partition {}: the peers disagree about the ring; try again", partition.0);
-    RequestError::new(FailureKind::Unavailable, message)
+    Failure::new(FailureKind::Unavailable, message)
 }
 
-fn is_behind(cluster: &Cluster) -> RequestError {
+fn is_behind(cluster: &Cluster) -> Failure {
     let name = &cluster.config().name;
     let message = format!("{name} has missed writes, and has no memory left to catch up: try again, or give it a larger --memory");
-    RequestError::new(FailureKind::OutOfMemory, message).retry_after(RETRY_AFTER_MS)
+    Failure::new(FailureKind::OutOfMemory, message).retry_after(RETRY_AFTER_MS)
 }
 
-fn disk_is_full(cluster: &Cluster) -> RequestError {
+fn disk_is_full(cluster: &Cluster) -> Failure {
     let message = format!(
         "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
         cluster.config().name
     );
-    RequestError::new(FailureKind::Storage, message)
+    Failure::new(FailureKind::Storage, message)
 }

@@ -9,7 +9,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Outcome, Scan, ScanStep};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::folders::Direction;
-use crate::message::{FailureKind, List, Listed, Lsn, OperationId, PlainReply, RequestError, ScanPage, key_name};
+use crate::message::{Failure, FailureKind, List, Listed, Lsn, OperationId, Reply, ScanPage, key_name};
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -30,7 +30,7 @@ impl Requests {
         list: &List,
         delimiter: Bytes,
         direction: Direction,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Failure> {
         self.check_serving(cx.cluster, replica)?;
         cx.stats.counts_mut().lists += 1;
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
@@ -44,11 +44,11 @@ impl Requests {
 
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
-            return Err(RequestError::new(FailureKind::BadRequest, message));
+            return Err(Failure::new(FailureKind::BadRequest, message));
         }
         if list.prefix.len() > KEY_BYTES_MAX || list.after.len() > KEY_BYTES_MAX {
             let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
-            return Err(RequestError::new(FailureKind::TooLarge, message));
+            return Err(Failure::new(FailureKind::TooLarge, message));
         }
 
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
@@ -170,7 +170,7 @@ impl Requests {
     fn finish_scan(&mut self, cx: &mut Cx<'_>, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
-        send_reply(cx, operation.to, PlainReply::Listed(listed), Lsn(0));
+        send_reply(cx, operation.to, Reply::Listed(listed), Lsn(0));
     }
 }
 

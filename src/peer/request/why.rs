@@ -5,7 +5,7 @@ use super::admit::{deadline, not_formed};
 use super::operation::{ActiveOperation, Machine, ReplyTo, send_reply};
 use crate::coordinator::{Outcome, ReadFilter, WhyQuery};
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{Explained, FailureKind, Lsn, OperationId, PlainReply, RequestError, Why};
+use crate::message::{Explained, Failure, FailureKind, Lsn, OperationId, Reply, Why};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -14,9 +14,9 @@ use crate::vclock::{Actor, Path};
 use bytes::Bytes;
 
 impl Requests {
-    pub(super) fn start_why(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, why: &Why) -> Result<(), RequestError> {
+    pub(super) fn start_why(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, why: &Why) -> Result<(), Failure> {
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
-        let bad = |message: String| RequestError::new(FailureKind::BadRequest, message);
+        let bad = |message: String| Failure::new(FailureKind::BadRequest, message);
         if why.key.is_empty() || why.key.len() > KEY_BYTES_MAX {
             return Err(bad(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", why.key.len())));
         }
@@ -92,7 +92,7 @@ impl Requests {
             more: report.more,
             quorums: report.quorums,
         };
-        send_reply(cx, operation.to, PlainReply::Explained(Box::new(explained)), Lsn(0));
+        send_reply(cx, operation.to, Reply::Explained(Box::new(explained)), Lsn(0));
     }
 }
 

@@ -7,7 +7,7 @@ use crate::broken::mutant;
 use crate::coordinator::update::Answer;
 use crate::coordinator::{Acknowledged, Outcome, Write, Written, receipt};
 use crate::message::writes::{MergeResult, ReplicatedWrite};
-use crate::message::{Applied, Apply, Attempt, FailureReason, Lsn, OperationId, PlainReply, RequestError};
+use crate::message::{Applied, Apply, Attempt, Failure, FailureReason, Lsn, OperationId, Reply};
 use crate::peer::PeerMessage;
 use crate::peer::cluster::health::{Criterion, Health};
 use crate::peer::env::Cx;
@@ -99,14 +99,7 @@ impl Requests {
     }
 
     /// Handles a replica's refusal, if `id` is a write.
-    pub fn on_write_refused(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        from: MemberId,
-        id: OperationId,
-        error: &RequestError,
-    ) {
+    pub fn on_write_refused(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, error: &Failure) {
         if error.reason == Some(FailureReason::LacksValues) {
             return self.send_whole_entry(cx, replica, from, id);
         }
@@ -221,7 +214,7 @@ impl Requests {
 
         let to = operation.to;
         self.operations.end(&id);
-        send_reply(cx, to, PlainReply::Written(receipt), Lsn(0));
+        send_reply(cx, to, Reply::Written(receipt), Lsn(0));
     }
 }
 

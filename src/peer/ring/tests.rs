@@ -4,7 +4,7 @@ mod legacy;
 
 use crate::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, Phase, Proposal, RingConfig};
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall};
-use crate::message::{FailureKind, PlainReply};
+use crate::message::{FailureKind, Reply};
 use crate::peer::testing::*;
 
 const KEYS: usize = 40;
@@ -169,7 +169,7 @@ fn a_founder_confirms_the_formation_only_once_it_is_durable() {
         let mut outbox = Vec::new();
         step(peer, now, requested(Origin { client: 1, request }, Request::Form(Form { change: change.clone() })), &mut outbox);
         let barrier = outbox.iter().find_map(|effect| match effect {
-            Effect::Respond { response: Response::Request(PlainReply::Formed), after, .. } => Some(*after),
+            Effect::Respond { response: Response::Request(Reply::Formed), after, .. } => Some(*after),
             _ => None,
         });
         assert!(barrier.expect("the peer accepts") > peer.durable_lsn());

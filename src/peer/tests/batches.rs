@@ -60,7 +60,7 @@ fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
 /// A put of raw bytes that requests no context.
 fn put_bytes(key: &str, value: &str) -> Request {
     let Request::Put(base) = put(key, value, &NONE) else { unreachable!() };
-    Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..base })
+    Request::from(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..base })
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
         &mut cluster,
         0,
         std::array::from_fn::<_, 80, _>(|number| match get(&key(number / 2), "") {
-            Request::Get(base) if number % 2 == 1 => Request::Get(Get { r: Quorum::Exactly(1), wants_context: false, ..base }),
+            Request::Get(base) if number % 2 == 1 => Request::from(Get { r: Quorum::Exactly(1), wants_context: false, ..base }),
             _ => put_bytes(&key(number / 2), &format!("{number}")),
         }),
     );
@@ -142,7 +142,7 @@ fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
     cluster.kill(2);
     cluster.sent_log = Some(Vec::new());
     let Request::Put(plain) = put_bytes("one", "1") else { unreachable!() };
-    let single_ack = Request::Put(Put { w: Quorum::Exactly(1), ..plain });
+    let single_ack = Request::from(Put { w: Quorum::Exactly(1), ..plain });
     let requests = [put("document", r#"{"a":1,"b":2}"#, &NONE), get("other", ""), put_with_ttl("ttl", "1", 9_000), single_ack];
     let [document, _, ttl, single_ack] = submit_batch(&mut cluster, 0, requests);
     assert!([document, ttl, single_ack].iter().all(|id| matches!(cluster.replies[id], Reply::Written(_))));
@@ -156,7 +156,7 @@ fn patch_that_names_many_paths_has_a_message_of_its_own() {
     let removal = |paths: usize| {
         let members = Vec::from_iter((0..paths).map(|number| format!(r#""absent {number}":null"#)));
         let Request::Update(base) = set("k", "a", "1", &NONE) else { unreachable!() };
-        Request::Update(Update { patch: PatchBody::Merge { json: format!("{{{}}}", members.join(",")).into() }, ..base })
+        Request::from(Update { patch: PatchBody::Merge { json: format!("{{{}}}", members.join(",")).into() }, ..base })
     };
 
     for (paths, is_shared) in [(10, true), (1_000, false)] {

@@ -18,7 +18,7 @@ fn scans_and_linearizable_reads_in_flight_leave_a_silent_member() {
     let (mut cluster, [a, _, _, x]) = cluster();
     cluster.machines[a].peer = None;
     let list = List { prefix: bytes("{k}"), after: Bytes::new(), limit: 1, r: Quorum::Default, deadline_ms: 0 };
-    let scan = cluster.begin(x, Request::List(list));
+    let scan = cluster.begin(x, Request::from(list));
     let call = Call::Transaction(Transaction::new([KeyOperation::new("k").returning_value()]).into());
     cluster.step(x, Event::Call { from: Origin { client: 1, request: 0 }, call });
     cluster.wait(HEARTBEAT_INTERVAL_MS);

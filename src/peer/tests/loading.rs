@@ -39,7 +39,7 @@ fn unloaded_keys_can_be_read_written_deleted_and_listed() {
     written(cluster.request(2, remove("k8", "", &NONE)));
     cluster.put(0, "one more", "1", &NONE);
     let list = List { prefix: bytes("k"), after: NONE, limit: 1_000, r: Quorum::Default, deadline_ms: 0 };
-    let Reply::Listed(listed) = cluster.request(0, Request::List(list)) else { panic!("expected a page") };
+    let Reply::Listed(listed) = cluster.request(0, Request::from(list)) else { panic!("expected a page") };
     assert_eq!(listed.keys.len(), KEYS - 1);
     assert_eq!(cluster.found(2, "k7").value, json("\"new\""));
     assert!(matches!(cluster.get(1, "k8"), Reply::Missing(_)));

@@ -145,7 +145,7 @@ fn forwarding_avoids_a_slow_owner_until_it_recovers() {
     cluster.put(owners[3], "k", "1", &NONE);
     // Use R = 1: the new coordinator has not detected the slow owner yet and might query it.
     let Request::Get(read) = get("k", "") else { unreachable!() };
-    assert!(matches!(cluster.request(owners[3], Request::Get(Get { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
+    assert!(matches!(cluster.request(owners[3], Request::from(Get { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
     assert_eq!(forward_targets(&mut cluster), [owners[1], owners[1]]);
     cluster.filter = Box::new(|_, _| true);
     // The next read probes the slow owner in the background.

@@ -56,7 +56,7 @@ fn a_peer_out_of_dots_refuses_writes_until_it_has_restarted() {
     assert_eq!(last.generation(), cluster.peer(0).store().generation());
     let Request::Put(plain) = put("k", "", &NONE) else { unreachable!() };
     let plain = Put { body: Body::Bytes(bytes("v")), wants_context: false, ..plain };
-    assert_eq!(failed(cluster.request(0, Request::Put(plain))).kind, FailureKind::Unavailable);
+    assert_eq!(failed(cluster.request(0, Request::from(plain))).kind, FailureKind::Unavailable);
     assert_eq!(cluster.found(0, "k").value, json("1"));
     written(cluster.request(0, remove("k", "", &NONE)));
 
@@ -71,7 +71,7 @@ fn a_peer_out_of_dots_refuses_writes_until_it_has_restarted() {
 fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
     let mut cluster = TestCluster::new(1);
     let increment = |key, number, first| {
-        Request::Update(Update { retry: Some(Retry { session: 7, number, first }), ..Update::increment(bytes(key), "", 1) })
+        Request::from(Update { retry: Some(Retry { session: 7, number, first }), ..Update::increment(bytes(key), "", 1) })
     };
     let first = written(cluster.request(0, increment("k", 0, None))).coordinator;
     for number in 1..=crate::limits::DEDUP_SESSION_ENTRIES_MAX as u64 {

@@ -2,7 +2,7 @@
 
 use super::in_flight::InFlight;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::{FailureKind, KeyStep, RequestError, TransactionRequest, is_record_key};
+use crate::message::{Failure, FailureKind, KeyStep, TransactionRequest, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -18,15 +18,15 @@ pub(super) fn validate(
     requests: &Requests,
     in_flight: &InFlight,
     transaction: &TransactionRequest,
-) -> Result<PartitionId, RequestError> {
+) -> Result<PartitionId, Failure> {
     let count = transaction.steps.len();
     let bytes = transaction.bytes();
     let Some((first, others)) = transaction.steps.split_first() else {
-        return Err(RequestError::new(FailureKind::BadRequest, "a transaction needs at least one operation"));
+        return Err(Failure::new(FailureKind::BadRequest, "a transaction needs at least one operation"));
     };
     if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
         let limits = format!("the limits are {TRANSACTION_OPERATIONS_MAX} and {TRANSACTION_BYTES_MAX}");
-        return Err(RequestError::new(
+        return Err(Failure::new(
             FailureKind::TooLarge,
             format!("the transaction has {count} operations and {bytes} bytes; {limits}"),
         ));
@@ -42,7 +42,7 @@ pub(super) fn validate(
         let is_related =
             routing_key(&other.key) == routing_key(&first.key) || is_record_key(&other.key) || is_record_key(&first.key);
         if !(is_same_partition && (is_related || is_bulk)) {
-            return Err(RequestError::new(
+            return Err(Failure::new(
                 FailureKind::BadRequest,
                 "the keys of a transaction must share a hash tag, as {user:1}:a and {user:1}:b do",
             ));
@@ -52,7 +52,7 @@ pub(super) fn validate(
     cluster.check_upgraded()?;
     if in_flight.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
-        return Err(RequestError::new(FailureKind::Overloaded, message));
+        return Err(Failure::new(FailureKind::Overloaded, message));
     }
     Ok(partition)
 }
@@ -63,11 +63,10 @@ pub(super) fn check_proposer(
     replica: &Replica,
     partition: PartitionId,
     transaction: &TransactionRequest,
-) -> Result<(), RequestError> {
+) -> Result<(), Failure> {
     let cluster = cx.cluster;
     let store = replica.store();
-    let refuse =
-        |kind, reason: &str| Err(RequestError::new(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
+    let refuse = |kind, reason: &str| Err(Failure::new(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
     let is_new_key = |step: &KeyStep| step.adds_data() && store.needs_memory_for(partition, &step.key);
 
     if !cluster.is_confirmed() {
@@ -102,8 +101,8 @@ pub(super) fn has_quorum(cluster: &Cluster, partition: PartitionId) -> bool {
     has_majority(route.owners()) && route.joint_owners().is_none_or(has_majority)
 }
 
-pub(super) fn no_quorum(cluster: &Cluster, partition: PartitionId) -> RequestError {
-    RequestError::new(FailureKind::Unavailable, format!("{}; nothing was written", describe_missing(cluster, partition)))
+pub(super) fn no_quorum(cluster: &Cluster, partition: PartitionId) -> Failure {
+    Failure::new(FailureKind::Unavailable, format!("{}; nothing was written", describe_missing(cluster, partition)))
 }
 
 /// Names the replicas that cannot take part in a round.

@@ -6,7 +6,7 @@ use crate::consensus::{ConsensusMessage, FailedProposal};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::heartbeat::Stage;
 use crate::message::lock::LockMessage;
-use crate::message::{FailureKind, Lsn, Missing, PlainReply, Recipients, RequestError, TransactionRequest, TransactionResult};
+use crate::message::{Failure, FailureKind, Lsn, Missing, Recipients, Reply, TransactionRequest, TransactionResult};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::request::operation::send_reply;
@@ -17,7 +17,7 @@ use crate::ring::{MemberId, PartitionId};
 #[derive(Default, Debug)]
 pub(super) struct InFlight {
     /// Calls of this peer's clients that it could not propose itself.
-    declined: Vec<(PendingCall, RequestError)>,
+    declined: Vec<(PendingCall, Failure)>,
     calls: usize,
     call_bytes: usize,
     pub tickets: Tickets,
@@ -42,7 +42,7 @@ impl InFlight {
     pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, mut reply: TransactionResult) {
         let accepts_abridged = call.transaction.accepts_abridged || matches!(call.caller, Caller::Peer(..));
         if !accepts_abridged && reply.as_ref().is_ok_and(|outcome| outcome.is_abridged) {
-            reply = Err(RequestError::reply_lost(true));
+            reply = Err(Failure::reply_lost(true));
         }
 
         // The sender may hold the locks, and their next server needs the timestamps of this write.
@@ -71,7 +71,7 @@ impl InFlight {
     }
 
     /// Returns a call to the peer that received it, which will try another owner.
-    pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: RequestError) {
+    pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: Failure) {
         if let Caller::Peer(to, id) = call.caller {
             self.close_call(cx, call);
             send_failure(cx, to, FailedProposal { id, error: failure, is_declined: true });
@@ -85,7 +85,7 @@ impl InFlight {
         !self.declined.is_empty()
     }
 
-    pub fn take_declined(&mut self) -> Vec<(PendingCall, RequestError)> {
+    pub fn take_declined(&mut self) -> Vec<(PendingCall, Failure)> {
         std::mem::take(&mut self.declined)
     }
 
@@ -93,7 +93,7 @@ impl InFlight {
     pub fn give_up(&mut self, cx: &mut Cx<'_>, call: PendingCall, may_take_effect: bool, reason: &str) {
         if !may_take_effect {
             let message = format!("{reason}; nothing was written, try again");
-            self.decline(cx, call, RequestError::new(FailureKind::Unavailable, message));
+            self.decline(cx, call, Failure::new(FailureKind::Unavailable, message));
         } else if call.is_repeatable() {
             self.decline(cx, call, unknown_outcome(reason));
         } else {
@@ -120,22 +120,19 @@ fn send_failure(cx: &mut Cx<'_>, to: MemberId, failed: FailedProposal) {
     cx.send_consensus([to], ConsensusMessage::Failed(failed));
 }
 
-pub(super) fn unknown_outcome(reason: &str) -> RequestError {
-    RequestError::new(
-        FailureKind::Unknown,
-        format!("{reason}. The write may or may not take effect: check with a linearizable read"),
-    )
+pub(super) fn unknown_outcome(reason: &str) -> Failure {
+    Failure::new(FailureKind::Unknown, format!("{reason}. The write may or may not take effect: check with a linearizable read"))
 }
 
 fn is_regular_proposer(cluster: &Cluster, partition: PartitionId) -> bool {
     cluster.owners_of(partition).first() == Some(&cluster.me()) && cluster.stages.own() == Stage::Serving
 }
 
-fn plain_reply(cluster: &Cluster, reply: TransactionResult) -> PlainReply {
+fn plain_reply(cluster: &Cluster, reply: TransactionResult) -> Reply {
     let majority = cluster.owners_of(PartitionId(0)).len() / 2 + 1;
     match reply.map(|mut outcome| outcome.results.pop().and_then(|result| result.receipt)) {
-        Ok(Some(receipt)) => PlainReply::Written(receipt),
-        Ok(None) => PlainReply::Missing(Missing { context: bytes::Bytes::new(), answered: majority as u8 }),
-        Err(failure) => PlainReply::Failed(failure),
+        Ok(Some(receipt)) => Reply::Written(receipt),
+        Ok(None) => Reply::Missing(Missing { context: bytes::Bytes::new(), answered: majority as u8 }),
+        Err(failure) => Reply::Failed(failure),
     }
 }

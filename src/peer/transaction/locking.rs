@@ -8,7 +8,7 @@ use crate::broken::mutant;
 use crate::consensus::ConsensusMessage;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::{LockId, LockNeed};
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::peer::env::Cx;
 use crate::peer::lock::Locks;
 use crate::peer::replica::Replica;
@@ -84,7 +84,7 @@ impl Transactions {
     pub fn cancel_waiting(&mut self, cx: &mut Cx<'_>) {
         self.lock_waits.due_ms.clear();
         for call in std::mem::take(&mut self.lock_waits.waiting).into_values() {
-            let failure = RequestError::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
+            let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
             self.in_flight.reply(cx, call, Err(failure));
         }
     }

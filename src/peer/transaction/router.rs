@@ -6,7 +6,7 @@ use super::Transactions;
 use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
 use super::in_flight::unknown_outcome;
 use crate::broken::mutant;
-use crate::message::{FailureKind, OperationId, RequestError};
+use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
@@ -29,7 +29,7 @@ impl Transactions {
         replica: &Replica,
         requests: &mut Requests,
         mut call: PendingCall,
-        mut refusal: Option<RequestError>,
+        mut refusal: Option<Failure>,
     ) {
         let cluster = cx.cluster;
         let partition = call.partition(cluster);
@@ -68,7 +68,7 @@ impl Transactions {
         self.on_no_proposer(cx, call, refusal);
     }
 
-    fn on_no_proposer(&mut self, cx: &mut Cx<'_>, mut call: PendingCall, refusal: Option<RequestError>) {
+    fn on_no_proposer(&mut self, cx: &mut Cx<'_>, mut call: PendingCall, refusal: Option<Failure>) {
         let cluster = cx.cluster;
         let partition = call.partition(cluster);
         let mut may_take_effect = call.is_retry();

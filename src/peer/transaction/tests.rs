@@ -228,7 +228,7 @@ fn keys_of_one_partition_are_restored_together_and_independently() {
 #[test]
 fn a_restore_whose_outcome_is_unknown_can_be_repeated() {
     let cluster = &mut cluster(3);
-    cluster.request(0, Request::Update(crate::message::Update::increment(bytes("old"), "", 7)));
+    cluster.request(0, Request::from(crate::message::Update::increment(bytes("old"), "", 7)));
     let (packed, owners) = (read_snapshot(cluster, 0, "old", u32::MAX).unwrap(), cluster.owners("k"));
     cluster.filter = Box::new(|_, message| !message.is_write() && !matches!(message, PeerMessage::Comparing(_)));
     let impatient = Transaction { deadline_ms: 300, ..Transaction::new([restore("k", &packed)]) };

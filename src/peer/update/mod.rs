@@ -16,7 +16,7 @@ use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::message::lock::LockId;
 use crate::message::operation::Operation;
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
-use crate::message::{Expiry, FailureKind, Lsn, OperationId, PlainReply, Quorum, RequestError};
+use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum, Reply};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 use slotmap::SlotMap;
@@ -137,7 +137,7 @@ impl Updates {
 
     /// Ends all updates after a very long pause. A write that started now would replace those of the meantime.
     pub fn cancel_all(&mut self, cx: &mut Cx<'_>) {
-        let failure = RequestError::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
+        let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
         for id in Vec::from_iter(self.running.keys()) {
             self.finish(cx, id, failure.clone().into());
         }
@@ -181,7 +181,7 @@ impl Updates {
             Step::Read(read) => requests.admit_read(cx, replica, to, read, lookup, locked.as_ref()),
             // The update may have waited long for its lock or its read.
             _ if to.is_abandoned(cx) => {
-                send_reply(cx, to, PlainReply::Failed(abandoned()), Lsn(0));
+                send_reply(cx, to, Reply::Failed(abandoned()), Lsn(0));
                 Ok(())
             }
             Step::Write(write) => requests.admit_write(cx, replica, to, write, lookup, locked.as_ref()),

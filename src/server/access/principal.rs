@@ -4,7 +4,7 @@ use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
 use crate::message::reserved_channels::{EVENT_CHANNEL_PREFIX, KEY_CHANNEL_PREFIX};
-use crate::message::{PlainReply, RequestError, Status, TransactionRequest, key_name};
+use crate::message::{Failure, Reply, Status, TransactionRequest, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,14 +58,14 @@ impl Principal {
         if matches!(self.0.authority, Authority::Peer) { "(no token)" } else { self.name() }
     }
 
-    /// Fails with [`RequestError::is_permission_denied`] unless the action is allowed.
+    /// Fails with [`Failure::is_permission_denied`] unless the action is allowed.
     #[inline]
-    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         self.0.authorize(action)
     }
 
     /// Authorizes every step of a transaction.
-    pub(crate) fn authorize_transaction(&self, transaction: &TransactionRequest) -> Result<(), RequestError> {
+    pub(crate) fn authorize_transaction(&self, transaction: &TransactionRequest) -> Result<(), Failure> {
         transaction.steps.iter().try_for_each(|step| match step.probed_bucket() {
             // A token must be able to tell whether its own keys are S3's, in order to spare them.
             Some(bucket) if self.may(Action::Locate(format!("{bucket}/").as_bytes())) => Ok(()),
@@ -102,14 +102,14 @@ impl Principal {
 
     /// Removes from a reply what this principal must not see.
     #[inline]
-    pub(crate) fn redact(&self, reply: &mut PlainReply) {
+    pub(crate) fn redact(&self, reply: &mut Reply) {
         match reply {
-            PlainReply::Description(description) if !self.may(Action::Peer) => {
+            Reply::Description(description) if !self.may(Action::Peer) => {
                 for Change::Formed { secret, .. } in &mut description.changes {
                     *secret = [0; 16];
                 }
             }
-            PlainReply::Status(status) => self.redact_status(status),
+            Reply::Status(status) => self.redact_status(status),
             _ => {}
         }
     }
@@ -130,7 +130,7 @@ impl Principal {
     }
 
     /// Completes when the token is revoked, with the failure for work in progress.
-    pub(crate) async fn revoked(&self) -> RequestError {
+    pub(crate) async fn revoked(&self) -> Failure {
         // Created first, so that a revocation after the check wakes it.
         let revocation = self.0.revocation.notified();
         if !self.is_revoked() {
@@ -161,7 +161,7 @@ impl Identity {
     }
 
     #[inline]
-    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+    pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         if self.may(action) { Ok(()) } else { Err(self.deny(action)) }
     }
 
@@ -180,10 +180,10 @@ impl Identity {
     }
 
     #[cold]
-    fn deny(&self, action: Action<'_>) -> RequestError {
+    fn deny(&self, action: Action<'_>) -> Failure {
         let Identity { name, authority, failures, .. } = self;
         failures.authorization.fetch_add(1, Ordering::Relaxed);
-        RequestError::permission_denied(match authority {
+        Failure::permission_denied(match authority {
             Authority::Granted(_) if self.is_revoked() => format!("token {name} has been revoked, or has expired"),
             Authority::Granted(grant) => format!("token {name} has {grant} and may not {action}"),
             Authority::Anonymous => format!("a request without credentials may not {action}"),

@@ -3,7 +3,7 @@
 use super::Driver;
 use crate::auth::{Action, TokenSync};
 use crate::link::SendQueues;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::ring::MemberId;
 use crate::server::access::Principal;
 use crate::wire::{self, ExtensionKind};
@@ -15,7 +15,7 @@ impl Driver {
         principal: &Principal,
         address: &str,
         action: Action<'_>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), Failure> {
         principal.authorize(action).inspect_err(|failure| {
             if action != Action::Status && self.should_log(&failure.message) {
                 tracing::warn!(by = %principal.name(), %address, "{}", failure.message);

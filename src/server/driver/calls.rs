@@ -7,7 +7,7 @@ use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
 use crate::message::changes::ChangesResult;
-use crate::message::{Failure, FailureKind, PlainReply, PlainRequest, Reply, RequestError, TransactionReply};
+use crate::message::{Failure, FailureKind, Reply, Request, TransactionResult};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::server::clock::PauseDetector;
 use crate::server::completions::Recipient;
@@ -34,7 +34,7 @@ impl Driver {
         let from = Origin { client, request: id };
         let authorized = match &call {
             Call::Request(request) => state.principal.authorize(Action::of_plain_request(request)).inspect(|()| {
-                if matches!(request, PlainRequest::Form(_)) {
+                if matches!(request, Request::Form(_)) {
                     tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
                 }
             }),
@@ -93,17 +93,17 @@ impl Driver {
     }
 
     /// Fails if the peer is about to exit, and so starts no transaction or upload.
-    pub(in crate::server) fn check_admission(&self) -> Result<(), RequestError> {
+    pub(in crate::server) fn check_admission(&self) -> Result<(), Failure> {
         match self.phase {
             Phase::Serving if self.peer.is_departing() => Err(departure_failure()),
             Phase::Serving => Ok(()),
-            Phase::Draining | Phase::Stopping => Err(RequestError::stopping()),
+            Phase::Draining | Phase::Stopping => Err(Failure::stopping()),
         }
     }
 
     /// Like `check_admission`, with the exceptions for each kind of call.
     #[inline]
-    fn check_call(&self, from: Origin, call: &Call) -> Result<(), RequestError> {
+    fn check_call(&self, from: Origin, call: &Call) -> Result<(), Failure> {
         let is_accepted = match call {
             // Uploads must be published or aborted while the peer drains.
             _ if from.client == Origin::OBJECTS_CLIENT => self.is_running(),
@@ -123,12 +123,12 @@ impl Driver {
                 self.is_running() && (self.phase == Phase::Serving || !matches!(**request, AdminRequest::Propose(_)))
             }
         };
-        if is_accepted { Ok(()) } else { Err(RequestError::stopping()) }
+        if is_accepted { Ok(()) } else { Err(Failure::stopping()) }
     }
 
     /// Fails a call, bypassing the peer.
     #[cold]
-    fn refuse(&mut self, from: Origin, call: &Call, failure: RequestError) {
+    fn refuse(&mut self, from: Origin, call: &Call, failure: Failure) {
         self.deliver(from, &mut call.fail(failure));
         self.signals.request_flush();
     }
@@ -141,8 +141,8 @@ impl Driver {
     }
 
     /// Like `answer`, with a failure.
-    pub(in crate::server) fn fail_request(&mut self, client: u64, id: u64, failure: RequestError) {
-        self.answer(client, id, Response::Request(PlainReply::Failed(failure)));
+    pub(in crate::server) fn fail_request(&mut self, client: u64, id: u64, failure: Failure) {
+        self.answer(client, id, Response::Request(Reply::Failed(failure)));
     }
 
     /// Counts a client's request that the server answers itself, with `end_request`.
@@ -173,7 +173,7 @@ impl Driver {
 
     /// Passes a response to its caller. May move out of `response`, which must not be used afterwards.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
-        if let Response::Request(PlainReply::Failed(failure)) | Response::Transaction(Err(failure)) = response
+        if let Response::Request(Reply::Failed(failure)) | Response::Transaction(Err(failure)) = response
             && self.is_starting()
         {
             failure.mark_starting();
@@ -189,7 +189,7 @@ impl Driver {
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => {
-                let placeholder = Err(RequestError::new(FailureKind::Unknown, ""));
+                let placeholder = Err(Failure::new(FailureKind::Unknown, ""));
                 let reply = std::mem::replace(reply, placeholder).map_err(Failure::from);
                 self.queue_reply(to.client, |out| encode_transaction_reply(to.request, &reply, out));
             }
@@ -204,7 +204,7 @@ impl Driver {
         }
     }
 
-    fn deliver_reply(&mut self, to: Origin, reply: &mut PlainReply) {
+    fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);
 
@@ -220,7 +220,7 @@ impl Driver {
         }
         // One connection may have hundreds of requests, each of which ends with a full page.
         if result.is_ok() && state.connection.queued_bytes() >= limits::CLIENT_PAUSE_BYTES {
-            *result = Err(RequestError::new(FailureKind::Overloaded, "the client has yet to read earlier responses; try again"));
+            *result = Err(Failure::new(FailureKind::Overloaded, "the client has yet to read earlier responses; try again"));
         }
         self.queue_reply(to.client, |out| encode_changes_reply(to.request, result, out));
     }
@@ -253,13 +253,13 @@ fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
 /// Like `encode_reply`, for a page of changes.
 fn encode_changes_reply(id: u64, result: &ChangesResult, out: &mut BytesMut) {
     if let Err(error) = wire::encode_changes_reply(id, result, out) {
-        let failed = Err(RequestError::new(FailureKind::TooLarge, format!("cannot send the page: {error}; use a smaller limit")));
+        let failed = Err(Failure::new(FailureKind::TooLarge, format!("cannot send the page: {error}; use a smaller limit")));
         wire::encode_changes_reply(id, &failed, out).expect("a short failure fits a frame");
     }
 }
 
 /// Like `encode_reply`, but `TooLarge` would claim that nothing was written.
-fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut BytesMut) {
+fn encode_transaction_reply(id: u64, reply: &TransactionResult, out: &mut BytesMut) {
     if let Err(error) = wire::encode_transaction_reply(id, reply, out) {
         let message = format!("cannot send the response: {error}; the transaction may have taken effect");
         let failed = Err(Failure::new(FailureKind::Unknown, message));

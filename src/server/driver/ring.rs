@@ -3,7 +3,7 @@
 use super::{Driver, Phase};
 use crate::auth::Action;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_MIN, SharedOptions};
-use crate::message::{FailureKind, PlainRequest, RequestError};
+use crate::message::{Failure, FailureKind, Request};
 use crate::ring::MemberId;
 use crate::server::SERIAL_MEMORY_OPTION;
 use crate::server::access::Principal;
@@ -12,12 +12,7 @@ use crate::wire::printable;
 
 impl Driver {
     /// Authorizes a client's admin request, and logs a proposal.
-    pub(super) fn authorize_admin(
-        &mut self,
-        principal: &Principal,
-        address: &str,
-        request: &AdminRequest,
-    ) -> Result<(), RequestError> {
+    pub(super) fn authorize_admin(&mut self, principal: &Principal, address: &str, request: &AdminRequest) -> Result<(), Failure> {
         self.authorize_management(principal, address, Action::of_admin_request(request))?;
         if matches!(request, AdminRequest::Exchange(Some(_))) {
             self.signals.introduced.notify_waiters();
@@ -87,22 +82,21 @@ impl Driver {
     /// The failure that sends a client elsewhere, if this peer is about to leave. A write in flight at its exit would have an
     /// unknown outcome.
     #[inline]
-    pub(super) fn redirection(&self, request: &PlainRequest) -> Option<RequestError> {
+    pub(super) fn redirection(&self, request: &Request) -> Option<Failure> {
         if !self.peer.is_departing() {
             return None;
         }
 
         let is_retry = match request {
-            PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => return None,
-            PlainRequest::Read(_) | PlainRequest::Scan { .. } | PlainRequest::Why(_) => false,
-            PlainRequest::Write(write) => write.retry.is_some_and(|retry| retry.first.is_some()),
+            Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return None,
+            Request::Read(_) | Request::Scan { .. } | Request::Why(_) => false,
+            Request::Write(write) => write.retry.is_some_and(|retry| retry.first.is_some()),
         };
         // Only this peer knows the outcome of the first attempt.
         (!is_retry || self.peer.is_removed()).then(departure_failure)
     }
 }
 
-pub(super) fn departure_failure() -> RequestError {
-    RequestError::new(FailureKind::Unavailable, "this peer is leaving the cluster; nothing was done; try another peer")
-        .retry_after(0)
+pub(super) fn departure_failure() -> Failure {
+    Failure::new(FailureKind::Unavailable, "this peer is leaving the cluster; nothing was done; try another peer").retry_after(0)
 }

@@ -9,8 +9,8 @@ use crate::message::operation::{OperationError, Outcome};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
 use crate::message::{
-    Change, DatabaseId, Found, OperationId, PlainReply, PlainRequest, PlainWrite, RequestError, TransactionRequest,
-    TransactionResult, Why, key_name,
+    Change, DatabaseId, Failure, Found, OperationId, PlainWrite, Reply, Request, TransactionRequest, TransactionResult, Why,
+    key_name,
 };
 use crate::peer::{Call, Origin, Response};
 use crate::ring::MemberId;
@@ -312,8 +312,8 @@ impl RequestMetrics {
             Response::Request(reply) if is_tracked(origin) => {
                 let from = self.finish(origin, [outcome(reply)])?;
                 match reply {
-                    PlainReply::Found(found) => self.count_siblings(found),
-                    PlainReply::Members(found) => self.count_siblings(&found.sample),
+                    Reply::Found(found) => self.count_siblings(found),
+                    Reply::Members(found) => self.count_siblings(&found.sample),
                     _ => {}
                 }
                 Some(from)
@@ -330,7 +330,7 @@ impl RequestMetrics {
                 let from = self.finish(origin, replies.iter().filter_map(brief_outcome))?;
                 for reply in replies {
                     if let BriefReply::Other(other) = reply
-                        && let PlainReply::Found(found) = &**other
+                        && let Reply::Found(found) = &**other
                     {
                         self.count_siblings(found);
                     }
@@ -439,27 +439,27 @@ impl fmt::Display for RequestId {
     }
 }
 
-fn kind_and_key(request: &PlainRequest) -> (&'static str, Bytes) {
+fn kind_and_key(request: &Request) -> (&'static str, Bytes) {
     match request {
-        PlainRequest::Write(PlainWrite { key, change, .. }) => match change {
+        Request::Write(PlainWrite { key, change, .. }) => match change {
             Change::Put(_) => ("put", key.clone()),
             Change::Delete { .. } => ("remove", key.clone()),
             Change::Expire => ("expire", key.clone()),
             _ => ("update", key.clone()),
         },
-        PlainRequest::Read(read) => ("get", read.key.clone()),
-        PlainRequest::Scan { list, .. } => ("list", list.prefix.clone()),
-        PlainRequest::Why(Why { key, .. }) => ("why", key.clone()),
-        PlainRequest::Ring | PlainRequest::Status | PlainRequest::Describe | PlainRequest::Form(_) => ("other", Bytes::new()),
+        Request::Read(read) => ("get", read.key.clone()),
+        Request::Scan { list, .. } => ("list", list.prefix.clone()),
+        Request::Why(Why { key, .. }) => ("why", key.clone()),
+        Request::Ring | Request::Status | Request::Describe | Request::Form(_) => ("other", Bytes::new()),
     }
 }
 
 /// The response's index in [`OUTCOMES`].
-fn outcome(reply: &PlainReply) -> usize {
+fn outcome(reply: &Reply) -> usize {
     match reply {
-        PlainReply::Found(found) if !found.conflicts.is_empty() => 1,
-        PlainReply::Missing(_) => 2,
-        PlainReply::Failed(failure) => failure_outcome(failure),
+        Reply::Found(found) if !found.conflicts.is_empty() => 1,
+        Reply::Missing(_) => 2,
+        Reply::Failed(failure) => failure_outcome(failure),
         _ => 0,
     }
 }
@@ -490,7 +490,7 @@ fn transaction_outcome(reply: &TransactionResult) -> usize {
     }
 }
 
-fn failure_outcome(failure: &RequestError) -> usize {
+fn failure_outcome(failure: &Failure) -> usize {
     3 + failure.kind as usize
 }
 
@@ -533,9 +533,8 @@ mod tests {
         let mut request_metrics = RequestMetrics::new(MemberId(1), Duration::MAX);
         let id = OperationId(1);
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
-            let origin =
-                request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
-            request_metrics.end(origin, &Response::Request(PlainReply::Failed(RequestError::new(kind, ""))));
+            let origin = request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(Request::Status), id);
+            request_metrics.end(origin, &Response::Request(Reply::Failed(Failure::new(kind, ""))));
             let name = format!("{kind:?}").to_lowercase();
             assert!(
                 request_metrics.series[0]
@@ -552,13 +551,13 @@ mod tests {
         let mut request_metrics = RequestMetrics::new(MemberId(1), Duration::MAX);
         let id = OperationId(1);
         let mut begin =
-            |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
+            |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Call::Request(Request::Status), id);
         let (gone, next) = (begin(1), begin(2));
         request_metrics.remove_client(1);
-        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Call::Request(PlainRequest::Status), id);
-        assert_eq!(request_metrics.end(gone, &Response::Request(PlainReply::Formed)), None);
-        let origins = [next, third].map(|name| request_metrics.end(name, &Response::Request(PlainReply::Formed)));
+        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Call::Request(Request::Status), id);
+        assert_eq!(request_metrics.end(gone, &Response::Request(Reply::Formed)), None);
+        let origins = [next, third].map(|name| request_metrics.end(name, &Response::Request(Reply::Formed)));
         assert_eq!(origins, [2, 3].map(|client| Some(Origin { client, request: 7 })));
-        assert_eq!(request_metrics.end(next, &Response::Request(PlainReply::Formed)), None, "the request has already completed");
+        assert_eq!(request_metrics.end(next, &Response::Request(Reply::Formed)), None, "the request has already completed");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::requests::{LatencyHistogram, database_of, display_key};
 use crate::limits::LONG_STEP_MS;
-use crate::message::PlainRequest;
+use crate::message::Request;
 use crate::message::values::ValueMessage;
 use crate::peer::{Call, Event, PeerMessage};
 use std::time::{Duration, Instant};
@@ -52,9 +52,9 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call: Call::Channels(_), .. } => "channels",
         Event::Call { call: Call::Changes(_), .. } => "scan",
         Event::Call { call, .. } => match call.request() {
-            Some(PlainRequest::Read(_)) => "read",
-            Some(PlainRequest::Write(_)) => "write",
-            Some(PlainRequest::Scan { .. }) => "scan",
+            Some(Request::Read(_)) => "read",
+            Some(Request::Write(_)) => "write",
+            Some(Request::Scan { .. }) => "scan",
             _ => "other call",
         },
         Event::Message { message, .. } => match message {

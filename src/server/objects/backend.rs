@@ -2,7 +2,7 @@
 
 use super::Objects;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, TransactionReply, TransactionRequest};
+use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, TransactionRequest, TransactionResult};
 use crate::object::{Backend, Collector, ObjectUsage, Settings};
 use crate::peer::Call;
 use crate::ring::PartitionId;
@@ -66,7 +66,7 @@ impl Backend for PeerBackend {
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
     }
 
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionReply> {
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
         let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction.into()))));
         poll_fn(move |context| ticket.poll(context).map(|completion| Ok(completion.into_transaction_reply(true)?)))
     }

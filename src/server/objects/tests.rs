@@ -3,7 +3,7 @@
 use super::ledger::Direction;
 use super::*;
 use crate::limits::{OBJECT_BYTES_MAX, OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
-use crate::message::{Expiry, Found, InternalKey, KeyStep, ObjectId, PlainReply, PlainRequest, Value};
+use crate::message::{Expiry, Found, InternalKey, KeyStep, ObjectId, Reply, Request, Value};
 use crate::peer::{Call, Response};
 use crate::server::lifecycle::Lifecycle;
 use crate::server::port::{Admitted, Batch, Completion, Work};
@@ -33,7 +33,7 @@ fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
             for Admitted { id, work, .. } in batch.calls.drain(..) {
                 let Work::Objects(call) = work else { panic!("{work:?} is not of the object layer") };
                 let complete = |response| port.complete(&mut vec![(id, Completion::Response(Box::new(response)))]);
-                let Call::Request(PlainRequest::Read(read)) = &*call else {
+                let Call::Request(Request::Read(read)) = &*call else {
                     complete(call.fail(Failure::new(FailureKind::Unavailable, "there is no peer").into()));
                     continue;
                 };
@@ -43,7 +43,7 @@ fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
                 let value = object.chunks(CHUNK_BYTES).nth(index as usize).map(|chunk| Value::Bytes(object.slice_ref(chunk)));
                 let (conflicts, context, dots) = Default::default();
                 let found = Found { value, conflicts, hidden: 0, context, answered: 1, agreed: 1, dots, stood_in: 0, expiry_ms: 0 };
-                complete(Response::Request(PlainReply::Found(found)));
+                complete(Response::Request(Reply::Found(found)));
             }
         }
     });

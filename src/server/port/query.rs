@@ -2,7 +2,7 @@
 
 use crate::membership::RingReport;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{DatabaseId, ObjectId, RequestError};
+use crate::message::{DatabaseId, Failure, ObjectId};
 use crate::object::ObjectUsage;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::ClientRouting;
@@ -33,7 +33,7 @@ pub(in crate::server) enum Query {
     /// See `Store::sample_key`.
     SampleKey(DatabaseId, f64, Sender<Option<Bytes>>),
     /// Whether the peer takes new work.
-    Admission(Sender<Result<(), RequestError>>),
+    Admission(Sender<Result<(), Failure>>),
     /// The garbage collector's last report.
     ObjectUsage(Sender<ObjectUsage>),
     /// See `Objects::http_address_of_owner`.

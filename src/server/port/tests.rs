@@ -1,5 +1,5 @@
 use super::*;
-use crate::message::PlainRequest;
+use crate::message::Request;
 use crate::peer::Call;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
@@ -30,7 +30,7 @@ impl Port {
 }
 
 fn submit<'a>(port: &'a Port, lane: LaneId, name: &'static str) -> Ticket<&'a Port> {
-    port.submit(lane, name, Work::Call(Box::new(Call::Request(PlainRequest::Status))))
+    port.submit(lane, name, Work::Call(Box::new(Call::Request(Request::Status))))
 }
 
 fn admit(port: &Port) -> (Vec<&'static str>, Vec<u64>) {

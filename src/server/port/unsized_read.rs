@@ -4,7 +4,7 @@
 use super::{Admitted, Completion, ReadGate, SlotProgress, State, Work};
 use crate::limits::REPLY_BYTES_PER_COST;
 use crate::message::values::BriefReply;
-use crate::message::{Found, PlainRequest};
+use crate::message::{Found, Request};
 use crate::peer::{Call, Response};
 use bytes::Bytes;
 use slotmap::DefaultKey;
@@ -31,7 +31,7 @@ impl UnsizedRead {
         let Work::Call(call) = work else { return None };
         let call = match &**call {
             Call::Reads(keys) => Call::Reads(keys.clone()),
-            Call::Request(request @ PlainRequest::Read(_)) => Call::Request(request.clone()),
+            Call::Request(request @ Request::Read(_)) => Call::Request(request.clone()),
             Call::Transaction(transaction) if transaction.is_read_only() => Call::Transaction(transaction.clone()),
             _ => return None,
         };

@@ -6,7 +6,7 @@ use crate::message::channel::{ChannelReply, SubscriberId};
 use crate::message::lock::{LockId, LockedCall};
 use crate::message::update::UpdateReply;
 use crate::message::values::BriefReply;
-use crate::message::{FailureKind, PlainReply, PlainRequest, RequestError, TransactionResult, is_internal_key};
+use crate::message::{Failure, FailureKind, Reply, Request, TransactionResult, is_internal_key};
 use crate::ops::unexpected_reply;
 use crate::peer::{Call, Response};
 use std::task::Waker;
@@ -64,7 +64,7 @@ impl Work {
     pub(super) fn is_write(&self) -> bool {
         match self {
             Work::Call(call) => call.is_write(),
-            Work::Locked(call) => !matches!(**call, LockedCall::Acquire(_) | LockedCall::Run(PlainRequest::Read(_))),
+            Work::Locked(call) => !matches!(**call, LockedCall::Acquire(_) | LockedCall::Run(Request::Read(_))),
             Work::LargeRead(..) => false,
             Work::LargeWrite(..) => true,
             // Only a publication does. Leases and cleanup must go on without the client.
@@ -103,9 +103,9 @@ impl Batch {
 impl Completion {
     /// The reply to a request, or the failure that stands for none.
     #[inline]
-    pub fn into_reply(self, is_write: bool) -> PlainReply {
-        let Completion::Response(response) = self else { return PlainReply::Failed(self.failure(is_write)) };
-        if let Response::Request(reply) = *response { reply } else { PlainReply::Failed(unexpected_reply()) }
+    pub fn into_reply(self, is_write: bool) -> Reply {
+        let Completion::Response(response) = self else { return Reply::Failed(self.failure(is_write)) };
+        if let Response::Request(reply) = *response { reply } else { Reply::Failed(unexpected_reply()) }
     }
 
     /// Like `into_reply`, for a transaction.
@@ -139,12 +139,12 @@ impl Completion {
     }
 
     /// Describes a call that got no response.
-    pub fn failure(&self, is_write: bool) -> RequestError {
+    pub fn failure(&self, is_write: bool) -> Failure {
         let (kind, outcome) = match self {
             Completion::Rejected => (FailureKind::Unavailable, "nothing was done"),
             _ if is_write => (FailureKind::Unknown, "it is not known whether the write took effect"),
             _ => (FailureKind::Unavailable, "no result is available"),
         };
-        RequestError::new(kind, format!("this peer is stopping or was paused; {outcome}; try another peer"))
+        Failure::new(kind, format!("this peer is stopping or was paused; {outcome}; try another peer"))
     }
 }

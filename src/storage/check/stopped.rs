@@ -164,7 +164,7 @@ impl<D: Disk> StoppedStore<D> {
         let mut entry = replica.map_or_else(Entry::default, |replica| {
             let mut context: DotSet = self.index.context(partition, key);
             context.union_with(self.index.partition(partition).clock());
-            Entry::of(replica.split().0, context)
+            Entry::new(replica.split().0, context)
         });
         if let Some(hint) = hint {
             entry.merge(hint);

@@ -85,7 +85,7 @@ mod tests {
             expires_at: ExpiresAt::from_stored(*expiry_ms),
             life: Life::OWN,
         };
-        Expiry::from_entry(&Entry::of(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))
+        Expiry::from_entry(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))
     }
 
     #[test]

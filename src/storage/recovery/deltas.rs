@@ -69,7 +69,7 @@ impl Deltas {
         }
         superseded.union_with(&self.context);
 
-        entry.merge(Entry::of(self.added.into_values().collect::<Vec<_>>(), superseded));
+        entry.merge(Entry::new(self.added.into_values().collect::<Vec<_>>(), superseded));
         entry
     }
 }
@@ -97,8 +97,8 @@ pub(super) fn apply_pending<D: Disk>(
             let delta_bytes = deltas.bytes;
 
             // The index has the current context.
-            let (versions, _) = deltas.apply_to(Entry::of(base.split().0, DotSet::new())).split();
-            let entry = Entry::of(versions, DotSet::new());
+            let (versions, _) = deltas.apply_to(Entry::new(base.split().0, DotSet::new())).split();
+            let entry = Entry::new(versions, DotSet::new());
 
             index.update_in_place(partition, &key, index.leaf_hash(&key, &entry), Expiry::from_entry(&entry));
             dirty.push(DirtyKey { partition, key, packed: Bytes::copy_from_slice(&pack(&entry)), delta_bytes });

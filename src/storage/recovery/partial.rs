@@ -87,7 +87,7 @@ impl PartialPartition {
         context.union_with(entry.context());
 
         let (versions, _) = entry.split();
-        self.entries.insert(Bytes::copy_from_slice(key), Entry::of(versions, context));
+        self.entries.insert(Bytes::copy_from_slice(key), Entry::new(versions, context));
         Ok(())
     }
 

@@ -137,7 +137,7 @@ impl Store {
             let selected = collection.versions.select(selection);
             self.keep_collection(partition, key.clone(), collection);
             if let Some((versions, omitted)) = selected {
-                let entry = Entry::of(versions, self.index.context(partition, &key));
+                let entry = Entry::new(versions, self.index.context(partition, &key));
                 let hash = self.index.leaf_hash(&key, &entry);
                 let position = self.key_barrier(partition, &key);
                 return Ok(Part { entry, omitted, hash, position });
@@ -162,7 +162,7 @@ impl Store {
         self.keep_collection(partition, key.clone(), collection);
 
         let (report, versions) = counted?;
-        let entry = Entry::of(versions, self.index.context(partition, &key));
+        let entry = Entry::new(versions, self.index.context(partition, &key));
         Some((report, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
     }
 
@@ -228,7 +228,7 @@ impl Store {
         let delta = self.merge_patch(partition, &key, &mut collection, patch);
 
         let context = delta.entry.context().clone();
-        let held = collection.versions.select(reported).map(|(versions, _)| Entry::of(versions, context.clone()));
+        let held = collection.versions.select(reported).map(|(versions, _)| Entry::new(versions, context.clone()));
         let held = key_state(held.unwrap_or_else(|| collection.versions.to_entry(context.clone())));
 
         let is_unchanged = delta.entry.live().is_empty() && delta.gone.is_empty() && context == self.index.context(partition, &key);
@@ -247,7 +247,7 @@ impl Store {
         let mut seen: DotSet = patch.dots().collect();
         seen.union_with(patch.context());
 
-        let before = Entry::of(collection.versions.with_dots(&seen), self.index.context(partition, key));
+        let before = Entry::new(collection.versions.with_dots(&seen), self.index.context(partition, key));
         let mut after = before.clone();
         let mut gone: Vec<Dot> = after.apply(patch, self.index.partition_mut(partition).clock_mut());
         let removed = before.difference(&after);
@@ -255,7 +255,7 @@ impl Store {
         gone.extend(removed.iter().map(|version| version.dot));
 
         // Repacking copies the versions out of the receive buffer, which they would otherwise keep alive.
-        let packed = pack(&Entry::of(added, after.split().1));
+        let packed = pack(&Entry::new(added, after.split().1));
         let entry = unpack(&Bytes::copy_from_slice(&packed)).expect("a locally packed entry is valid");
 
         collection.versions.change(&removed, entry.live());
@@ -344,7 +344,7 @@ impl Store {
         match self.index_collection(&key, packed, &entry) {
             Some(collection) => self.collections.insert(partition, key, Box::new(Collection { delta_bytes, ..*collection })),
             None => {
-                let entry = Entry::of(entry.split().0, self.index.context(partition, &key));
+                let entry = Entry::new(entry.split().0, self.index.context(partition, &key));
                 self.put(partition, &key, &entry, &DotSet::new(), None);
             }
         }

@@ -126,7 +126,7 @@ impl Store {
 
         let (mut kept, context) = entry.split();
         kept.retain(|version| !gone.contains(version.dot));
-        self.put(partition, key, &Entry::of(kept, context), &gone, None);
+        self.put(partition, key, &Entry::new(kept, context), &gone, None);
         Ok(if was_emptied { 0 } else { removed_keys(self) })
     }
 

@@ -25,7 +25,7 @@ impl Store {
 
     /// True if these versions hash to exactly the state of the unreadable record.
     pub fn has_lost_hash(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
-        let entry = Entry::of(versions.to_vec(), DotSet::new());
+        let entry = Entry::new(versions.to_vec(), DotSet::new());
         !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
     }
 
@@ -49,7 +49,7 @@ impl Store {
             return None;
         }
 
-        let entry = Entry::of(versions, self.index.context(partition, key));
+        let entry = Entry::new(versions, self.index.context(partition, key));
         let position = self.put(partition, key, &entry, &DotSet::new(), None);
         self.schedule_repair_scan(lost.location, position);
         Some(position)

@@ -14,7 +14,7 @@ fn replace(store: &mut Store, path: &str, kind: Kind) -> bool {
     let path = Path::parse(path).unwrap();
     let version =
         Version { dot, path, kind, value: "12345678".into(), time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN };
-    store.apply(PARTITION, &KEY, &pack(&Entry::of([version], store.clock(PARTITION).clone())), None).unwrap();
+    store.apply(PARTITION, &KEY, &pack(&Entry::new([version], store.clock(PARTITION).clone())), None).unwrap();
 
     let location = store.index.location(PARTITION, &KEY).unwrap();
     let Ok((_, Record::Entry { entry, .. })) = Record::read(store.log.peek(location).unwrap()) else { panic!("no entry") };

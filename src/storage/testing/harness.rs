@@ -281,7 +281,7 @@ impl Harness {
                 let dot = if kind < 4 { self.store.issue_dots(partition, 1) } else { foreign };
                 let context = if number.is_multiple_of(2) { self.store.clock(partition).clone() } else { DotSet::new() };
                 let expiry_ms = if number.is_multiple_of(5) { WALL_MS + u64::from(number) } else { 0 };
-                let entry = pack(&Entry::of(vec![version(dot, "", expiry_ms)], context.clone()));
+                let entry = pack(&Entry::new(vec![version(dot, "", expiry_ms)], context.clone()));
                 let dedup_entry = DedupEntry {
                     session: u64::from(kind),
                     number: u64::from(number),
@@ -298,15 +298,15 @@ impl Harness {
                 let unseen: DotSet = [Dot { counter: foreign.counter + 70_000, ..foreign }].into_iter().collect();
                 let dot = self.store.issue_dots(partition, 2);
                 let second = Dot { counter: dot.counter + 1, ..dot };
-                let entry = pack(&Entry::of(vec![version(dot, "a.b", 0), version(second, "a.c", 0)], unseen));
+                let entry = pack(&Entry::new(vec![version(dot, "a.b", 0), version(second, "a.c", 0)], unseen));
                 self.with_reads(|store| store.apply(partition, &key, &entry, None));
             }
             7 => {
-                let removal = pack(&Entry::of(Vec::new(), self.store.clock(partition).clone()));
+                let removal = pack(&Entry::new(Vec::new(), self.store.clock(partition).clone()));
                 self.with_reads(|store| store.apply(partition, &key, &removal, None));
             }
             8 => {
-                let entry = pack(&Entry::of(vec![version(foreign, "", 0)], DotSet::new()));
+                let entry = pack(&Entry::new(vec![version(foreign, "", 0)], DotSet::new()));
                 let targets: &[MemberId] = if number.is_multiple_of(2) { &[OTHER] } else { &[OTHER, THIRD] };
                 self.with_reads(|store| store.store_hint(partition, &key, &entry, targets, WALL_MS));
             }

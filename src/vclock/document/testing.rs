@@ -167,7 +167,7 @@ impl TestKey {
             ));
         }
         // Round-trip through the packed encoding on every write.
-        self.entry = unpack(&pack(&Entry::of(versions, context))).unwrap();
+        self.entry = unpack(&pack(&Entry::new(versions, context))).unwrap();
     }
 
     pub(super) fn with(text: &str) -> TestKey {

@@ -17,7 +17,7 @@ fn changed((base, changes): (Entry, Vec<Entry>)) -> Option<(IndexedEntry, Entry)
         indexed.change(&removed, &added);
         expected.extend(added);
     }
-    Some((indexed, Entry::of(expected, DotSet::new())))
+    Some((indexed, Entry::new(expected, DotSet::new())))
 }
 
 fn history() -> impl Strategy<Value = (Entry, Vec<Entry>)> {
@@ -40,7 +40,7 @@ fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
         prop_assert_eq!(indexed.totals().lifetimes.first_obsolete_at(), first.unwrap_or(ExpiresAt::NEVER));
         prop_assert_eq!(indexed.totals().lifetimes.hidden_at(), last.unwrap_or(ExpiresAt::EARLIEST));
         let dots: DotSet = expected.dots().filter(|dot| dot.counter % 4 != 0).collect();
-        let found = Entry::of(indexed.with_dots(&dots), DotSet::new());
+        let found = Entry::new(indexed.with_dots(&dots), DotSet::new());
         prop_assert!(found.live().iter().eq(expected.live().iter().filter(|version| dots.contains(version.dot))));
         Ok(())
     });
@@ -50,7 +50,7 @@ fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
 fn a_new_base_is_the_encoding_of_the_decoded_entry() {
     check("rebased entries", 300, (history(), entry()), |(history, other)| {
         let Some((mut indexed, expected)) = changed(history).filter(|(_, entry)| entry.live().len() > 1) else { return Ok(()) };
-        let expected = Entry::of(expected.split().0, other.context().clone());
+        let expected = Entry::new(expected.split().0, other.context().clone());
         let mut hasher = LeafHasher::new(b"key", &[7; 16]);
         prop_assert_eq!(indexed.rebase(expected.context(), &mut hasher), pack(&expected));
         prop_assert_eq!(hasher.finish(), leaf_hash(b"key", &expected, &[7; 16]));
@@ -72,7 +72,7 @@ fn a_selection_has_every_covered_version_and_a_witness_for_each_object() {
         prop_assert!(whole.live().iter().all(|version| versions.contains(version) || !selection.covers(&version.path)));
         let is_witness = |version: &Version| object.contains(&version.path) && !selection.covers(&version.path);
         prop_assert_eq!(versions.iter().any(is_witness), whole.live().iter().any(is_witness));
-        prop_assert_eq!(render(&Entry::of(versions, DotSet::new()), &read, 0, false), render(&whole, &read, 0, false));
+        prop_assert_eq!(render(&Entry::new(versions, DotSet::new()), &read, 0, false), render(&whole, &read, 0, false));
         Ok(())
     });
 }
@@ -85,7 +85,7 @@ fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
             crate::vclock::Leaf { path: parent.push(&counter.to_string()).unwrap(), kind: Kind::Element, value: Bytes::new() };
         leaf.stamp(Dot { actor: crate::vclock::Actor(1), counter }, crate::vclock::Timestamp(1), ExpiresAt::NEVER)
     };
-    let entry = Entry::of((1..=2_000).map(version).collect::<Vec<_>>(), DotSet::new());
+    let entry = Entry::new((1..=2_000).map(version).collect::<Vec<_>>(), DotSet::new());
     let indexed = IndexedEntry::new(pack(&entry), &entry).unwrap();
     let mut selection = Selection::of(&parent);
     parent.ancestors().for_each(|ancestor| selection.add_object(&ancestor));
@@ -95,7 +95,7 @@ fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
 
 /// The members of a value, as a client sees them.
 fn members_of(versions: Vec<Version>) -> BTreeMap<Bytes, serde_json::Value> {
-    match render(&Entry::of(versions, DotSet::new()), &Path::ROOT, 0, true).and_then(|rendered| rendered.value) {
+    match render(&Entry::new(versions, DotSet::new()), &Path::ROOT, 0, true).and_then(|rendered| rendered.value) {
         Some(Value::Set(members)) => members.iter().map(|member| (member, serde_json::Value::Null)).collect(),
         Some(Value::Json(json)) => {
             let object: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&json).unwrap();
@@ -135,7 +135,7 @@ fn a_cardinality_and_its_pages_match_the_rendered_value_after_every_change() {
                 }
             };
             let mut steps = steps.into_iter().map(|leaves| Vec::from_iter(leaves.into_iter().map(&mut version)));
-            let base = Entry::of(steps.next().unwrap(), DotSet::new());
+            let base = Entry::new(steps.next().unwrap(), DotSet::new());
             let (mut indexed, mut live) = (IndexedEntry::new(pack(&base), &base).unwrap(), base.live().to_vec());
             for added in steps {
                 let removed = Vec::from_iter(live.extract_if(.., |version| version.time.0 % 3 == added.len() as u64 % 3));

@@ -425,7 +425,7 @@ pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackE
     let target = path.as_bytes();
     collect_run(&header, target, |path| path.starts_with(target), &mut collector)?;
 
-    Ok(Entry::of(collector.into_versions(), header.context))
+    Ok(Entry::new(collector.into_versions(), header.context))
 }
 
 /// Collects the contiguous run of selected leaves that starts at or after `from`.

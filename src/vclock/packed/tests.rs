@@ -19,7 +19,7 @@ fn same(a: &Entry, b: &Entry) -> bool {
 fn without_values(entry: &Entry) -> Entry {
     let (mut versions, context) = entry.clone().split();
     versions.iter_mut().for_each(|version| version.value = Bytes::new());
-    Entry::of(versions, context)
+    Entry::new(versions, context)
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn an_entry_is_split_and_measured_without_decoding_it() {
         let (rest, _) = split_context(&packed, |interval| context.insert_interval(interval)).unwrap();
 
         prop_assert_eq!(&context, entry.context());
-        prop_assert_eq!(rest.pieces().concat(), pack(&Entry::of(entry.live().to_vec(), DotSet::new())));
+        prop_assert_eq!(rest.pieces().concat(), pack(&Entry::new(entry.live().to_vec(), DotSet::new())));
         prop_assert_eq!(count_versions(&packed), Some(entry.live().len() as u64));
         prop_assert!(packed_bytes_min(&entry) <= packed.len());
         Ok(())
@@ -113,8 +113,8 @@ fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
 #[test]
 fn plain_header_matches_the_entry() {
     check("plain entries", 4_000, (version(Just(Path::ROOT)), entry()), |(version, other)| {
-        let packed = pack(&Entry::of(vec![version.clone()], DotSet::new()));
-        let with_context = pack(&Entry::of(vec![version.clone()], other.context().clone()));
+        let packed = pack(&Entry::new(vec![version.clone()], DotSet::new()));
+        let with_context = pack(&Entry::new(vec![version.clone()], other.context().clone()));
         let mut context = DotSet::new();
         let header = plain_with_context(&with_context, |interval| context.insert_interval(interval)).unwrap();
         let stripped = without_context(&with_context, &header).pieces().concat();
@@ -150,7 +150,7 @@ fn select_matches_filtering_the_full_entry() {
             entry.live().iter().filter(|v| path.contains(&v.path) || v.path.contains(&path)).cloned().collect();
         found.set(found.get() + u32::from(!expected.is_empty()));
         let selected = select(&pack(&entry), &path).unwrap();
-        prop_assert!(same(&selected, &Entry::of(expected, entry.context().clone())));
+        prop_assert!(same(&selected, &Entry::new(expected, entry.context().clone())));
         Ok(())
     });
     println!("  {} of them found something", found.get());
@@ -169,7 +169,7 @@ fn selecting_finds_siblings_that_fill_more_than_a_block() {
     };
     let versions =
         (1..=20).map(|n| version(n, "a")).chain((21..=90).map(|n| version(n, "b.c"))).chain([version(91, "b.d"), version(92, "c")]);
-    let packed = pack(&Entry::of(versions.collect::<Vec<_>>(), DotSet::new()));
+    let packed = pack(&Entry::new(versions.collect::<Vec<_>>(), DotSet::new()));
     for (path, count) in
         [("a", 20), ("b", 71), ("b.c", 70), ("b.c.x", 70), ("b.d", 1), ("b.e", 0), ("c.x.y", 1), ("0", 0), ("d", 0), ("", 92)]
     {
@@ -189,7 +189,7 @@ fn duplicate_dot_is_rejected() {
         life: Life::OWN,
     };
     // `Entry::of` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
-    let packed = pack(&Entry::of(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
+    let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
     let forged = (0..packed.len()).map(|at| {
         let mut bytes = packed.to_vec();
         bytes[at] = bytes[at].wrapping_sub(1);
@@ -216,7 +216,7 @@ fn oversized_counts_and_paths_are_rejected() {
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
-    let packed = pack(&Entry::of((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
+    let packed = pack(&Entry::new((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
     assert_eq!(unpack(&packed).unwrap_err(), PackError::TooLarge);
 }
 
@@ -235,7 +235,7 @@ fn all_three_forms_match_golden_bytes() {
     };
     let plain = Version { kind: Kind::Bytes, ..version("", 0xaa, 0x68f0_0000, 7, 0x0199_0000_0000, 0, "hi") };
     let plain_hex = ["00000000000000aa", "68f0000000000007", "0199000000000000", "6869"].concat();
-    assert_eq!(hex(pack(&Entry::of(vec![plain.clone()], DotSet::new()))), ["10", &plain_hex].concat());
+    assert_eq!(hex(pack(&Entry::new(vec![plain.clone()], DotSet::new()))), ["10", &plain_hex].concat());
 
     let mut context = DotSet::new();
     context.insert_interval(Interval { actor: Actor(0xbb), first: 3, last: 5 });
@@ -244,7 +244,7 @@ fn all_three_forms_match_golden_bytes() {
     let expiring = Version { expires_at: ExpiresAt::at(1), ..plain };
     let (header, value) = plain_hex.split_at(48);
     let expected = ["28", header, "0000000000000001", "0e", &context_hex, value].concat();
-    assert_eq!(hex(pack(&Entry::of(vec![expiring], context.clone()))), expected);
+    assert_eq!(hex(pack(&Entry::new(vec![expiring], context.clone()))), expected);
 
     let leaves = vec![
         version("name", 0xaa, 0x100, 8, 1_000, 0, "\"x\""),
@@ -257,7 +257,7 @@ fn all_three_forms_match_golden_bytes() {
     let second = leaf(["050461676500", "51" /* row 2, logical */]) + "00" + "05" + "03" + "0131";
     let third = leaf(["0203706500", "29" /* row 1, expiry */]) + "00" + "c801" + "4d" + "00";
     let expected = ["30", "03", &context_hex, &table, "e807", &first, &second, &third].concat();
-    assert_eq!(hex(pack(&Entry::of(leaves, context))), expected);
+    assert_eq!(hex(pack(&Entry::new(leaves, context))), expected);
     assert_eq!(hex(pack(&Entry::default())), "30000000");
 }
 
@@ -277,7 +277,7 @@ fn entry_from_json(text: &str, seed: u64) -> Entry {
             ExpiresAt::NEVER,
         )
     };
-    Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
+    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
 }
 
 /// Version metadata must stay within 12 bytes per leaf, regardless of the number of updates.
@@ -319,7 +319,7 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
             let (mut versions, context) = entry.split();
             versions.retain(|version| !prepared.covers.contains(&version.dot));
             versions.extend(prepared.leaves.into_iter().map(|leaf| leaf.stamp(dot, Timestamp(now_ms << 16), ExpiresAt::NEVER)));
-            entry = Entry::of(versions, context);
+            entry = Entry::new(versions, context);
         }
         assert!(worst <= 12.0, "{worst}");
     }
@@ -357,7 +357,7 @@ fn replacing_the_context_of_a_packed_entry_gives_the_same_bytes() {
             let (unpacker, _) = Unpacker::if_larger(&pack(&entry), 1).unwrap();
             prop_assert_eq!(
                 unpacker.with_context(other.context()),
-                pack(&Entry::of(entry.live().to_vec(), other.context().clone()))
+                pack(&Entry::new(entry.live().to_vec(), other.context().clone()))
             );
         }
         Ok(())

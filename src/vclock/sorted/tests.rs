@@ -78,7 +78,7 @@ fn an_index_ranks_the_newest_score_of_each_member_after_every_change() {
         let versions = |writes: &[(Version, Scored)]| Vec::from_iter(writes.iter().map(|(version, _)| version.clone()));
 
         let mut live = Vec::from_iter((0..60).map(|_| write(&mut rng)));
-        let base = Entry::of(versions(&live), DotSet::new());
+        let base = Entry::new(versions(&live), DotSet::new());
         let mut indexed = IndexedEntry::new(pack(&base), &base).unwrap();
 
         for _ in 0..12 {

@@ -91,11 +91,11 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
 /// Any entry: empty ones, plain ones, plain ones with a context, documents of up to 60 leaves, siblings.
 pub(super) fn entry() -> impl Strategy<Value = Entry> {
     let context = || prop_oneof![2 => Just(DotSet::new()), 3 => dot_set()];
-    let plain = (version(Just(Path::ROOT)), context()).prop_map(|(version, context)| Entry::of(vec![version], context));
+    let plain = (version(Just(Path::ROOT)), context()).prop_map(|(version, context)| Entry::new(vec![version], context));
     let leaves = (prop::collection::vec(version(path()), 0..60), context()).prop_map(|(mut versions, context)| {
         versions.sort_by_key(|version| version.dot);
         versions.dedup_by_key(|version| version.dot);
-        Entry::of(versions, context)
+        Entry::new(versions, context)
     });
     prop_oneof![1 => plain, 3 => leaves]
 }

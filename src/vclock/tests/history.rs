@@ -74,7 +74,7 @@ fn run(seed: u64, stats: &mut Stats) {
                 let mut new_context = context;
                 dot.into_iter().for_each(|dot| new_context.insert(dot));
                 let written: Vec<Version> = dot.into_iter().map(version).collect();
-                let entry = Entry::of(written, new_context);
+                let entry = Entry::new(written, new_context);
                 owner.entries[key].apply(entry, &mut owner.clock);
                 owner.history[key].extend(past.iter().copied().chain([writes.len()]));
                 writes.push(Write { past, dot });

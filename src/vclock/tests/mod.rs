@@ -33,14 +33,14 @@ fn few_dots() -> impl Strategy<Value = Vec<Dot>> {
 /// An arbitrary well-formed entry. Its context may or may not list its live dots.
 fn entry() -> impl Strategy<Value = Entry> {
     (few_dots(), few_dots())
-        .prop_map(|(live, seen)| Entry::of(live.into_iter().map(version).collect::<Vec<_>>(), seen.into_iter().collect()))
+        .prop_map(|(live, seen)| Entry::new(live.into_iter().map(version).collect::<Vec<_>>(), seen.into_iter().collect()))
 }
 
 /// An entry in which one dot may have different values or paths, as after a bug or corruption.
 fn corrupt_entry() -> impl Strategy<Value = Entry> {
     let one = ((1..=2_u64, 1..=3_u64), 0..3_u8, 0..2_u32)
         .prop_map(|((actor, counter), leaf, number)| version_of(dot(actor, counter), leaf, number));
-    (prop::collection::vec(one, 0..8), few_dots()).prop_map(|(versions, seen)| Entry::of(versions, seen.into_iter().collect()))
+    (prop::collection::vec(one, 0..8), few_dots()).prop_map(|(versions, seen)| Entry::new(versions, seen.into_iter().collect()))
 }
 
 fn clock() -> impl Strategy<Value = DotSet> {

@@ -81,7 +81,7 @@ proptest! {
         // Include the fast path: the same dots, with or without values.
         let (mut versions, _) = a.clone().split();
         versions.iter_mut().step_by(2).for_each(|version| version.value = Bytes::new());
-        for other in [b, Entry::of(versions, context)] {
+        for other in [b, Entry::new(versions, context)] {
             for (ours, theirs) in [(&a, &other), (&other, &a)] {
                 let mut local = ours.clone();
                 local.merge_with(theirs);
@@ -141,7 +141,7 @@ proptest! {
         let before = local.clone();
         let superseded = local.supersede(&context);
         prop_assert_eq!(superseded, before.dots().filter(|dot| context.contains(*dot)).collect::<Vec<_>>());
-        prop_assert_eq!(local, merged(&before, &Entry::of(vec![], context)));
+        prop_assert_eq!(local, merged(&before, &Entry::new(vec![], context)));
     }
 
     #[test]
@@ -186,11 +186,11 @@ fn largest_document_merges_in_subquadratic_time() {
     let leaves = DOCUMENT_LEAVES_MAX as u64;
     let document = |actor| (0..leaves).map(|n| version(dot(actor, (n * 40_503) % leaves * 2 + 1))).collect::<Vec<_>>();
     let (mut local, mut clock) = (Entry::default(), DotSet::new());
-    let old = Entry::of(document(1), DotSet::new());
+    let old = Entry::new(document(1), DotSet::new());
     assert!(local.apply(old.clone(), &mut clock).is_empty());
     assert!(local.apply(old.clone(), &mut clock).is_empty());
     assert_eq!(local.live().len(), DOCUMENT_LEAVES_MAX);
-    let new = Entry::of(document(2), old.dots().collect());
+    let new = Entry::new(document(2), old.dots().collect());
     assert!(local.apply(new.clone(), &mut clock).is_empty());
     assert!(local.live() == new.live() && local.context().is_empty());
     // The superseded document arrives late at a replica that never saw it.
@@ -205,6 +205,6 @@ fn largest_document_merges_in_subquadratic_time() {
 fn holes_in_the_clock_are_not_copied_into_each_key() {
     let mut clock: DotSet = (1..1_000).map(|n| dot(1, 2 * n)).collect();
     let mut stored = Entry::default();
-    stored.apply(Entry::of(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
+    stored.apply(Entry::new(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
     assert_eq!(stored.context().interval_count(), 1);
 }

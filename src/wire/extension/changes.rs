@@ -59,7 +59,7 @@ mod tests {
     use crate::message::changes::{
         Answer, ChangesPage, ChangesReply, Difference, Listed, PartitionQuestion, Question, ReplicaView, Subject,
     };
-    use crate::message::{FailureKind, Found, OperationId, RequestError, Value};
+    use crate::message::{Failure, FailureKind, Found, OperationId, Value};
     use crate::ring::PartitionId;
     use crate::wire::extension::tests::assert_golden;
 
@@ -95,7 +95,7 @@ mod tests {
         let samples = [
             Ok(ChangesReply::Page(ChangesPage { events, cursor: "c".into(), as_of_ms: Some(4), time_ms: 5 })),
             Ok(ChangesReply::Gone),
-            Err(RequestError::new(FailureKind::Unavailable, "m")),
+            Err(Failure::new(FailureKind::Unavailable, "m")),
         ];
         assert_golden(
             ExtensionKind::ChangesReply,

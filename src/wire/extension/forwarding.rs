@@ -4,7 +4,7 @@
 
 use super::ExtensionKind;
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
-use crate::message::{Body, Change, Found, OperationId, Part, PlainRead, PlainReply, PlainRequest, PlainWrite, WriteExpiry};
+use crate::message::{Body, Change, Found, OperationId, Part, PlainRead, PlainWrite, Reply, Request, WriteExpiry};
 use crate::vclock::Timestamp;
 use crate::wire::body_reader::BodyReader;
 use crate::wire::body_writer::BodyWriter;
@@ -32,14 +32,14 @@ const BODY_BYTES: usize = 256;
 #[inline]
 fn tag_of(body: &ForwardBody) -> u8 {
     match body {
-        ForwardBody::Request(PlainRequest::Read(_), _) => READ,
-        ForwardBody::Request(PlainRequest::Write(_), _) => WRITE,
-        ForwardBody::Reply(PlainReply::Written(_)) => WRITTEN,
-        ForwardBody::Reply(PlainReply::Found(_)) => FOUND,
-        ForwardBody::Reply(PlainReply::Missing(_)) => MISSING,
-        ForwardBody::Reply(PlainReply::Members(_)) => MEMBERS,
-        ForwardBody::Reply(PlainReply::Diverged { .. }) => DIVERGED,
-        ForwardBody::Reply(PlainReply::Failed(_)) => FAILED,
+        ForwardBody::Request(Request::Read(_), _) => READ,
+        ForwardBody::Request(Request::Write(_), _) => WRITE,
+        ForwardBody::Reply(Reply::Written(_)) => WRITTEN,
+        ForwardBody::Reply(Reply::Found(_)) => FOUND,
+        ForwardBody::Reply(Reply::Missing(_)) => MISSING,
+        ForwardBody::Reply(Reply::Members(_)) => MEMBERS,
+        ForwardBody::Reply(Reply::Diverged { .. }) => DIVERGED,
+        ForwardBody::Reply(Reply::Failed(_)) => FAILED,
         ForwardBody::Drain => DRAIN,
         ForwardBody::Drained => DRAINED,
         ForwardBody::Request(..) | ForwardBody::Reply(_) => unreachable!("only reads and writes are forwarded"),
@@ -72,8 +72,8 @@ pub fn decode_forwarding(frame: &Frame) -> Result<ForwardMessage, WireError> {
 #[inline]
 pub(super) fn payload(message: &ForwardMessage) -> &[u8] {
     match &message.body {
-        ForwardBody::Request(PlainRequest::Write(PlainWrite { change: Change::Put(Body::Bytes(value)), .. }), _) => value,
-        ForwardBody::Reply(PlainReply::Found(Found { value: Some(value), .. })) => reply::value_parts(value).1,
+        ForwardBody::Request(Request::Write(PlainWrite { change: Change::Put(Body::Bytes(value)), .. }), _) => value,
+        ForwardBody::Reply(Reply::Found(Found { value: Some(value), .. })) => reply::value_parts(value).1,
         _ => &[],
     }
 }
@@ -88,14 +88,14 @@ pub(super) fn write_body(message: &ForwardMessage, out: &mut BytesMut) {
         out.number(tag_of(&message.body));
 
         match &message.body {
-            ForwardBody::Request(PlainRequest::Read(read), _) => encode_read(read, out),
-            ForwardBody::Request(PlainRequest::Write(write), _) => encode_write(write, out),
-            ForwardBody::Reply(PlainReply::Written(receipt)) => reply::write_written(receipt, out),
-            ForwardBody::Reply(PlainReply::Found(found)) => reply::write_found(found, out),
-            ForwardBody::Reply(PlainReply::Missing(missing)) => reply::write_missing(missing, out),
-            ForwardBody::Reply(PlainReply::Members(found)) => write_field(out, found),
-            ForwardBody::Reply(PlainReply::Diverged { answered }) => out.number(*answered),
-            ForwardBody::Reply(PlainReply::Failed(failure)) => write_field(out, failure),
+            ForwardBody::Request(Request::Read(read), _) => encode_read(read, out),
+            ForwardBody::Request(Request::Write(write), _) => encode_write(write, out),
+            ForwardBody::Reply(Reply::Written(receipt)) => reply::write_written(receipt, out),
+            ForwardBody::Reply(Reply::Found(found)) => reply::write_found(found, out),
+            ForwardBody::Reply(Reply::Missing(missing)) => reply::write_missing(missing, out),
+            ForwardBody::Reply(Reply::Members(found)) => write_field(out, found),
+            ForwardBody::Reply(Reply::Diverged { answered }) => out.number(*answered),
+            ForwardBody::Reply(Reply::Failed(failure)) => write_field(out, failure),
             _ => out.nil(),
         }
     });
@@ -111,14 +111,14 @@ pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) ->
         let lock = body.option(|body| read_field(body, "lock"))?;
 
         let body = match body.number("tag")? {
-            READ => Request(PlainRequest::Read(body.array("contents", 7, decode_read)?), lock),
-            WRITE => Request(PlainRequest::Write(body.array("contents", 10, |body| decode_write(body, contents))?), lock),
-            WRITTEN => Reply(PlainReply::Written(body.array("contents", 6, reply::read_written)?)),
-            FOUND => Reply(PlainReply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
-            MISSING => Reply(PlainReply::Missing(body.array("contents", 2, reply::read_missing)?)),
-            MEMBERS => Reply(PlainReply::Members(read_field(body, "members")?)),
-            DIVERGED => Reply(PlainReply::Diverged { answered: body.number("answered")? }),
-            FAILED => Reply(PlainReply::Failed(read_field(body, "failure")?)),
+            READ => Request(Request::Read(body.array("contents", 7, decode_read)?), lock),
+            WRITE => Request(Request::Write(body.array("contents", 10, |body| decode_write(body, contents))?), lock),
+            WRITTEN => Reply(Reply::Written(body.array("contents", 6, reply::read_written)?)),
+            FOUND => Reply(Reply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
+            MISSING => Reply(Reply::Missing(body.array("contents", 2, reply::read_missing)?)),
+            MEMBERS => Reply(Reply::Members(read_field(body, "members")?)),
+            DIVERGED => Reply(Reply::Diverged { answered: body.number("answered")? }),
+            FAILED => Reply(Reply::Failed(read_field(body, "failure")?)),
             DRAIN => body.skip(1).map(|()| ForwardBody::Drain)?,
             DRAINED => body.skip(1).map(|()| ForwardBody::Drained)?,
             _ => return Err(body.malformed("tag", "expected 0 to 9")),

@@ -55,7 +55,7 @@ pub enum ExtensionKind {
     BrowseRequest = 31,
     /// An [`AdminReply`], on a client connection.
     AdminReply = 42,
-    /// A [`TransactionReply`](crate::message::TransactionReply), on a client connection.
+    /// A [`TransactionResult`](crate::message::TransactionResult), on a client connection.
     TransactionReply = 43,
     /// A [`StreamReply`](super::StreamReply), on a client connection.
     StreamReply = 44,

@@ -2,7 +2,7 @@
 
 use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
 use crate::message::bare_failure::BareFailure;
-use crate::message::{Failure, Transaction, TransactionOutcome, TransactionReply};
+use crate::message::{Failure, Transaction, TransactionOutcome, TransactionResult};
 use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
 
@@ -26,7 +26,7 @@ pub fn decode_transaction(frame: &Frame) -> Result<Transaction, ExtensionError> 
 ///
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
-pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut BytesMut) -> Result<(), WireError> {
+pub fn encode_transaction_reply(id: u64, reply: &TransactionResult, out: &mut BytesMut) -> Result<(), WireError> {
     encode(ExtensionKind::TransactionReply, id, &reply.as_ref().map_err(BareFailure::from), out)
 }
 
@@ -34,7 +34,7 @@ pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut Byt
 ///
 /// # Errors
 /// If the frame has another kind or is malformed.
-pub fn decode_transaction_reply(frame: &Frame) -> Result<TransactionReply, ExtensionError> {
+pub fn decode_transaction_reply(frame: &Frame) -> Result<TransactionResult, ExtensionError> {
     let reply: Result<TransactionOutcome, BareFailure> = decode(ExtensionKind::TransactionReply, frame)?;
     Ok(reply.map_err(Failure::from))
 }

@@ -154,7 +154,7 @@ fn read_result(body: &mut BodyReader<'_>) -> Result<MergeResult, WireError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{FailureKind, RequestError};
+    use crate::message::{Failure, FailureKind};
     use crate::vclock::{Actor, Dot};
     use crate::wire::extension::tests::{assert_golden, frame};
     use crate::wire::take_frame;
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn refusals_match_the_golden_file() {
-        let errors = [RequestError::new(FailureKind::Storage, "full"), RequestError::lacks_values()];
+        let errors = [Failure::new(FailureKind::Storage, "full"), Failure::lacks_values()];
         let samples = errors.map(|error| WriteRefusal { operation: OperationId(7), error });
         assert_golden(ExtensionKind::WriteRefusal, &samples, encode_refusal, decode_refusal);
     }

@@ -11,7 +11,7 @@ pub(in crate::wire) fn typed() -> Vec<Sample> {
     let values = vec![Value::Typed(typed("a/b; c=\"d\"", b"")), Value::Bytes(Bytes::new())];
     let conflicts = vec![Conflict { path: String::new(), values }];
     vec![
-        Sample::Request(id, Request::Put(Put { body, ..put() })),
+        Sample::Request(id, Request::from(Put { body, ..put() })),
         Sample::Reply(id, Reply::Found(Found { value, conflicts: vec![], ..found() })),
         Sample::Reply(id, Reply::Found(Found { value: None, conflicts, ..found() })),
     ]
@@ -53,7 +53,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         let w = Quorum::Exactly(254);
         all.push(Sample::Request(
             u64::MAX,
-            Request::Put(Put {
+            Request::from(Put {
                 key,
                 body,
                 context,
@@ -66,12 +66,12 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
             }),
         ));
     }
-    all.push(Sample::Request(0, Request::Put(Put { key: empty.clone(), body: Body::Bytes(empty.clone()), ..put() })));
+    all.push(Sample::Request(0, Request::from(Put { key: empty.clone(), body: Body::Bytes(empty.clone()), ..put() })));
     let merge = PatchBody::Merge { json: Bytes::from_static(b"{}") };
     let (key, w) = (empty.clone(), Quorum::All);
     all.push(Sample::Request(
         1,
-        Request::Update(Update {
+        Request::from(Update {
             key,
             patch: merge,
             context: empty.clone(),
@@ -91,9 +91,9 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     for patch in patches {
         let (key, context) = (empty.clone(), empty.clone());
         let update = Update { key, patch, context, w, deadline_ms: 1, retry: None, strict: true, ttl_ms: 0 };
-        all.push(Sample::Request(1, Request::Update(update)));
+        all.push(Sample::Request(1, Request::from(update)));
     }
-    all.push(Sample::Request(1, Request::Expire(Expire { expiry_ms: u64::MAX, retry: None, ..expire() })));
+    all.push(Sample::Request(1, Request::from(Expire { expiry_ms: u64::MAX, retry: None, ..expire() })));
     let counter = Value::Counter(Bytes::from_static(b"-170141183460469231731687303715884105728"));
     let values = vec![counter, Value::Set(Members::new([&b""[..], b"\xff"])), Value::Set(Members::default())];
     for value in values.clone() {

@@ -209,8 +209,8 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             role: Role::Peer(identity),
         }),
         Sample::Refused(Refused { code: RefusalCode::SecretWrong, message: "no".into() }),
-        request(Request::Put(put())),
-        request(Request::Remove(Remove {
+        request(Request::from(put())),
+        request(Request::from(Remove {
             key: key.clone(),
             path: "address.city".into(),
             context: context.clone(),
@@ -219,7 +219,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             retry: None,
             strict: false,
         })),
-        request(Request::Update(Update {
+        request(Request::from(Update {
             key: key.clone(),
             patch: PatchBody::Set { path: "address.city".into(), json: Bytes::from_static(b"\"Oslo\"") },
             context: context.clone(),
@@ -229,7 +229,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             strict: true,
             ttl_ms: 60_000,
         })),
-        request(Request::Get(Get {
+        request(Request::from(Get {
             key: key.clone(),
             path: String::new(),
             r: Quorum::Default,
@@ -238,7 +238,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             deadline_ms: 0,
             wants_context: true,
         })),
-        request(Request::List(List {
+        request(Request::from(List {
             prefix: Bytes::from_static(b"user"),
             after: key.clone(),
             limit: 1_000,
@@ -250,7 +250,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         request(Request::Describe),
         request(Request::Form(Form { change: formed() })),
         request(Request::Why(Why { key: key.clone(), path: "address.city".into(), deadline_ms: 2_000 })),
-        request(Request::Expire(expire())),
+        request(Request::from(expire())),
         reply(Reply::Written(Receipt {
             coordinator: attempt(),
             acks: smallvec![

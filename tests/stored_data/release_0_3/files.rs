@@ -53,7 +53,7 @@ async fn hints_are_delivered_with_their_deltas_to_an_owner_under_the_changed_n()
     let fallback = ring.members.iter().position(|member| member.name == fallback).unwrap() as u16;
     let is_hinted = |group: &&str| !ring.owners[usize::from(partition_of(group.as_bytes(), 4).0)].contains(&fallback);
     let key = format!("{}log:patched", GROUPS.into_iter().find(is_hinted).unwrap());
-    let reply = target.request(&message::Request::Get(Get { r: Quorum::Exactly(1), ..get(&key) })).await;
+    let reply = target.request(&message::Request::from(Get { r: Quorum::Exactly(1), ..get(&key) })).await;
     let Ok(Reply::Found(found)) = reply else { panic!("{key}: {reply:?}") };
     large_hash(true).assert(&key, Some(found));
 }

@@ -8,7 +8,7 @@ use crate::cli::serial_keys::SerialReader;
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::browse::KeySearch;
-use crate::message::{DatabaseId, Failure, Quorum, RequestError, key_name};
+use crate::message::{DatabaseId, Failure, Quorum, key_name};
 use crate::ops::Scan;
 use crate::ops::buckets::bucket_exists;
 use crate::ops::journal::Journal;
@@ -92,7 +92,7 @@ impl<'a> Listing<'a> {
 
     async fn scan(&mut self, scan: Scan) -> Result<Vec<Bytes>, Failure> {
         let lister = self.lister;
-        let page = lister.patience.retry(|| async { scan.page(&lister.client).await.map_err(RequestError::from) }).await?;
+        let page = lister.patience.retry(|| async { scan.page(&lister.client).await.map_err(Failure::from) }).await?;
         self.cursor = page.next.map(Cursor::Sharded);
         Ok(page.keys.iter().map(|key| key.slice_ref(key_name(key))).collect())
     }
@@ -123,7 +123,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The peers may have no serial port yet.
-    async fn fall_back_to_journal(&mut self, failure: RequestError) -> Result<Vec<Bytes>, Failure> {
+    async fn fall_back_to_journal(&mut self, failure: Failure) -> Result<Vec<Bytes>, Failure> {
         let lister = self.lister;
         let journal = Journal::new(&lister.client, self.database);
         if lister.patience.retry(|| journal.replay_bytes()).await? > lister.journal_bytes_max {

@@ -10,7 +10,7 @@ use crate::cli::load_input::Record;
 use crate::cli::patience::Patience;
 use crate::client::Client;
 use crate::message::expiry_limit::LATEST_EXPIRY_MS;
-use crate::message::{Failure, Quorum, RequestError};
+use crate::message::{Failure, Quorum};
 use crate::ops::{Change, Write, WriteOptions, is_transient};
 use crate::rdb::Entry;
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl ShardedPort {
             if result.is_ok() {
                 done.push(name.clone());
             }
-            match (result.map_err(RequestError::from), update) {
+            match (result.map_err(Failure::from), update) {
                 (Ok(()), Update::Put(_)) => summary.matching += 1,
                 (Ok(()), Update::Delete(_)) => summary.deleted += 1,
                 (Err(failure), _) if is_transient(&failure) => return Err(failure.into()),
@@ -77,7 +77,7 @@ impl ShardedPort {
         Ok(())
     }
 
-    async fn send(&self, update: &Update) -> Result<(), RequestError> {
+    async fn send(&self, update: &Update) -> Result<(), Failure> {
         match update {
             Update::Put(record) => write::put(&self.client, record, self.w).await,
             Update::Delete(key) => {

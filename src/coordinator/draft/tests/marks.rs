@@ -71,7 +71,7 @@ fn every_member_ends_at_the_last_expiry() {
         for version in merged.live() {
             prop_assert_eq!(merged.expiries().of(version), ExpiresAt::at(last_ms));
             let (part, _) = IndexedEntry::new(pack(&merged), &merged).unwrap().select(&Selection::of(&version.path)).unwrap();
-            prop_assert_eq!(Entry::of(part, DotSet::new()).expiries().of(version), ExpiresAt::at(last_ms));
+            prop_assert_eq!(Entry::new(part, DotSet::new()).expiries().of(version), ExpiresAt::at(last_ms));
         }
         prop_assert!(KeySnapshot::of(&merged, 100).live().iter().all(|version| version.expires_at == ExpiresAt::at(last_ms)));
         let lifetimes = Totals::of(&merged).lifetimes;

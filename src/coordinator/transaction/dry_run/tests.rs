@@ -69,7 +69,7 @@ fn through_released_form(write: impl Into<StepWrite>) -> StepWrite {
 }
 
 fn state_of(copy: &DryRun) -> Option<(Option<Value>, u64)> {
-    let Some(PlainReply::Found(found)) = copy.read(&KEY, &Path::ROOT, None) else { return None };
+    let Some(Reply::Found(found)) = copy.read(&KEY, &Path::ROOT, None) else { return None };
     Some((found.value, found.expiry_ms))
 }
 

@@ -18,7 +18,7 @@ impl Key {
         mode: RestoreMode,
         wall_ms: u64,
         time: Timestamp,
-    ) -> Result<Restored, RequestError> {
+    ) -> Result<Restored, Failure> {
         self.writes += 1;
         // Later writes get lower dots, as they may from another proposer.
         let first_dot = Dot { actor: Actor(1_000 - self.writes), counter: 1 };

@@ -2,7 +2,7 @@
 
 use super::{Journal, Tail};
 use crate::message::journal_key::JournalKey;
-use crate::message::{DatabaseId, Found, PlainReply, PlainRequest, Quorum, TransactionRequest, TransactionResult, Value};
+use crate::message::{DatabaseId, Found, Quorum, Reply, Request, TransactionRequest, TransactionResult, Value};
 use crate::ops::Backend;
 use crate::ops::testing::{MockBackend, found, run};
 use crate::serial::{self, Effect, Head, Record};
@@ -15,9 +15,9 @@ struct Keys(BTreeMap<Bytes, Bytes>, MockBackend);
 impl Backend for Keys {
     type Runtime = MockBackend;
 
-    async fn call(&self, request: PlainRequest) -> PlainReply {
+    async fn call(&self, request: Request) -> Reply {
         let value = self.0.get(request.key().unwrap()).cloned().map(Value::Bytes);
-        PlainReply::Found(Found { value, ..found("", 0) })
+        Reply::Found(Found { value, ..found("", 0) })
     }
 
     async fn transact(&self, _: TransactionRequest) -> TransactionResult {

@@ -192,7 +192,7 @@ async fn report_expiry(db: &Database<impl RedisBackend>, args: &[Bytes], convert
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Found, PlainReply};
+    use crate::message::{Found, Reply};
     use crate::ops::testing::{backend, found, run};
     use crate::vclock::{Actor, Dot};
 
@@ -201,7 +201,7 @@ mod tests {
         let dots = [1, 2].map(|counter| Dot { actor: Actor(1), counter }).into_iter().collect();
         let sample = Found { dots, ..found(r#"{"a":"1","b":"2"}"#, 0) };
         for stood_in in [0, 1] {
-            let backend = backend([PlainReply::Found(sample.clone()), PlainReply::Found(Found { stood_in, ..sample.clone() })], []);
+            let backend = backend([Reply::Found(sample.clone()), Reply::Found(Found { stood_in, ..sample.clone() })], []);
             let db = Database::with_policy(backend, Default::default());
             assert_eq!(run(db.run(&"k".into(), Operation::Persist)).is_err(), stood_in > 0);
         }

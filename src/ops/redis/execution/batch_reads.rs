@@ -3,7 +3,7 @@
 use super::database::Database;
 use crate::base::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::PlainReply;
+use crate::message::Reply;
 use crate::message::values::BriefReply;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::{Part, unexpected_reply};
@@ -44,7 +44,7 @@ impl<B: RedisBackend> Database<B> {
         let mut replies = vec![BriefReply::Missing; keys.len()];
         for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| self.peek(key, Part::Whole)), |index, read| {
             replies[index] = match read {
-                Ok(Some(found)) => BriefReply::take(&mut PlainReply::Found(found)),
+                Ok(Some(found)) => BriefReply::take(&mut Reply::Found(found)),
                 Ok(None) => BriefReply::Missing,
                 Err(failure) => failure.into(),
             };

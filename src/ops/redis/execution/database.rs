@@ -14,7 +14,7 @@ use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
-    DatabaseId, Detail, FailureKind, Found, KeyStep, PlainRead, PlainReply, PlainRequest, Quorum, RequestError, TransactionRequest,
+    DatabaseId, Detail, Failure, FailureKind, Found, KeyStep, PlainRead, Quorum, Reply, Request, TransactionRequest,
     TransactionResult, key_name,
 };
 use crate::ops::redis::arguments::check_key;
@@ -57,7 +57,7 @@ impl<B: RedisBackend> Backend for Database<B> {
 
     /// Starts a request at once, so that the future need not hold it. Requires: the mode is not [`Mode::Staged`].
     #[inline]
-    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
+    fn call(&self, request: Request) -> impl Future<Output = Reply> {
         enum Started<A, B> {
             Unlocked(A),
             Locked(B),
@@ -196,7 +196,7 @@ impl<B: RedisBackend> Database<B> {
         Ok(found)
     }
 
-    async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
+    async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         mutant!(WatchedReadSloppy, return self.peek(key, part).await);
 
         let tag = watches.contains(key).then(|| KeyStep::on(key.clone(), Part::whole_sample()));
@@ -211,10 +211,10 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
-    pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
+    pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         match &self.mode {
             Mode::Staged(staging) => return staging.read(key, &part),
-            Mode::Serial(_) => return Err(RequestError::new(FailureKind::BadRequest, "this read needs the sharded port (--resp)")),
+            Mode::Serial(_) => return Err(Failure::new(FailureKind::BadRequest, "this read needs the sharded port (--resp)")),
             _ => {}
         }
 
@@ -229,7 +229,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::peek`], but from one replica, which may be stale.
-    pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, RequestError> {
+    pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         match &self.mode {
             Mode::Staged(staging) => staging.read(key, &part),
             _ => Ok(Read { part, r: Quorum::Exactly(1), ..read_of(key) }.send(self).await?.into_found()),
@@ -245,7 +245,7 @@ impl<B: RedisBackend> Database<B> {
             return Box::pin(self.read(key, Part::Whole)).await;
         }
 
-        let found = self.finish_get(self.call(PlainRequest::Read(PlainRead::of_value(key.clone()))).await)?;
+        let found = self.finish_get(self.call(Request::Read(PlainRead::of_value(key.clone()))).await)?;
         self.count_lookup(found.is_some());
         Ok(found)
     }
@@ -263,8 +263,8 @@ impl<B: RedisBackend> Database<B> {
 
     /// Interprets the reply to a plain read of a whole key.
     #[inline]
-    pub(crate) fn finish_get(&self, reply: PlainReply) -> Result<Option<Found>, Response> {
-        let PlainReply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
+    pub(crate) fn finish_get(&self, reply: Reply) -> Result<Option<Found>, Response> {
+        let Reply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
         self.record_hidden(Some(&found));
         Ok(Some(found))
     }
@@ -280,7 +280,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Runs a transaction of one step.
-    pub(super) async fn apply(&self, step: KeyStep) -> Result<Applied, RequestError> {
+    pub(super) async fn apply(&self, step: KeyStep) -> Result<Applied, Failure> {
         let transaction = TransactionRequest::new([KeyStep { last_writer_wins: true, ..step }]).with_detail(Detail::Values);
         let mut outcome = self.transact(transaction).await?;
         let previous = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
@@ -328,7 +328,7 @@ impl<B: RedisBackend> Database<B> {
             match reply {
                 BriefReply::Bytes(_) => hits += 1,
                 BriefReply::Missing => misses += 1,
-                BriefReply::Other(other) => hits += u64::from(matches!(**other, PlainReply::Found(_))),
+                BriefReply::Other(other) => hits += u64::from(matches!(**other, Reply::Found(_))),
                 BriefReply::Large { .. } => {}
             }
         }

@@ -112,7 +112,7 @@ async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: FlushScope
 mod tests {
     use super::*;
     use crate::message::{
-        ETag, FailureKind, KeyResult, Listed, PlainReply, Quorum, Request, RequestError, TransactionOutcome, TransactionResult,
+        ETag, Failure, FailureKind, KeyResult, Listed, Quorum, Reply, Request, TransactionOutcome, TransactionResult,
     };
     use crate::ops::redis::Policy;
     use crate::ops::testing::{MockBackend, backend, run};
@@ -122,9 +122,9 @@ mod tests {
     }
 
     /// A page that is not the last.
-    fn listed(keys: &[&'static [u8]]) -> PlainReply {
+    fn listed(keys: &[&'static [u8]]) -> Reply {
         let keys: Vec<Bytes> = keys.iter().copied().map(Bytes::from).collect();
-        PlainReply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
+        Reply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
     }
 
     fn bucket(exists: bool) -> TransactionResult {
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn nothing_is_deleted_if_a_bucket_cannot_be_read() {
-        let backend = backend([listed(&[b"a", b"files/a"])], [Err(RequestError::new(FailureKind::Unavailable, "no majority"))]);
+        let backend = backend([listed(&[b"a", b"files/a"])], [Err(Failure::new(FailureKind::Unavailable, "no majority"))]);
 
         let Err(Response::Error(error)) = run(database(&backend).flush(FlushScope::OutsideBuckets)) else { panic!("no error") };
         assert!(error.code == ErrorCode::Unavailable && error.message.contains("files/"), "{error}");
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn flush_scans_one_replica_only_if_it_also_writes_to_one() {
         for w in [Quorum::Default, Quorum::Exactly(1)] {
-            let backend = backend([PlainReply::Failed(RequestError::new(FailureKind::BadRequest, "refused"))], []);
+            let backend = backend([Reply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
             let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
             assert!(run(Database::with_policy(backend.clone(), policy).flush(FlushScope::OutsideBuckets)).is_err());
             assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));

@@ -1,7 +1,7 @@
 //! Counts, pages and ranks of a collection, which its owners can compute without reading all members.
 
 use super::database::{Database, Mode};
-use crate::message::{Found, FoundMembers, Part, PlainRead, PlainReply, PlainRequest, Quorum, RequestError};
+use crate::message::{Failure, Found, FoundMembers, Part, PlainRead, Quorum, Reply, Request};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Lookup, unexpected_reply};
@@ -13,7 +13,7 @@ pub(super) enum Queried {
     Answered(FoundMembers),
     /// The caller must evaluate the query on this value.
     Whole(Option<Found>),
-    /// See [`PlainReply::Diverged`].
+    /// See [`Reply::Diverged`].
     Diverged,
 }
 
@@ -48,7 +48,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Like [`Database::peek`].
-    pub(super) async fn peek_members(&self, key: &Bytes, mut query: MemberQuery) -> Result<Queried, RequestError> {
+    pub(super) async fn peek_members(&self, key: &Bytes, mut query: MemberQuery) -> Result<Queried, Failure> {
         if self.is_on_copy() || self.is_linearizable(key) {
             return Ok(Queried::Whole(self.peek(key, Part::Whole).await?));
         }
@@ -57,13 +57,11 @@ impl<B: RedisBackend> Database<B> {
             ranks.shorten_names();
         }
         let read = PlainRead { part: Part::Members(query), r: self.quorums.r, ..PlainRead::of_value(key.clone()) };
-        match self.call(PlainRequest::Read(read)).await {
-            PlainReply::Members(found) => Ok(Queried::Answered(*found)),
-            PlainReply::Diverged { .. } => Ok(Queried::Diverged),
+        match self.call(Request::Read(read)).await {
+            Reply::Members(found) => Ok(Queried::Answered(*found)),
+            Reply::Diverged { .. } => Ok(Queried::Diverged),
             // A read from all replicas is strict.
-            PlainReply::Found(found) if self.quorums.r == Quorum::All => {
-                found.require_owners().map(|()| Queried::Whole(Some(found)))
-            }
+            Reply::Found(found) if self.quorums.r == Quorum::All => found.require_owners().map(|()| Queried::Whole(Some(found))),
             other => Ok(Queried::Whole(Lookup::of(other)?.into_found())),
         }
     }

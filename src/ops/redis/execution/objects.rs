@@ -6,7 +6,7 @@
 use super::database::{Applied, Database, Mode};
 use crate::limits::{RESP_SWAP_ATTEMPTS_MAX, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::operation::{Action, Edit, Operation};
-use crate::message::{Body, Change, Condition, ETag, Expiry, Found, KeyStep, Manifest, RequestError, StepWrite, Value, ValueType};
+use crate::message::{Body, Change, Condition, ETag, Expiry, Failure, Found, KeyStep, Manifest, StepWrite, Value, ValueType};
 use crate::object::Publication;
 use crate::ops::redis::backend::{RedisBackend, Uploaded};
 use crate::ops::redis::error::ErrorCode;
@@ -65,7 +65,7 @@ pub(super) async fn run(db: &Database<impl RedisBackend>, key: &Bytes, operation
                 return Ok(None);
             }
             if wants_value {
-                previous = Some(written.previous.ok_or_else(|| RequestError::reply_lost(true))?);
+                previous = Some(written.previous.ok_or_else(|| Failure::reply_lost(true))?);
             }
         }
 
@@ -108,7 +108,7 @@ async fn compare(db: &Database<impl RedisBackend>, found: Option<Found>, compari
     })
 }
 
-async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) -> Result<bool, RequestError> {
+async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) -> Result<bool, Failure> {
     match text {
         Text::Inline(bytes) => Ok(bytes == operand),
         Text::Object(manifest) if manifest.length != operand.len() as u64 => Ok(false),
@@ -165,7 +165,7 @@ fn unchanged(found: Option<&Found>) -> Condition {
     found.map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, true)]))
 }
 
-async fn write(db: &Database<impl RedisBackend>, step: KeyStep) -> Result<Applied, RequestError> {
+async fn write(db: &Database<impl RedisBackend>, step: KeyStep) -> Result<Applied, Failure> {
     match &step.write {
         Some(StepWrite::Edit(Edit { change: Change::Put(Body::Bytes(value)), expiry })) if value.len() > VALUE_BYTES_MAX => {
             let value = value.clone();
@@ -183,7 +183,7 @@ async fn upload(
     mut publication: Publication,
     prefix: Option<Manifest>,
     data: Bytes,
-) -> Result<Applied, RequestError> {
+) -> Result<Applied, Failure> {
     if let Mode::Staged(staging) = &db.mode {
         return Err(staging.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }

@@ -4,7 +4,7 @@ use super::database::{Database, Mode};
 use super::{document_limits, large_removal, objects};
 use crate::broken::mutant;
 use crate::message::operation::{Operation, OperationError, Outcome};
-use crate::message::{FailureKind, Found, Part, RequestError, TransactionRequest};
+use crate::message::{Failure, FailureKind, Found, Part, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::CommandResult;
 use crate::ops::redis::text::outcome_reply;
@@ -61,7 +61,7 @@ impl<B: RedisBackend> Database<B> {
         let mut result = reply.results.pop().ok_or_else(unexpected_reply)?;
         if reply.is_abridged && returns_previous {
             let previous = Box::pin(self.read_again(key, result.previous_digest)).await;
-            result.previous = Some(previous.ok_or_else(|| RequestError::reply_lost(true))?);
+            result.previous = Some(previous.ok_or_else(|| Failure::reply_lost(true))?);
         }
 
         self.record_hidden(result.previous.as_ref());
@@ -83,7 +83,7 @@ fn is_too_large(error: &OperationError) -> bool {
 mod tests {
     use super::*;
     use crate::message::operation::{Action, Conditional, Returns};
-    use crate::message::{Condition, Expiry, KeyResult, PlainReply, TransactionOutcome, Value};
+    use crate::message::{Condition, Expiry, KeyResult, Reply, TransactionOutcome, Value};
     use crate::ops::redis::Policy;
     use crate::ops::redis::response::Response;
     use crate::ops::testing::{backend, found, run};
@@ -95,10 +95,8 @@ mod tests {
         let results = vec![KeyResult { outcome: Some(Ok(Outcome::Stored)), previous_digest, ..KeyResult::default() }];
         let abridged = TransactionOutcome { results, failed_condition: None, fencing_token: 1, is_abridged: true };
 
-        for (current, expected) in [("old", Ok(Response::Bulk("old".into()))), ("new", Err(RequestError::reply_lost(true).into()))]
-        {
-            let db =
-                Database::with_policy(backend([PlainReply::Found(string(current))], [Ok(abridged.clone())]), Policy::default());
+        for (current, expected) in [("old", Ok(Response::Bulk("old".into()))), ("new", Err(Failure::reply_lost(true).into()))] {
+            let db = Database::with_policy(backend([Reply::Found(string(current))], [Ok(abridged.clone())]), Policy::default());
             let getex = Conditional::new([Condition::Present], Action::Expire(Expiry::Never), Returns::Previous);
             assert_eq!(run(db.run(&"k".into(), getex.into())), expected);
         }

@@ -15,9 +15,7 @@ use super::watch::Watched;
 use super::workspace::Lookups;
 use crate::broken::mutant;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
-use crate::message::{
-    Condition, Detail, ETag, FailureKind, KeyResult, KeyStep, RequestError, StepWrite, TransactionRequest, ValueType,
-};
+use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyResult, KeyStep, StepWrite, TransactionRequest, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -50,8 +48,8 @@ pub(crate) enum NotRun {
     Failed(Response),
 }
 
-impl From<RequestError> for NotRun {
-    fn from(failure: RequestError) -> NotRun {
+impl From<Failure> for NotRun {
+    fn from(failure: Failure) -> NotRun {
         if failure.kind == FailureKind::TooLarge { NotRun::TooLarge(failure.message) } else { NotRun::Failed(failure.into()) }
     }
 }
@@ -117,7 +115,7 @@ pub(crate) async fn try_on_copy<B: RedisBackend, T>(
     let watched = &Watched::new();
     let plan = Plan { keys, sample, watched, may_guard_types: false, attempts_max };
     match run(db, plan, async |copy: &Rc<Database<B>>, _: &StagingArea| command(copy).await).await {
-        Err(NotRun::TooLarge(reason)) => Err(RequestError::new(FailureKind::TooLarge, reason).into()),
+        Err(NotRun::TooLarge(reason)) => Err(Failure::new(FailureKind::TooLarge, reason).into()),
         Err(NotRun::Contended) => Ok(None),
         result => result?.map(Some),
     }
@@ -185,7 +183,7 @@ pub(crate) async fn run<B: RedisBackend, T>(
     Err(NotRun::Contended)
 }
 
-async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -> Result<Snapshot, RequestError> {
+async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -> Result<Snapshot, Failure> {
     if keys.is_empty() {
         return Ok(Snapshot::new());
     }
@@ -234,7 +232,7 @@ async fn commit(
     sample: &Part,
     writes: Vec<(Bytes, StepWrite)>,
     guards_types: bool,
-) -> Result<Option<Snapshot>, RequestError> {
+) -> Result<Option<Snapshot>, Failure> {
     let mut steps = Vec::from_iter(writes.into_iter().map(|(key, write)| KeyStep::writing(key).then(write)));
 
     let mut guarded = Vec::new();
@@ -263,7 +261,7 @@ async fn commit(
     let mut outcome = db.transact(TransactionRequest::new(steps).accepting_abridged().with_detail(Detail::Values)).await?;
     let guarded = snapshot.iter().zip(guarded);
     if outcome.is_abridged && guarded.clone().any(|((_, read), first)| outcome.results[first].previous_etag != read.previous_etag) {
-        return Err(RequestError::reply_lost(true));
+        return Err(Failure::reply_lost(true));
     }
 
     let succeeded = outcome.succeeded();

@@ -6,7 +6,7 @@
 use super::database::{Database, Mode};
 use crate::broken::mutant;
 use crate::limits::RESP_REPLICAS_CACHE_MS;
-use crate::message::{PlainReply, PlainRequest, Quorum};
+use crate::message::{Quorum, Reply, Request};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::{Backend, Runtime};
 use std::cell::Cell;
@@ -37,7 +37,7 @@ impl ReplicaCount {
             self.0.set(Some((count, now)));
         }
 
-        if let PlainReply::Ring(ring) = backend.call(PlainRequest::Ring).await {
+        if let Reply::Ring(ring) = backend.call(Request::Ring).await {
             self.0.set(ring.owners.first().map(|owners| (owners.len(), now)));
         }
         self.0.get().map(|(count, _)| count)
@@ -99,7 +99,7 @@ mod tests {
         for (w, replicas, is_minority) in [(2, 3, false), (2, 4, true), (3, 6, true), (4, 6, false), (4, 3, false)] {
             let ring = RingTable { owners: vec![(0..replicas).collect()], cluster: ClusterId(1), replicas: 7, members: Vec::new() };
             let policy = Policy { quorums: Quorums { w: Quorum::Exactly(w), ..Quorums::default() }, ..Policy::default() };
-            let db = Database::with_policy(backend([PlainReply::Ring(ring)], []), policy);
+            let db = Database::with_policy(backend([Reply::Ring(ring)], []), policy);
             assert_eq!([(); 2].map(|()| run(db.writes_to_minority())), [is_minority; 2], "W = {w} of {replicas}");
         }
     }

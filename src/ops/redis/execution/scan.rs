@@ -8,7 +8,7 @@ use super::random::random_index;
 use super::workspace::Workspace;
 use crate::auth::Action;
 use crate::limits::{KEY_BYTES_MAX, RESP_COUNTED_KEYS_MAX};
-use crate::message::{DatabaseId, INTERNAL_PREFIX, RequestError, is_reserved_name, key_name};
+use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, is_reserved_name, key_name};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::inquiry::message::{Answer, Question};
@@ -90,7 +90,7 @@ impl<B: RedisBackend> Database<B> {
     /// Reads a page of the sharded port.
     pub(crate) async fn fetch_page(&self, scan: &Scan) -> Result<Page, Response> {
         let scan = Scan { r: self.quorums.r, ..scan.clone() };
-        Ok(scan.page(&*self.backend).await.map_err(RequestError::from)?)
+        Ok(scan.page(&*self.backend).await.map_err(Failure::from)?)
     }
 
     /// The number of keys. The sharded port counts up to `RESP_COUNTED_KEYS_MAX`, and beyond that adds up the partitions' sizes.

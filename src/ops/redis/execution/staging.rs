@@ -9,8 +9,7 @@ use crate::message::channel::Published;
 use crate::message::expiry_limit;
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
-    Body, Change, Detail, Expiry, FailureKind, Found, KeyStep, PlainReply, RequestError, StepWrite, TransactionRequest,
-    TransactionResult,
+    Body, Change, Detail, Expiry, Failure, FailureKind, Found, KeyStep, Reply, StepWrite, TransactionRequest, TransactionResult,
 };
 use crate::ops::redis::response::Response;
 use crate::ops::{Lookup, Part, unexpected_reply};
@@ -92,7 +91,7 @@ impl StagingArea {
         values: Arc<[(Bytes, Option<Found>)]>,
         wall_ms: u64,
         script_time_ms: Option<u64>,
-    ) -> Result<StagingArea, RequestError> {
+    ) -> Result<StagingArea, Failure> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
         let wall_ms = copy.borrow().wall_ms();
 
@@ -230,14 +229,14 @@ impl StagingArea {
     }
 
     /// Gives up on the block, and returns a failure for the current command.
-    pub(crate) fn refuse(&self, reason: String) -> RequestError {
-        RequestError::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
+    pub(crate) fn refuse(&self, reason: String) -> Failure {
+        Failure::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
     }
 
     /// Reads the copy.
-    pub(super) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, RequestError> {
+    pub(super) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
         let path = match part {
-            Part::Path(path) => Path::parse(path).map_err(|error| RequestError::new(FailureKind::BadRequest, error.to_string()))?,
+            Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
             Part::Whole | Part::Sample(_) | Part::Members(_) | Part::Snapshot { .. } => Path::ROOT,
         };
 
@@ -252,7 +251,7 @@ impl StagingArea {
     }
 
     /// Records a message to send after the commit.
-    pub(crate) fn publish(&self, message: Published) -> Result<(), RequestError> {
+    pub(crate) fn publish(&self, message: Published) -> Result<(), Failure> {
         self.message_bytes.update(|bytes| bytes + message.bytes());
         if self.message_bytes.get() > RESP_STAGED_MESSAGE_BYTES_MAX {
             return Err(self.refuse(format!("it publishes more than {RESP_STAGED_MESSAGE_BYTES_MAX} bytes")));
@@ -287,13 +286,13 @@ impl StagingArea {
     /// Such a field needs [a pinned expiry](Self::pin_expiry), which only an edit has. A block that removes members guards their
     /// values, so the field is still missing at the commit.
     fn adds_field_after_removal(&self, key: &Bytes, operation: &Operation) -> bool {
-        let is_missing = |path: &Path| matches!(self.copy.borrow().read(key, path, None), Some(PlainReply::Missing(_)));
+        let is_missing = |path: &Path| matches!(self.copy.borrow().read(key, path, None), Some(Reply::Missing(_)));
         matches!(operation, Operation::AddToField(..))
             && changes_of(&self.writes.borrow(), key).any(removes_members)
             && operation.paths().iter().all(is_missing)
     }
 
-    fn previous_value(&self, key: &Bytes, operation: &Operation) -> Result<Option<Found>, RequestError> {
+    fn previous_value(&self, key: &Bytes, operation: &Operation) -> Result<Option<Found>, Failure> {
         if operation.returns_previous() { self.read(key, &Part::Whole) } else { Ok(None) }
     }
 
@@ -345,14 +344,14 @@ impl StagingArea {
     fn pin_expiry(&self, key: &Bytes, edit: &mut Edit) {
         if edit.expiry == Expiry::Keep
             && !matches!(edit.change, Change::Delete { .. })
-            && let Some(PlainReply::Found(found)) = self.copy.borrow().read(key, &Path::ROOT, Some(&[]))
+            && let Some(Reply::Found(found)) = self.copy.borrow().read(key, &Path::ROOT, Some(&[]))
         {
             edit.expiry = expiry_limit::shorten(Expiry::exactly(found.expires_at()), self.wall_ms);
         }
     }
 }
 
-fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, RequestError> {
+fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, Failure> {
     DryRun::new(values.iter().map(|(key, found)| (key, found.as_ref())), wall_ms)
 }
 

@@ -6,9 +6,7 @@ use crate::message::channel::{ChannelCall, ChannelReply, ChannelReport};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{
-    FailureKind, Manifest, ObjectId, PlainReply, PlainRequest, RequestError, TransactionRequest, TransactionResult,
-};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId, Reply, Request, TransactionRequest, TransactionResult};
 use crate::object::Publication;
 use crate::ops::redis::backend::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::redis::response::{CommandFuture, CommandResult};
@@ -71,15 +69,15 @@ impl Detached {
     }
 }
 
-fn no_peer() -> RequestError {
-    RequestError::new(FailureKind::BadRequest, "the command needs more than its keys, so it cannot run with a script")
+fn no_peer() -> Failure {
+    Failure::new(FailureKind::BadRequest, "the command needs more than its keys, so it cannot run with a script")
 }
 
 impl Backend for Detached {
     type Runtime = Detached;
 
-    async fn call(&self, _: PlainRequest) -> PlainReply {
-        PlainReply::Failed(no_peer())
+    async fn call(&self, _: Request) -> Reply {
+        Reply::Failed(no_peer())
     }
 
     async fn transact(&self, _: TransactionRequest) -> TransactionResult {
@@ -112,7 +110,7 @@ impl Runtime for Detached {
 
 /// Nobody else has the copy, so every lock is free.
 impl RedisBackend for Detached {
-    fn authorize(&self, action: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         self.authorizer.authorize(action)
     }
 
@@ -163,21 +161,21 @@ impl RedisBackend for Detached {
         self.transact(transaction).await
     }
 
-    async fn call_locked(&self, request: PlainRequest) -> PlainReply {
+    async fn call_locked(&self, request: Request) -> Reply {
         self.call(request).await
     }
 
     fn unlock(&self, _: LockId, _: u32) {}
 
-    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, RequestError> {
+    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
         Err(no_peer())
     }
 
-    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), RequestError> {
+    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), Failure> {
         Err(no_peer())
     }
 
-    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
         let Some(data) = self.fetched.objects.get(&object.id) else {
             self.missing_object.get_or_init(|| object);
             return Err(no_peer());

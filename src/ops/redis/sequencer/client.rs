@@ -9,7 +9,7 @@ use super::watches::Watch;
 use crate::auth::Action;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
 use crate::message::channel::ChannelCall;
-use crate::message::{DatabaseId, FailureKind, RequestError};
+use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
@@ -179,10 +179,10 @@ impl SerialClient {
     }
 
     /// A clone of a database that has every earlier write.
-    pub(super) async fn current_copy(&self, backend: &impl RedisBackend, database: DatabaseId) -> Result<Dataset, RequestError> {
+    pub(super) async fn current_copy(&self, backend: &impl RedisBackend, database: DatabaseId) -> Result<Dataset, Failure> {
         let copies = self.databases.usage.request_copies();
         if let Err(Response::Error(error)) = self.synchronize(backend, database).await {
-            return Err(RequestError::new(FailureKind::Unavailable, error.message.into_owned()));
+            return Err(Failure::new(FailureKind::Unavailable, error.message.into_owned()));
         }
         Ok(copies.take(database).expect("every batch offers its copy"))
     }

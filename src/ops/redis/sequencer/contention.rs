@@ -3,7 +3,7 @@
 use super::env::Env;
 use super::waiters::Waiters;
 use crate::broken::mutant;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::ops::redis::backend::RedisBackend;
@@ -42,7 +42,7 @@ impl Contention {
         env: &Env<'_, impl RedisBackend>,
         copy: &Replay,
         waiters: &mut Waiters,
-    ) -> Result<bool, RequestError> {
+    ) -> Result<bool, Failure> {
         if !copy.is_inside_record() || self.stalled_head == Some(copy.head) {
             return Ok(false);
         }

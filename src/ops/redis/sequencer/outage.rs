@@ -13,7 +13,7 @@ use super::queue::Queue;
 use super::request::{Request, Senders};
 use super::waiters::Waiters;
 use crate::broken::mutant;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::ops::Runtime;
 use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
@@ -26,8 +26,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const CLOSING_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The error for the requests that are known to have had no effect.
-pub(super) fn journal_unavailable() -> RequestError {
-    RequestError::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written")
+pub(super) fn journal_unavailable() -> Failure {
+    Failure::new(FailureKind::Unavailable, "the journal did not respond in time; nothing was written")
 }
 
 /// A batch whose append has an unknown outcome, and the places where requests wait meanwhile.
@@ -102,7 +102,7 @@ impl<B: RedisBackend> Outage<'_, '_, B> {
 /// Answers the requests whose effects may have been committed. A pop counts as not run, since its elements will return.
 pub(super) fn report_unknown(
     results: Results,
-    failure: &RequestError,
+    failure: &Failure,
     inbox: &Inbox,
     queue: &mut Queue,
     waiters: &mut Waiters,

@@ -5,7 +5,7 @@
 use super::queue::Queue;
 use super::request::Request;
 use crate::broken::mutant;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::ops::journal::Journal;
 use crate::ops::redis::backend::RedisBackend;
 use crate::serial::Head;
@@ -40,7 +40,7 @@ pub(super) enum PeekState<'a> {
     Unsent,
     /// `held` has the heads of the copy since the peek left.
     InFlight {
-        answer: LocalBoxFuture<'a, Result<Head, RequestError>>,
+        answer: LocalBoxFuture<'a, Result<Head, Failure>>,
         held: Vec<Head>,
     },
     /// The copy has not had this head. It must catch up unless it gets there by the deadline, in monotonic time.
@@ -49,7 +49,7 @@ pub(super) enum PeekState<'a> {
         deadline: Duration,
     },
     Reached,
-    Failed(RequestError),
+    Failed(Failure),
 }
 
 impl<'a> Peeks<'a> {
@@ -89,7 +89,7 @@ impl<'a> Peeks<'a> {
     }
 
     /// Ends the round's wait, once its peek has been reached, has failed or has been cancelled. `None` until then.
-    pub fn take_awaited(&mut self) -> Option<Result<(), RequestError>> {
+    pub fn take_awaited(&mut self) -> Option<Result<(), Failure>> {
         let Some(peek) = self.all.iter_mut().find(|peek| peek.is_awaited) else { return Some(Ok(())) };
         let result = match &peek.state {
             PeekState::Reached => Ok(()),

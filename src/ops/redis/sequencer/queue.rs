@@ -2,7 +2,7 @@
 
 use super::inbox::Inbox;
 use super::request::{Request, Senders};
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::Response;
 
@@ -75,7 +75,7 @@ impl Queue {
 
     /// Answers the ready requests with a failure. If that is one of storage, it stops at the first FLUSHDB and returns it, since a
     /// reset of the journal can still succeed.
-    pub fn refuse(&mut self, failure: &RequestError) -> Option<Request> {
+    pub fn refuse(&mut self, failure: &Failure) -> Option<Request> {
         let flush = self.ready.iter().position(Request::is_flush).filter(|_| failure.kind == FailureKind::Storage);
         for request in self.ready.drain(..flush.unwrap_or(self.ready.len())) {
             request.respond(Response::from(failure.clone()));

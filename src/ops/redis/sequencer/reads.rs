@@ -10,7 +10,7 @@ use super::queue::Queue;
 use super::request::{Request, Senders};
 use super::view::View;
 use crate::broken::{invariant, mutant};
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::serial::{Effect, Head};
@@ -138,7 +138,7 @@ pub(super) fn answer(
     defer_reads_of(&needing_round, peeks, queue);
 }
 
-fn refuse(reads: Vec<Request>, failure: &RequestError, inbox: &Inbox) {
+fn refuse(reads: Vec<Request>, failure: &Failure, inbox: &Inbox) {
     for read in reads {
         inbox.void_receipts();
         read.respond(Response::from(failure.clone()));

@@ -9,7 +9,7 @@ use super::notice::{Notice, Outbox, Report};
 use super::waiters::Waiters;
 use crate::broken::mutant;
 use crate::limits::SERIAL_HOLD_MS;
-use crate::message::{PlainReply, PlainRequest, ViewState};
+use crate::message::{Reply, Request, ViewState};
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::serial::{Catalog, Head, Snapshot};
@@ -118,6 +118,6 @@ fn ask_for_snapshot<'a>(env: &Env<'a, impl RedisBackend>, outbox: &mut Outbox<'a
 /// Any member may have a copy, whether or not it owns the journal.
 async fn are_all_members_up(backend: &impl RedisBackend) -> bool {
     mutant!(TruncationAsksMajority, return true);
-    let PlainReply::Status(status) = backend.call(PlainRequest::Status).await else { return false };
+    let Reply::Status(status) = backend.call(Request::Status).await else { return false };
     status.links.iter().all(|link| link.up) && status.gossip.others.iter().all(|view| view.state == ViewState::Alive)
 }

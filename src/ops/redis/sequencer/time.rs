@@ -2,7 +2,7 @@
 
 use super::waiters::Waiters;
 use crate::broken::mutant;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
 use crate::serial::Dataset;
@@ -14,13 +14,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time for a batch that starts now. It does not go back from one batch to the next, unless the last was far ahead.
-pub(super) fn batch_time(backend: &impl RedisBackend, dataset: &Dataset) -> Result<CheckedTime, RequestError> {
+pub(super) fn batch_time(backend: &impl RedisBackend, dataset: &Dataset) -> Result<CheckedTime, Failure> {
     let wall_ms = backend.runtime().wall_ms();
     mutant!(BatchTimeUnchecked, {
         #[cfg(henge_broken)]
         return Ok(CheckedTime::of_only_clock(wall_ms));
     });
-    let time = backend.checked_time().ok_or_else(RequestError::unchecked_clock)?;
+    let time = backend.checked_time().ok_or_else(Failure::unchecked_clock)?;
 
     // The hybrid clock keeps the time running after a batch of a peer whose clock is a little ahead.
     Ok(time.follow([wall_ms, backend.hybrid_ms().unwrap_or(0), dataset.time_ms]))

@@ -1,6 +1,6 @@
 //! Commands that wait together, on a scripted backend.
 
-use crate::message::{Attempt, FailureKind, Found, Members, Missing, PatchBody, PlainReply, Receipt, Request, RequestError, Value};
+use crate::message::{Attempt, Failure, FailureKind, Found, Members, Missing, PatchBody, Receipt, Reply, Request, Value};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::table::command::{Command, Handler};
@@ -12,18 +12,18 @@ use bytes::Bytes;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-fn missing() -> PlainReply {
-    PlainReply::Missing(Missing { context: Bytes::new(), answered: 2 })
+fn missing() -> Reply {
+    Reply::Missing(Missing { context: Bytes::new(), answered: 2 })
 }
 
-fn written() -> PlainReply {
+fn written() -> Reply {
     let (coordinator, (acks, dots, covered, context, stood_in)) =
         (Attempt { member: MemberId(1), start: Generation(1) }, Default::default());
-    PlainReply::Written(Receipt { coordinator, acks, dots, covered, context, stood_in })
+    Reply::Written(Receipt { coordinator, acks, dots, covered, context, stood_in })
 }
 
-fn holding(value: Value) -> PlainReply {
-    PlainReply::Found(Found { value: Some(value), ..found("", 0) })
+fn holding(value: Value) -> Reply {
+    Reply::Found(Found { value: Some(value), ..found("", 0) })
 }
 
 fn poll(command: &mut CommandFuture) -> Option<Response> {
@@ -76,7 +76,7 @@ fn each_member_counts_for_the_first_command_that_names_it() {
 
 #[test]
 fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
-    let refusal = |kind| PlainReply::Failed(RequestError::new(kind, "no"));
+    let refusal = |kind| Reply::Failed(Failure::new(kind, "no"));
     let (lines, too_large) = (["HSET k a 1", "HSET k b 2"], || refusal(FailureKind::TooLarge));
     let split = backend([missing(), too_large(), missing(), written(), missing(), too_large()], []);
     assert_eq!(replies(group(&split, &lines)), [Response::Integer(1), ErrorCode::TooLarge.reply("no")]);
@@ -86,7 +86,7 @@ fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
 
 #[test]
 fn delete_after_an_unavailable_read_needs_a_replica_with_a_live_value() {
-    let unavailable = || PlainReply::Failed(RequestError::new(FailureKind::Unavailable, "no"));
+    let unavailable = || Reply::Failed(Failure::new(FailureKind::Unavailable, "no"));
     for (second_read, writes) in [(holding(Value::Bytes("v".into())), true), (missing(), false), (unavailable(), false)] {
         let backend = backend([unavailable(), second_read, written()], []);
         let reply = replies(group(&backend, &["DEL k"])).remove(0);

@@ -3,7 +3,7 @@
 use super::property::{Flag, Group, Members, PlainForm, TypeGuard};
 use crate::auth::{Action, Rights};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::commands::pop_arguments::popped_keys;
@@ -379,7 +379,7 @@ impl<B: RedisBackend> Command<B> {
 
     /// Checks all keys before the command starts, so that it is never half applied. The backend checks each request again, which is
     /// the only check of a scan's range.
-    fn authorize(&self, db: &Database<B>, args: &Args) -> Result<(), RequestError> {
+    fn authorize(&self, db: &Database<B>, args: &Args) -> Result<(), Failure> {
         let backend = &db.backend;
         match self.handler {
             _ if !self.needs_authentication() => Ok(()),
@@ -395,7 +395,7 @@ impl<B: RedisBackend> Command<B> {
                 // Only a token for the whole database covers the empty name.
                 let whole = db.selected.key(b"");
                 let action = if self.has(Flag::AllDatabases) { Action::Unlimited(Rights::Write) } else { Action::Write(&whole) };
-                backend.authorize(action).map_err(|denied| RequestError {
+                backend.authorize(action).map_err(|denied| Failure {
                     message: format!("{}; a flush needs write rights on all keys that it deletes", denied.message),
                     ..denied
                 })

@@ -3,7 +3,7 @@
 use super::{Lifecycle, PageReport, Pass, checked_time, day_of};
 use crate::broken::mutant;
 use crate::limits::s3::{LIFECYCLE_TAKEOVER_MS, PAGE_ENTRIES_MAX};
-use crate::message::{ETag, PlainReply, PlainRequest, ViewState};
+use crate::message::{ETag, Reply, Request, ViewState};
 use crate::object::Backend as _;
 use crate::ops::Runtime;
 use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend};
@@ -85,7 +85,7 @@ impl<B: S3Backend> Expirer<B> {
     /// Puts all buckets on the agenda, each day and when the members change. More listings would keep idle partitions in memory.
     async fn survey(&mut self) -> Result<(), Error> {
         mutant!(LifecycleRunsOnce, return Ok(()));
-        let PlainReply::Status(status) = self.backend.call(PlainRequest::Status).await else { return Ok(()) };
+        let Reply::Status(status) = self.backend.call(Request::Status).await else { return Ok(()) };
         let running = status.gossip.others.iter().filter(|view| view.state != ViewState::Dead);
         let mut members = Vec::from_iter(running.map(|view| (view.member, view.start)));
         mutant!(LifecycleIgnoresDeaths, members.clear());

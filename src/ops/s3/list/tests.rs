@@ -1,5 +1,5 @@
 use super::*;
-use crate::message::{Listed, PlainReply, PlainRequest, TransactionRequest, TransactionResult};
+use crate::message::{Listed, Reply, Request, TransactionRequest, TransactionResult};
 use crate::system::SystemRuntime;
 use crate::vclock::testing::check;
 use proptest::collection::{btree_set, vec};
@@ -14,12 +14,12 @@ struct Keys(BTreeSet<Bytes>, Cell<usize>);
 impl Backend for Keys {
     type Runtime = SystemRuntime;
 
-    async fn call(&self, request: PlainRequest) -> PlainReply {
-        let PlainRequest::Scan { list, .. } = request else { unreachable!() };
+    async fn call(&self, request: Request) -> Reply {
+        let Request::Scan { list, .. } = request else { unreachable!() };
         let mut matching = self.0.iter().filter(|key| key.starts_with(&list.prefix) && **key > list.after).cloned();
         let keys: Vec<Bytes> = matching.by_ref().take(list.limit as usize).collect();
         self.1.update(|count| count + keys.len());
-        PlainReply::Listed(Listed { more: matching.next().is_some(), resume_after: keys.last().cloned().unwrap_or_default(), keys })
+        Reply::Listed(Listed { more: matching.next().is_some(), resume_after: keys.last().cloned().unwrap_or_default(), keys })
     }
 
     async fn transact(&self, _: TransactionRequest) -> TransactionResult {

@@ -95,7 +95,7 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     owners[..3].iter().for_each(|owner| cluster.kill(*owner));
     cluster.filter = Box::new(move |to, message| to == fallback || !message.is_write());
     let Request::Put(base) = put("key", "\"needle\"", &NONE) else { unreachable!() };
-    written(cluster.request(fallback, Request::Put(Put { w: Quorum::Exactly(1), ..base })));
+    written(cluster.request(fallback, Request::from(Put { w: Quorum::Exactly(1), ..base })));
     block_anti_entropy(&mut cluster);
     corrupt_value(&mut cluster, fallback, "needle");
     let target_count = |cluster: &TestCluster| {

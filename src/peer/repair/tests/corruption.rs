@@ -76,7 +76,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     }
     assert!(matches!(cluster.get(0, "gone"), Reply::Missing(missing) if missing.answered == 2));
     let list = List { prefix: bytes("key-"), after: NONE, limit: 100, r: Quorum::Default, deadline_ms: 0 };
-    assert!(matches!(cluster.request(0, Request::List(list)), Reply::Listed(listed) if listed.keys.len() == keys.len()));
+    assert!(matches!(cluster.request(0, Request::from(list)), Reply::Listed(listed) if listed.keys.len() == keys.len()));
     cluster.kill(1);
     assert!(matches!(cluster.get(0, "gone"), Reply::Failed(_)), "one complete owner is not enough");
 
@@ -290,7 +290,7 @@ pub(super) fn corrupt_value(cluster: &mut TestCluster, node: usize, value: &str)
 
 pub(super) fn read_with_r1(cluster: &mut TestCluster, node: usize, key: &str) -> Reply {
     let Request::Get(base) = get(key, "") else { unreachable!() };
-    cluster.request(node, Request::Get(crate::message::Get { r: Quorum::Exactly(1), ..base }))
+    cluster.request(node, Request::from(crate::message::Get { r: Quorum::Exactly(1), ..base }))
 }
 
 pub(super) fn alarms(cluster: &mut TestCluster, node: usize) -> Vec<String> {
@@ -463,7 +463,7 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, _| to == 0);
     let Request::Put(base) = put("key", "\"needle-alone\"", &NONE) else { unreachable!() };
-    cluster.request(0, Request::Put(Put { w: Quorum::Exactly(1), ..base }));
+    cluster.request(0, Request::from(Put { w: Quorum::Exactly(1), ..base }));
     cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.kill(2);
@@ -488,11 +488,11 @@ fn with_corrupt_document(change: &str, has_unreplicated_leaf: bool) -> TestClust
     let mut cluster = TestCluster::new(3);
     let Request::Put(base) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { unreachable!() };
     let ttl_ms = if change == "expire" { 2_000 } else { 0 };
-    let receipt = written(cluster.request(1, Request::Put(Put { ttl_ms, w: Quorum::All, ..base })));
+    let receipt = written(cluster.request(1, Request::from(Put { ttl_ms, w: Quorum::All, ..base })));
     if has_unreplicated_leaf {
         cluster.filter = Box::new(|to, _| to == 0);
         let Request::Update(base) = set("key", "c", "\"alone\"", &NONE) else { unreachable!() };
-        written(cluster.request(0, Request::Update(Update { w: Quorum::Exactly(1), ..base })));
+        written(cluster.request(0, Request::from(Update { w: Quorum::Exactly(1), ..base })));
         cluster.filter = Box::new(|_, _| true);
     }
     cluster.wait(300);

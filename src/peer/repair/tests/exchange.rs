@@ -73,7 +73,7 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     let seen: DotSet = (1..=3).map(|counter| Dot { actor: Actor(77), counter }).collect();
     let merged_lsn = store.merge_clock(partition, &seen);
     assert!(merged_lsn > store.durable());
-    let delete = pack(&Entry::of(Vec::new(), seen));
+    let delete = pack(&Entry::new(Vec::new(), seen));
     for key in [key, bytes("absent")] {
         assert_eq!(store.read_dots(partition, &key).expect("the read succeeds").1, merged_lsn);
         // A redundant delete: its dots are already superseded, but that is not yet durable.
@@ -230,7 +230,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     let (from, start) = (cluster.id(2), cluster.peer(2).identity().start);
     let foreign_dot = |n: u64| Dot { actor: Actor(77), counter: Generation(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
-        let entry = Entry::of(Vec::new(), [foreign_dot(n)].into_iter().collect());
+        let entry = Entry::new(Vec::new(), [foreign_dot(n)].into_iter().collect());
         let key = bytes(&format!("{{g}}{n}"));
         let apply = Apply {
             operation: OperationId(0),

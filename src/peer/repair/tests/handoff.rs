@@ -47,8 +47,8 @@ impl TestCluster {
 
 fn strict(request: Request) -> Request {
     match request {
-        Request::Put(put) => Request::Put(Put { strict: true, ..put }),
-        Request::Update(update) => Request::Update(Update { strict: true, ..update }),
+        Request::Put(put) => Request::from(Put { strict: true, ..put }),
+        Request::Update(update) => Request::from(Update { strict: true, ..update }),
         other => other,
     }
 }
@@ -122,7 +122,7 @@ fn fallback_for_two_owners_counts_once() {
     let receipt = cluster.put(owners[0], "k", "1", &NONE);
     assert_eq!((receipt.acks.len(), receipt.stood_in[0].owed.len()), (2, 2));
     let Request::Put(all) = put("k", "2", &NONE) else { unreachable!() };
-    let failure = failed(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..all })));
+    let failure = failed(cluster.request(owners[0], Request::from(Put { w: Quorum::All, ..all })));
     assert_eq!(failure.kind, FailureKind::Unavailable, "two replicas are available, and three are required");
     cluster.restart(owners[1]);
     cluster.restart(owners[2]);
@@ -138,7 +138,7 @@ fn fallback_and_its_hint_target_count_once() {
     cluster.kill(down);
     cluster.filter = Box::new(move |to, message| to != unresponsive || !message.is_write());
     let Request::Put(all) = put("k", "1", &NONE) else { unreachable!() };
-    let id = cluster.begin(first, Request::Put(Put { w: Quorum::All, ..all }));
+    let id = cluster.begin(first, Request::from(Put { w: Quorum::All, ..all }));
     // The owner returns mid-write and receives both the write and the hint. That makes three acks, but only two copies.
     cluster.restart(down);
     cluster.wait(600);
@@ -174,7 +174,7 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
     cluster.kill(owners[2]);
     for refused in [remove("k", "", &NONE), remove("k", "a", &NONE), {
         let Request::Update(update) = set("k", "a", "1", &NONE) else { unreachable!() };
-        Request::Update(Update { patch: PatchBody::Merge { json: bytes(r#"{"a":null,"c":3}"#) }, ..update })
+        Request::from(Update { patch: PatchBody::Merge { json: bytes(r#"{"a":null,"c":3}"#) }, ..update })
     }] {
         let failure = failed(cluster.request(owners[0], refused));
         assert_eq!(failure.kind, FailureKind::Unavailable);
@@ -214,7 +214,7 @@ fn hint_updated_during_delivery_is_not_lost() {
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
         let version =
             crate::vclock::version::Version { dot, path, kind, value, time, expires_at: ExpiresAt::NEVER, life: Life::OWN };
-        crate::vclock::pack(&crate::vclock::Entry::of(vec![version], Default::default()))
+        crate::vclock::pack(&crate::vclock::Entry::new(vec![version], Default::default()))
     };
     let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
@@ -246,7 +246,7 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     assert!(cluster.status(first).member.hints_full);
     let all = |request| {
         let Request::Put(put) = request else { unreachable!() };
-        Request::Put(Put { w: Quorum::All, ..put })
+        Request::from(Put { w: Quorum::All, ..put })
     };
     written(cluster.request(owners[0], all(put("k", "1", &NONE))));
     assert_eq!((cluster.pending_hints(first), cluster.pending_hints(second)), (vec![], vec![(owners[1], 1)]));
@@ -291,8 +291,8 @@ fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
     (0..3).for_each(|node| cluster.kill(owners[node]));
     let Request::Put(base) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Retry { session: 5, number: 1, first: None };
-    let receipt = written(cluster.request(owners[3], Request::Put(Put { retry: Some(retry), ..base.clone() })));
-    let again = Request::Put(Put { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..base });
+    let receipt = written(cluster.request(owners[3], Request::from(Put { retry: Some(retry), ..base.clone() })));
+    let again = Request::from(Put { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..base });
     let node = (0..6)
         .find(|node| owners[3..].contains(node) && cluster.id(*node) == receipt.coordinator.member)
         .expect("a fallback node coordinated");

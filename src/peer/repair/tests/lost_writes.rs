@@ -13,9 +13,9 @@ fn unreplicated_first_attempt(cluster: &mut TestCluster, key: &str, json: &str, 
     let first = Attempt { member: identity.member, start: identity.start };
     cluster.filter = Box::new(|to, _| to == 0);
     let base = Put { deadline_ms: 500, ..base };
-    let reply = cluster.request(0, Request::Put(Put { retry: Some(retry), ..base.clone() }));
+    let reply = cluster.request(0, Request::from(Put { retry: Some(retry), ..base.clone() }));
     assert_eq!(failed(reply).kind, FailureKind::Unknown);
-    Request::Put(Put { retry: Some(Retry { first: Some(first), ..retry }), ..base })
+    Request::from(Put { retry: Some(Retry { first: Some(first), ..retry }), ..base })
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn retry_applies_a_delete_of_a_corrupt_record_at_the_other_replicas() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "key", "\"needle\"", &NONE);
     let Request::Remove(delete) = remove("key", "", &cluster.found(0, "key").context) else { unreachable!() };
-    let attempt_with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
+    let attempt_with = |first| Request::from(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
     // The record to delete is corrupt, and no other replica can be reached to repair it.
     cluster.filter = Box::new(|to, _| to == 0);
     corrupt_value(&mut cluster, 0, "needle");
@@ -63,7 +63,7 @@ fn retry_applies_a_rejected_delete_of_a_sibling_that_its_coordinator_had_missed(
     cluster.filter = Box::new(|to, _| to != 0);
     let sibling = cluster.put(1, "key", "2", &stale).context;
     let Request::Remove(delete) = remove("key", "", &sibling) else { unreachable!() };
-    let attempt_with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
+    let attempt_with = |first| Request::from(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
 
     // The delete supersedes nothing here, so the local state does not show that it was rejected.
     cluster.filter = Box::new(|_, _| false);
@@ -121,7 +121,7 @@ fn retry_of_a_put_that_no_replica_has_applied_is_not_acknowledged() {
     let stale = cluster.put(0, "key", "1", &NONE).context;
     cluster.put(0, "key", "\"needle\"", &stale);
     let Request::Put(sibling) = put("key", "2", &stale) else { unreachable!() };
-    let attempt_with = |first| Request::Put(Put { retry: Some(Retry { session: 5, number: 1, first }), ..sibling.clone() });
+    let attempt_with = |first| Request::from(Put { retry: Some(Retry { session: 5, number: 1, first }), ..sibling.clone() });
 
     // The put gets its dot from the index, but cannot be merged with the corrupt record.
     cluster.filter = Box::new(|to, _| to == 0);
@@ -141,7 +141,7 @@ fn rebuilt_peer_does_not_forward_the_retry_of_its_own_write() {
     let mut cluster = TestCluster::new(3);
     let attempt_with = |first| {
         let retry = Some(Retry { session: 5, number: 1, first });
-        Request::Update(Update { retry, ..Update::increment(bytes("key"), "", 1) })
+        Request::from(Update { retry, ..Update::increment(bytes("key"), "", 1) })
     };
     let first = written(cluster.request(0, attempt_with(None))).coordinator;
 

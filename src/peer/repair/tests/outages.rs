@@ -12,7 +12,7 @@ fn cluster(peers: usize) -> TestCluster {
 }
 
 fn add(members: std::ops::Range<u32>) -> Request {
-    Request::Update(Update::elements(bytes("k"), "", members.map(|n| format!("m{n}").into()).collect(), Vec::new()))
+    Request::from(Update::elements(bytes("k"), "", members.map(|n| format!("m{n}").into()).collect(), Vec::new()))
 }
 
 fn restart(cluster: &mut TestCluster, node: usize) {
@@ -23,7 +23,7 @@ fn restart(cluster: &mut TestCluster, node: usize) {
 /// The value of `k` at one owner alone.
 fn local_value(cluster: &mut TestCluster, node: usize) -> Value {
     let Request::Get(get) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(node, Request::Get(Get { r: Quorum::Exactly(1), ..get })) else { panic!("missing") };
+    let Reply::Found(found) = cluster.request(node, Request::from(Get { r: Quorum::Exactly(1), ..get })) else { panic!("missing") };
     found.value.unwrap()
 }
 
@@ -31,7 +31,7 @@ fn local_value(cluster: &mut TestCluster, node: usize) -> Value {
 fn a_hint_costs_what_its_change_costs() {
     type Change = fn(u32) -> Request;
     let changes: [(u32, Change); 2] =
-        [(30_000, |n| add(100_000 + n..100_001 + n)), (0, |_| Request::Update(Update::increment(bytes("k"), "", 1)))];
+        [(30_000, |n| add(100_000 + n..100_001 + n)), (0, |_| Request::from(Update::increment(bytes("k"), "", 1)))];
     for (members, change) in changes {
         let mut cluster = cluster(4);
         let [owner, _, down, fallback] = cluster.owners("k").try_into().unwrap();
@@ -68,7 +68,7 @@ fn a_hint_that_is_needed_for_w_costs_what_its_change_costs() {
     let before = cluster.peer(fallback).store().work().log_bytes;
     for number in 3_000..4_000 {
         let Request::Update(update) = add(number..number + 1) else { unreachable!() };
-        written(cluster.request(owner, Request::Update(Update { w: Quorum::All, ..update })));
+        written(cluster.request(owner, Request::from(Update { w: Quorum::All, ..update })));
     }
     let bytes = (cluster.peer(fallback).store().work().log_bytes - before) / 1_000;
     assert!(bytes < 400, "{bytes}");

@@ -8,14 +8,14 @@ const NONE: Bytes = Bytes::new();
 
 fn set_with_ttl(key: &str, path: &str, json: &str, ttl_ms: u64) -> Request {
     match set(key, path, json, &NONE) {
-        Request::Update(update) => Request::Update(Update { ttl_ms, ..update }),
+        Request::Update(update) => Request::from(Update { ttl_ms, ..update }),
         other => other,
     }
 }
 
 fn listed(cluster: &mut TestCluster) -> Vec<Bytes> {
     let list = List { prefix: NONE, after: NONE, limit: 100, r: Quorum::Default, deadline_ms: 0 };
-    match cluster.request(0, Request::List(list)) {
+    match cluster.request(0, Request::from(list)) {
         Reply::Listed(listed) => listed.keys,
         other => panic!("{other:?}"),
     }
@@ -35,7 +35,7 @@ fn an_absolute_expiry_is_exact_and_bounded() {
         assert!(matches!(cluster.get(0, "k"), Reply::Found(found) if found.expiry_ms == time));
         cluster.wait(10);
     }
-    let increment = Request::Update(Update { ttl_ms: TTL_ABSOLUTE | time, ..Update::increment(bytes("n"), "", 1) });
+    let increment = Request::from(Update { ttl_ms: TTL_ABSOLUTE | time, ..Update::increment(bytes("n"), "", 1) });
     for request in [put_with_ttl("k", "1", TTL_ABSOLUTE), put_with_ttl("k", "1", u64::MAX), increment] {
         assert!(matches!(cluster.request(0, request), Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
     }
@@ -45,9 +45,9 @@ fn an_absolute_expiry_is_exact_and_bounded() {
 fn an_expiry_in_the_past_ends_a_counter() {
     let mut cluster = TestCluster::new(3);
     for node in 0..3 {
-        written(cluster.request(node, Request::Update(Update::increment(bytes("n"), "", 1))));
+        written(cluster.request(node, Request::from(Update::increment(bytes("n"), "", 1))));
     }
-    written(cluster.request(0, Request::Expire(crate::message::Expire::of(bytes("n"), 1))));
+    written(cluster.request(0, Request::from(crate::message::Expire::of(bytes("n"), 1))));
     assert!((0..3).all(|node| matches!(cluster.get(node, "n"), Reply::Missing(_))));
 }
 
@@ -227,7 +227,7 @@ fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
         cluster.put(0, "k", "2", &stale);
         let Request::Put(sibling) = put("k", "3", &stale) else { unreachable!() };
         let body = Body::of_type(content_type, bytes("3")).unwrap();
-        written(cluster.request(0, Request::Put(Put { body, ttl_ms: 1_000, ..sibling })));
+        written(cluster.request(0, Request::from(Put { body, ttl_ms: 1_000, ..sibling })));
 
         cluster.wait(EXPIRY_GRACE_MS + 5_000);
         let partition = cluster.peer(0).env.cluster.partition_of(b"k");

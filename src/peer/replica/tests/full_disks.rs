@@ -29,7 +29,7 @@ fn attempt(cluster: &TestCluster, node: usize) -> Attempt {
 /// Write 1 of session 1. For a retry, `first` is the peer that received the first attempt.
 fn write_one(first: Option<Attempt>) -> Request {
     let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
-    Request::Put(Put { retry: Some(Retry { session: 1, number: 1, first }), ..write })
+    Request::from(Put { retry: Some(Retry { session: 1, number: 1, first }), ..write })
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn fallback_node_with_a_full_disk_still_delivers_hints() {
     let (down, fallback) = (owners[2], owners[3]);
     cluster.kill(down);
     let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
-    written(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..write })));
+    written(cluster.request(owners[0], Request::from(Put { w: Quorum::All, ..write })));
     fill(&mut cluster, fallback);
     assert!(cluster.peer(fallback).store().hints() > 0);
     cluster.start(down);

@@ -49,7 +49,7 @@ fn long_key(prefix: &str, number: usize) -> String {
 
 fn expiring_put(key: &str) -> Request {
     let Request::Put(put) = put(key, "1", &NONE) else { unreachable!() };
-    Request::Put(Put { ttl_ms: 60_000, ..put })
+    Request::from(Put { ttl_ms: 60_000, ..put })
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn write_concurrently<const N: usize>(cluster: &mut TestCluster, requests: [(usi
 fn changed(request: Request, change: impl FnOnce(&mut Update)) -> Request {
     let Request::Update(mut update) = request else { unreachable!() };
     change(&mut update);
-    Request::Update(update)
+    Request::from(update)
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn a_refused_write_leaves_the_array_unchanged() {
     let mut requests = vec![
         changed(set("k", "tags.0", "1", &NONE), |update| update.ttl_ms = 1_000),
         set("k", "tags.0", &format!("\"{}\"", "x".repeat(DOCUMENT_BYTES_MAX - 4)), &NONE),
-        Request::Update(Update::increment(bytes("k"), "tags.0", 1)),
-        Request::Update(Update::elements(bytes("k"), "tags", vec![bytes("x")], Vec::new())),
+        Request::from(Update::increment(bytes("k"), "tags.0", 1)),
+        Request::from(Update::elements(bytes("k"), "tags", vec![bytes("x")], Vec::new())),
     ];
     for index in ["3", "-1", "-", "01", "+1", " 1", "1e0", "x", "\\e", "99999999999999999999999", "3.x"] {
         let path = format!("tags.{index}");
@@ -94,7 +94,7 @@ fn a_refused_write_leaves_the_array_unchanged() {
 #[test]
 fn a_set_has_no_positions() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.request(0, Request::Update(Update::elements(bytes("k"), "s", vec![bytes("x")], Vec::new()))));
+    written(cluster.request(0, Request::from(Update::elements(bytes("k"), "s", vec![bytes("x")], Vec::new()))));
     assert_eq!(failed(cluster.request(0, set("k", "s.0", "1", &NONE))).kind, FailureKind::BadRequest);
     assert_eq!(value(&mut cluster, ""), json(r#"{"s":["x"]}"#));
 }
@@ -164,7 +164,7 @@ fn a_context_selects_the_version_that_is_edited() {
     assert_siblings(&mut cluster, "tags", ["[3]", "[8,9]"]);
     for (path, expected) in [("tags.0", json("3")), ("tags.1", None)] {
         let Request::Get(get) = get("k", path) else { unreachable!() };
-        let reply = cluster.request(0, Request::Get(Get { last_writer_wins: true, ..get }));
+        let reply = cluster.request(0, Request::from(Get { last_writer_wins: true, ..get }));
         assert_eq!(if let Reply::Found(found) = reply { found.value } else { None }, expected);
     }
 }
@@ -175,7 +175,7 @@ fn a_retried_delete_removes_one_element() {
         let mut cluster = with_tags();
         let context = if has_context { cluster.found(0, "k").context } else { NONE };
         let Request::Remove(remove) = remove("k", "tags.0", &context) else { unreachable!() };
-        let attempt = |first| Request::Remove(Remove { retry: Some(Retry { session: 9, number: 1, first }), ..remove.clone() });
+        let attempt = |first| Request::from(Remove { retry: Some(Retry { session: 9, number: 1, first }), ..remove.clone() });
         // A duplicate during the first attempt's read, a retry after it, and one after a restart.
         for request in [100, 101] {
             cluster.step(0, requested(Origin { client: 1, request }, attempt(None)));

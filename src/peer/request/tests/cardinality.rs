@@ -3,7 +3,7 @@
 use super::collections::{add, cost, filled, found};
 use super::*;
 use crate::limits::{COLLECTION_REHASH_MS, EXPIRY_GRACE_MS};
-use crate::message::{Expire, PlainReply};
+use crate::message::{Expire, Reply};
 use crate::vclock::{Cardinality, MemberReport, PageRequest, Selection};
 
 fn cardinality(cluster: &mut TestCluster, node: usize, key: &str, page: PageRequest) -> Found {
@@ -12,7 +12,7 @@ fn cardinality(cluster: &mut TestCluster, node: usize, key: &str, page: PageRequ
 
 impl Found {
     fn cardinality(&self) -> Option<Cardinality> {
-        let PlainReply::Members(found) = Reply::Found(self.clone()).into() else { return None };
+        let Reply::Members(found) = Reply::Found(self.clone()).into() else { return None };
         if let MemberReport::Page(cardinality) = found.report { Some(cardinality) } else { None }
     }
 }
@@ -62,7 +62,7 @@ fn a_collection_is_deleted_replaced_and_reclaimed_without_decoding_its_members()
     for (index, removal) in removals.iter().enumerate() {
         for is_in_use in [false, true] {
             let mut cluster = filled(2_001);
-            written(cluster.request(0, Request::Expire(Expire::of(bytes("set"), cluster.now.wall_ms + 10_000))));
+            written(cluster.request(0, Request::from(Expire::of(bytes("set"), cluster.now.wall_ms + 10_000))));
             // The deadline is logged as a delta, after which the collection is hashed again.
             cluster.wait(COLLECTION_REHASH_MS + 100);
             (0..3).filter(|_| is_in_use).for_each(|node| drop(cluster.request(node, get("set", &Selection::sample_path([])))));
@@ -164,7 +164,7 @@ fn repairs_of_collections_that_evict_each_other_end() {
     cluster.peer_mut(2).replica.store_mut().set_step_budget(100);
     for key in ["set", "doc"] {
         let Request::Get(get) = get(key, "") else { unreachable!() };
-        found(cluster.request(0, Request::Get(Get { r: Quorum::All, ..get })));
+        found(cluster.request(0, Request::from(Get { r: Quorum::All, ..get })));
     }
     assert!(cluster.peer(2).replica.has_waiting());
     for _ in 0..10 {

@@ -23,11 +23,11 @@ fn cluster(bytes_min: usize) -> TestCluster {
 }
 
 pub(super) fn add(members: impl IntoIterator<Item = u64>) -> Request {
-    Request::Update(Update::elements(bytes("set"), "", members.into_iter().map(|n| format!("m{n}").into()).collect(), Vec::new()))
+    Request::from(Update::elements(bytes("set"), "", members.into_iter().map(|n| format!("m{n}").into()).collect(), Vec::new()))
 }
 
 fn merge(json: String) -> Request {
-    Request::Update(Update::of(bytes("doc"), PatchBody::Merge { json: json.into() }))
+    Request::from(Update::of(bytes("doc"), PatchBody::Merge { json: json.into() }))
 }
 
 fn sample(key: &str, member: &str) -> Request {
@@ -64,7 +64,7 @@ fn the_cost_of_one_member_does_not_depend_on_the_size_of_its_collection() {
         ("set", |cluster, node, n| drop(written(cluster.request(node, set("doc", &n.to_string(), "1", &NONE))))),
         ("merge", |cluster, node, n| drop(written(cluster.request(node, merge(format!("{{\"{n}\":2}}")))))),
         ("increment", |cluster, node, _| {
-            drop(written(cluster.request(node, Request::Update(Update::increment(bytes("doc"), "n", 1)))))
+            drop(written(cluster.request(node, Request::from(Update::increment(bytes("doc"), "n", 1)))))
         }),
         ("transact", |cluster, _, n| {
             let transaction = swap(&n.to_string(), Mutation::Set(n.to_string(), bytes("3"), Expiry::Keep));
@@ -142,7 +142,7 @@ fn requests_on_a_collection_mean_what_they_mean_on_a_small_value() {
         let path = pick(&["a", "b", "c", "0", "a.x", "a.y", "a.0", "a.0.x", "b.x", "b.x.y", "b.1", "c.x"]);
         let value = pick(&["1", "\"two\"", "[1,{\"x\":2}]", "{}", "{\"x\":1,\"y\":null}", "{\"x\":{\"y\":[3]}}"]);
         let (member, ttl_ms) = (bytes(pick(&["x", "y", "0"])), if rng.random_bool(0.1) { 1 << 30 } else { 0 });
-        let update = |patch| Ok(Request::Update(Update { ttl_ms, ..Update::of(bytes("doc"), patch) }));
+        let update = |patch| Ok(Request::from(Update { ttl_ms, ..Update::of(bytes("doc"), patch) }));
         let call = match rng.random_range(0..12) {
             0..3 => update(PatchBody::Set { path: path.into(), json: bytes(value) }),
             3 => update(PatchBody::Merge { json: format!("{{\"{}\":{value},\"z\":{step}}}", &path[..1]).into() }),
@@ -211,13 +211,13 @@ fn a_sample_has_the_expiry_of_the_whole_set_and_no_context() {
     assert!(matches!(&uniform.value, Some(Value::Set(members)) if members.iter().eq(["m0", "m50"])), "{uniform:?}");
     assert_eq!((uniform.expiry_ms, uniform.context), (0, NONE));
     let Request::Update(update) = add([77]) else { unreachable!() };
-    written(cluster.request(0, Request::Update(Update { ttl_ms: 9_000, ..update })));
+    written(cluster.request(0, Request::from(Update { ttl_ms: 9_000, ..update })));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, 0, "the other members never expire");
     let end_ms = cluster.now.wall_ms + 5_000;
-    written(cluster.request(0, Request::Expire(crate::message::Expire::of(bytes("set"), end_ms))));
+    written(cluster.request(0, Request::from(crate::message::Expire::of(bytes("set"), end_ms))));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, end_ms);
     let Request::Update(update) = add([77]) else { unreachable!() };
-    written(cluster.request(0, Request::Update(Update { ttl_ms: 9_000, ..update })));
+    written(cluster.request(0, Request::from(Update { ttl_ms: 9_000, ..update })));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, cluster.now.wall_ms + 9_000);
 }
 
@@ -283,7 +283,7 @@ fn a_replica_that_misses_an_increment_of_a_field_counts_none_twice() {
     let mut cluster = filled(50);
     let owners = cluster.owners("doc");
     let lagging = *owners[1..].iter().max().unwrap();
-    written(cluster.request(owners[0], Request::Update(Update::increment(bytes("doc"), "n", 1))));
+    written(cluster.request(owners[0], Request::from(Update::increment(bytes("doc"), "n", 1))));
 
     for (amount, sum) in [(10, 11), (100, 111), (1_000, 1_111)] {
         cluster.filter = Box::new(move |to, message| amount != 100 || to != lagging || !message.is_write());
@@ -293,7 +293,7 @@ fn a_replica_that_misses_an_increment_of_a_field_counts_none_twice() {
 
     let Request::Get(mut read) = get("doc", "n") else { unreachable!() };
     read.r = Quorum::Exactly(1);
-    let Reply::Found(found) = cluster.request(lagging, Request::Get(read)) else { panic!("the field is missing") };
+    let Reply::Found(found) = cluster.request(lagging, Request::from(read)) else { panic!("the field is missing") };
     assert_eq!(found.value, Some(Value::Counter(bytes("1111"))));
 }
 
@@ -303,7 +303,7 @@ fn a_member_is_added_to_an_object_that_has_won_against_a_scalar() {
     let context = cluster.found(0, "doc").context;
     for (path, json) in [("a.x", "1"), ("a", "2"), ("a.y", "3")] {
         let update = Update::of(bytes("doc"), PatchBody::Set { path: path.into(), json: json.into() });
-        written(cluster.request(0, Request::Update(Update { context: context.clone(), ..update })));
+        written(cluster.request(0, Request::from(Update { context: context.clone(), ..update })));
     }
 
     let write =

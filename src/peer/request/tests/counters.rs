@@ -6,19 +6,19 @@ use crate::message::{Attempt, Expire, FailureKind, KeyRead, Reply};
 use crate::vclock::ExpiresAt;
 
 fn increment(key: &str, path: &str, amount: i64) -> Request {
-    Request::Update(Update::increment(bytes(key), path, amount))
+    Request::from(Update::increment(bytes(key), path, amount))
 }
 
 /// An increment as Redis commands send it after their majority read, which compacts at once.
 fn compacting(key: &str, path: &str, amount: i64) -> Request {
     let ttl_ms = KeyRead { expires_at: Some(ExpiresAt::NEVER), is_majority: true }.encode();
-    Request::Update(Update { ttl_ms, ..Update::increment(bytes(key), path, amount) })
+    Request::from(Update { ttl_ms, ..Update::increment(bytes(key), path, amount) })
 }
 
 fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request {
     match request {
         Request::Update(update) => {
-            Request::Update(Update { retry: Some(Retry { session: 9, number, first }), deadline_ms: 600, ..update })
+            Request::from(Update { retry: Some(Retry { session: 9, number, first }), deadline_ms: 600, ..update })
         }
         other => other,
     }
@@ -26,7 +26,7 @@ fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request 
 
 fn with_w(request: Request, w: Quorum) -> Request {
     match request {
-        Request::Update(update) => Request::Update(Update { w, ..update }),
+        Request::Update(update) => Request::from(Update { w, ..update }),
         other => other,
     }
 }
@@ -41,7 +41,7 @@ fn value_at_each_owner(cluster: &mut TestCluster, key: &str) -> Vec<Option<Value
     let get = |node: usize, cluster: &mut TestCluster| {
         let Request::Get(mut get) = get(key, "") else { unreachable!() };
         get.r = Quorum::Exactly(1);
-        match cluster.request(node, Request::Get(get)) {
+        match cluster.request(node, Request::from(get)) {
             Reply::Found(found) => found.value,
             _ => None,
         }
@@ -118,7 +118,7 @@ fn session_reads_its_increments_after_compaction() {
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
         let Request::Get(mut get) = get("k", "") else { unreachable!() };
         (get.r, get.session) = (Quorum::Exactly(r), receipt.context.clone());
-        let Reply::Found(found) = cluster.request(lagging, Request::Get(get)) else { panic!("expected a value") };
+        let Reply::Found(found) = cluster.request(lagging, Request::from(get)) else { panic!("expected a value") };
         assert_eq!(found.value, counter("6"));
     }
 }
@@ -131,12 +131,12 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     cluster.filter = Box::new(move |to, message| !message.is_write() || to != lagging);
     let context = written(cluster.request(owners[0], compacting("k", "", 1))).context;
     let Request::Update(update) = compacting("k", "", 10) else { unreachable!() };
-    let attempt = |first| with_retry(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
+    let attempt = |first| with_retry(Request::from(Update { context: context.clone(), ..update.clone() }), 1, first);
     let first = written(cluster.request(lagging, attempt(None)));
     let again = written(cluster.request(lagging, attempt(Some(first.coordinator))));
     assert_eq!((&again.dots, &again.context), (&first.dots, &first.context));
     let Request::Get(get) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(lagging, Request::Get(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
+    let Reply::Found(found) = cluster.request(lagging, Request::from(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
     else {
         panic!("expected a value")
     };
@@ -227,7 +227,7 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
         let down = owners[0];
         cluster.filter = Box::new(move |to, _| to != down);
         let Request::Get(get) = get("k", "") else { unreachable!() };
-        let totals = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::Get(get.clone())) {
+        let totals = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::from(get.clone())) {
             Reply::Found(found) => found.value,
             other => panic!("{author:?}: {other:?}"),
         });
@@ -273,7 +273,7 @@ fn stale_or_expired_amounts_cause_no_overflow_error() {
     cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, increment("k", "", -5)));
     cluster.filter = Box::new(|_, _| true);
-    written(cluster.request(2, Request::Update(Update { ttl_ms: 100, ..Update::increment(bytes("k"), "", 5) })));
+    written(cluster.request(2, Request::from(Update { ttl_ms: 100, ..Update::increment(bytes("k"), "", 5) })));
     cluster.wait(200);
     written(cluster.request(2, increment("k", "", 7)));
     assert_eq!(cluster.found(0, "k").value, counter("7"));
@@ -386,7 +386,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
         written(cluster.request(*node, increment("k", "", 1)));
     }
     let expiry_ms = cluster.now.wall_ms + 5_000;
-    written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), expiry_ms))));
+    written(cluster.request(owners[1], Request::from(Expire::of(bytes("k"), expiry_ms))));
     written(cluster.request(owners[0], increment("k", "", 1)));
     let found = cluster.found(owners[2], "k");
     assert_eq!((found.value, found.expiry_ms), (counter("4"), expiry_ms), "an increment keeps the TTL");
@@ -396,9 +396,9 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     let found = cluster.found(owners[1], "k");
     assert_eq!((found.value, found.expiry_ms), (counter("7"), 0));
     let later = cluster.now.wall_ms + 900_000;
-    written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), later))));
+    written(cluster.request(owners[1], Request::from(Expire::of(bytes("k"), later))));
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"), "a new TTL does not resurrect expired amounts");
-    written(cluster.request(owners[2], Request::Expire(Expire::of(bytes("k"), 0))));
+    written(cluster.request(owners[2], Request::from(Expire::of(bytes("k"), 0))));
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
     cluster.wait(EXPIRY_GRACE_MS + 3_000);
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"));
@@ -412,7 +412,7 @@ fn increment_with_a_ttl_sets_the_counter_ttl() {
     written(cluster.request(node, increment("k", "n", 1)));
     for _ in 0..3 {
         let Request::Update(update) = increment("k", "n", 1) else { unreachable!() };
-        written(cluster.request(node, Request::Update(Update { ttl_ms: 5_000, ..update })));
+        written(cluster.request(node, Request::from(Update { ttl_ms: 5_000, ..update })));
         cluster.wait(1_000);
     }
     let found = cluster.found(node, "k");
@@ -442,10 +442,10 @@ fn an_owner_that_missed_a_change_of_the_ttl_does_not_reclaim_the_counter() {
         cluster.put(0, "text", "1", &Bytes::new());
         let (before, expiry_ms) = (cluster.found(0, "k").value, cluster.now.wall_ms + 5_000);
         for key in ["k", "text"] {
-            written(cluster.request(0, Request::Expire(Expire::of(bytes(key), expiry_ms))));
+            written(cluster.request(0, Request::from(Expire::of(bytes(key), expiry_ms))));
         }
         cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, PeerMessage::Comparing(_)) && !message.is_write());
-        written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), 0))));
+        written(cluster.request(0, Request::from(Expire::of(bytes("k"), 0))));
         cluster.wait(EXPIRY_GRACE_MS + 10_000);
         assert_eq!(cluster.peer(2).store().keys(), 2, "nothing is reclaimed without a pull");
         cluster.filter = Box::new(|_, _| true);
@@ -460,7 +460,7 @@ fn expired_counters_are_reclaimed_on_time_while_an_owner_is_down() {
     cluster.kill(2);
     for number in 0..20 {
         let Request::Update(update) = increment(&format!("k{number}"), "", 1) else { unreachable!() };
-        written(cluster.request(0, Request::Update(Update { ttl_ms: 5_000, ..update })));
+        written(cluster.request(0, Request::from(Update { ttl_ms: 5_000, ..update })));
     }
     cluster.wait(EXPIRY_GRACE_MS + 6_000);
     assert_eq!([0, 1].map(|node| cluster.peer(node).store().keys()), [0, 0]);

@@ -31,7 +31,7 @@ fn the_work_of_a_change_of_expiry_does_not_grow_with_the_collection() {
 fn a_deadline_is_reclaimed_after_its_last_member() {
     let mut cluster = settled_cluster();
     written(cluster.request(0, change_members(0..2, 0..0, 9_000)));
-    written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), 0))));
+    written(cluster.request(0, Request::from(Expire::of(bytes("k"), 0))));
     written(cluster.request(0, change_members(0..0, 0..2, 0)));
     assert_eq!(count(&mut cluster), None);
 
@@ -44,7 +44,7 @@ fn a_put_with_a_context_from_before_or_after_a_change_of_expiry_replaces_the_val
     for is_after in [false, true] {
         let mut cluster = settled_cluster();
         let before = cluster.put(0, "k", "1", &Bytes::new()).context;
-        let after = written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), cluster.now.wall_ms + 9_000)))).context;
+        let after = written(cluster.request(0, Request::from(Expire::of(bytes("k"), cluster.now.wall_ms + 9_000)))).context;
 
         cluster.put(1, "k", "2", if is_after { &after } else { &before });
         let found = cluster.found(2, "k");
@@ -58,7 +58,7 @@ fn a_counter_has_few_versions_whoever_increments_it() {
     for _ in 0..50 {
         increment(&mut cluster, 0, 0);
         increment(&mut cluster, 1, 60_000);
-        written(cluster.request(2, Request::Update(Update { w: Quorum::Exactly(1), ..Update::increment(bytes("k"), "", 1) })));
+        written(cluster.request(2, Request::from(Update { w: Quorum::Exactly(1), ..Update::increment(bytes("k"), "", 1) })));
         cluster.transact(0, Transaction::new([KeyOperation::new("k").then(Mutation::Add(1))])).unwrap();
         assert!(cluster.found(0, "k").dots.len() <= 3 * AMOUNTS_KEPT + 3);
     }

@@ -36,7 +36,7 @@ fn reads_of_a_batch_share_one_digest_request() {
     let requests = digest_requests(&mut cluster);
     assert!(matches!(requests[..], [(1 | 2, 5)]), "{requests:?}");
     let Request::Get(base) = get("a", "") else { unreachable!() };
-    let all = Request::Get(Get { r: Quorum::All, ..base });
+    let all = Request::from(Get { r: Quorum::All, ..base });
     assert!(matches!(cluster.request(0, all), Reply::Found(Found { answered: 3, agreed: 3, .. })));
     let mut requests = digest_requests(&mut cluster);
     requests.sort_unstable();

@@ -56,7 +56,7 @@ fn owners_at_a_similar_distance_share_the_reads() {
 fn a_scan_leaves_out_the_farthest_owner() {
     let (mut cluster, [a, _, _, x]) = cluster();
     let list = List { prefix: NONE, after: NONE, limit: 10, r: Quorum::Default, deadline_ms: 0 };
-    assert!(matches!(cluster.request(x, Request::List(list)), Reply::Listed(page) if page.keys == ["k"]));
+    assert!(matches!(cluster.request(x, Request::from(list)), Reply::Listed(page) if page.keys == ["k"]));
     let asked = recipients(&mut cluster, |message| matches!(message, PeerMessage::ScanAsk(_)));
     assert!(!asked.is_empty() && !asked.contains(&a));
 }

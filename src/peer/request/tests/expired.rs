@@ -8,12 +8,12 @@ use crate::vclock::ExpiresAt;
 use std::ops::Range;
 
 pub(super) fn increment(cluster: &mut TestCluster, node: usize, ttl_ms: u64) {
-    written(cluster.request(node, Request::Update(Update { ttl_ms, ..Update::increment(bytes("k"), "", 1) })));
+    written(cluster.request(node, Request::from(Update { ttl_ms, ..Update::increment(bytes("k"), "", 1) })));
 }
 
 pub(super) fn expire_in(cluster: &mut TestCluster, ttl_ms: u64) -> u64 {
     let expiry_ms = cluster.now.wall_ms + ttl_ms;
-    written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), expiry_ms))));
+    written(cluster.request(0, Request::from(Expire::of(bytes("k"), expiry_ms))));
     expiry_ms
 }
 
@@ -27,7 +27,7 @@ pub(super) fn counter(digits: &str) -> Option<Value> {
 
 pub(super) fn change_members(add: Range<usize>, remove: Range<usize>, ttl_ms: u64) -> Request {
     let names = |numbers: Range<usize>| numbers.map(|number| number.to_string().into()).collect();
-    Request::Update(Update { ttl_ms, ..Update::elements(bytes("k"), "", names(add), names(remove)) })
+    Request::from(Update { ttl_ms, ..Update::elements(bytes("k"), "", names(add), names(remove)) })
 }
 
 /// A cluster whose peers have compared their clocks.
@@ -110,7 +110,7 @@ fn expired_siblings_leave_room_for_new_ones() {
     let mut cluster = settled_cluster();
     let context = cluster.put(0, "k", "0", &NONE).context;
     let Request::Put(first) = put_with_ttl("k", "1", 1_000) else { unreachable!() };
-    let sibling = Request::Put(Put { context, ..first });
+    let sibling = Request::from(Put { context, ..first });
     for _ in 0..SIBLINGS_MAX {
         written(cluster.request(0, sibling.clone()));
     }

@@ -14,7 +14,7 @@ fn five_peers() -> (TestCluster, Vec<usize>) {
 fn hint() -> Entry {
     let dot = Dot { actor: Actor(77), counter: Generation(5).base() + 1 };
     let (kind, value) = (Kind::Scalar, bytes("7"));
-    Entry::of(
+    Entry::new(
         vec![Version {
             dot,
             path: Path::ROOT,
@@ -94,7 +94,7 @@ fn expiry_change_does_not_rewrite_a_replica_that_only_a_fallback_confirms() {
     cluster.kill(order[1]);
     cluster.kill(order[2]);
     let expire = crate::message::Expire::of(bytes("k"), cluster.now.wall_ms + 60_000);
-    assert_eq!(failed(cluster.request(order[0], Request::Expire(expire))).kind, FailureKind::Unavailable);
+    assert_eq!(failed(cluster.request(order[0], Request::from(expire))).kind, FailureKind::Unavailable);
     assert_eq!(cluster.found(order[0], "k").dots, written.dots);
 }
 
@@ -151,7 +151,7 @@ fn session_reads_an_undelivered_hint_after_all_owners_return() {
     }
     let read = |session: &Bytes| {
         let Request::Get(base) = get("k", "") else { unreachable!() };
-        Request::Get(crate::message::Get { session: session.clone(), ..base })
+        Request::from(crate::message::Get { session: session.clone(), ..base })
     };
     assert!(matches!(cluster.request(order[0], read(&NONE)), Reply::Missing(_)), "no owner has it yet");
     let Reply::Found(found) = cluster.request(order[0], read(&receipt.context)) else { panic!("expected a value") };

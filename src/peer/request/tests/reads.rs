@@ -10,7 +10,7 @@ fn read_repairs_stale_replicas() {
     cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
     let Request::Get(all) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(owners[0], Request::Get(Get { r: Quorum::All, ..all })) else {
+    let Reply::Found(found) = cluster.request(owners[0], Request::from(Get { r: Quorum::All, ..all })) else {
         panic!("expected a value")
     };
     assert_eq!((found.answered, found.agreed), (3, 2));
@@ -38,12 +38,12 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
     for node in [owners[0], owners[4]] {
         let (Request::Put(base), Request::Get(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
         let Reply::Missing(missing) =
-            cluster.request(node, Request::Get(Get { key: bytes("other"), wants_context: false, ..all.clone() }))
+            cluster.request(node, Request::from(Get { key: bytes("other"), wants_context: false, ..all.clone() }))
         else {
             panic!("expected a miss")
         };
-        let receipt = written(cluster.request(node, Request::Put(Put { wants_context: false, ..base })));
-        let Reply::Found(found) = cluster.request(node, Request::Get(Get { wants_context: false, ..all })) else {
+        let receipt = written(cluster.request(node, Request::from(Put { wants_context: false, ..base })));
+        let Reply::Found(found) = cluster.request(node, Request::from(Get { wants_context: false, ..all })) else {
             panic!("expected a value")
         };
         assert_eq!((&missing.context, &receipt.context, &found.context), (&NONE, &NONE, &NONE));
@@ -62,7 +62,7 @@ fn session_reads_its_own_writes() {
     let receipt = cluster.put(owners[1], "k", "1", &NONE);
     let session = |context: &Bytes| {
         let Request::Get(base) = get("k", "") else { unreachable!() };
-        Request::Get(Get { r: Quorum::Exactly(1), session: context.clone(), ..base })
+        Request::from(Get { r: Quorum::Exactly(1), session: context.clone(), ..base })
     };
     assert!(matches!(cluster.request(stale, session(&NONE)), Reply::Missing(_)), "R=1 without a session may be stale");
     let Reply::Found(found) = cluster.request(stale, session(&receipt.context)) else { panic!("expected a value") };
@@ -99,7 +99,7 @@ fn a_scan_lists_live_keys_in_order_and_resumes() {
     let mut seen = Vec::new();
     loop {
         let list = List { prefix: bytes("user:"), after, limit: 7, r: Quorum::Default, deadline_ms: 0 };
-        let Reply::Listed(page) = cluster.request(2, Request::List(list)) else { panic!("expected a page") };
+        let Reply::Listed(page) = cluster.request(2, Request::from(list)) else { panic!("expected a page") };
         assert!(page.keys.len() <= 7);
         seen.extend(page.keys);
         after = page.resume_after;
@@ -119,7 +119,7 @@ fn scan_finds_keys_missing_from_one_replica() {
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.filter = Box::new(|_, _| true);
     let list = List { prefix: NONE, after: NONE, limit: 10, r: Quorum::Default, deadline_ms: 0 };
-    let Reply::Listed(page) = cluster.request(stale, Request::List(list)) else { panic!("expected a page") };
+    let Reply::Listed(page) = cluster.request(stale, Request::from(list)) else { panic!("expected a page") };
     assert_eq!(page.keys, [bytes("k")]);
 }
 
@@ -132,7 +132,7 @@ fn last_writer_wins_affects_only_the_response() {
     cluster.now.wall_ms += 10;
     cluster.put(1, "k", "3", &context);
     let Request::Get(lww) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(2, Request::Get(Get { last_writer_wins: true, ..lww })) else {
+    let Reply::Found(found) = cluster.request(2, Request::from(Get { last_writer_wins: true, ..lww })) else {
         panic!("expected a value")
     };
     assert_eq!((found.value, found.hidden, found.conflicts.len()), (json("3"), 1, 0));

@@ -3,7 +3,7 @@
 use super::*;
 
 fn list(after: Bytes, limit: u32) -> Request {
-    Request::List(List { prefix: NONE, after, limit, r: Quorum::Default, deadline_ms: 0 })
+    Request::from(List { prefix: NONE, after, limit, r: Quorum::Default, deadline_ms: 0 })
 }
 
 /// Scans to the end and returns the pages.

@@ -6,12 +6,12 @@ use crate::vclock::{Path, element_name};
 
 fn elements(key: &str, path: &str, add: &[&[u8]], remove: &[&[u8]]) -> Request {
     let all = |members: &[&[u8]]| members.iter().map(|member| Bytes::copy_from_slice(member)).collect();
-    Request::Update(Update::elements(bytes(key), path, all(add), all(remove)))
+    Request::from(Update::elements(bytes(key), path, all(add), all(remove)))
 }
 
 fn with_context(request: Request, context: &Bytes) -> Request {
     match request {
-        Request::Update(update) => Request::Update(Update { context: context.clone(), ..update }),
+        Request::Update(update) => Request::from(Update { context: context.clone(), ..update }),
         other => other,
     }
 }
@@ -24,7 +24,7 @@ fn members(found: &Found) -> Vec<Bytes> {
 }
 
 fn expire(cluster: &mut TestCluster, node: usize, key: &str, expiry_ms: u64) -> Reply {
-    cluster.request(node, Request::Expire(Expire::of(bytes(key), expiry_ms)))
+    cluster.request(node, Request::from(Expire::of(bytes(key), expiry_ms)))
 }
 
 #[test]
@@ -156,9 +156,8 @@ fn retried_expire_is_applied_once() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let expiry_ms = cluster.now.wall_ms + 10_000;
-    let attempt_with = |first| {
-        Request::Expire(Expire { retry: Some(Retry { session: 3, number: 1, first }), ..Expire::of(bytes("k"), expiry_ms) })
-    };
+    let attempt_with =
+        |first| Request::from(Expire { retry: Some(Retry { session: 3, number: 1, first }), ..Expire::of(bytes("k"), expiry_ms) });
     let first = written(cluster.request(0, attempt_with(None)));
     let again = written(cluster.request(0, attempt_with(Some(first.coordinator))));
     assert_eq!(first.dots, again.dots);
@@ -169,6 +168,6 @@ fn retried_expire_is_applied_once() {
 fn members_under_a_long_path_are_refused_before_their_paths_are_built() {
     let members = (0..5_000).map(|number| bytes(&number.to_string())).collect();
     let update = Update::elements(bytes("k"), &"p".repeat(4_000), members, Vec::new());
-    let failure = failed(TestCluster::new(3).request(0, Request::Update(update)));
+    let failure = failed(TestCluster::new(3).request(0, Request::from(update)));
     assert!(failure.message.contains("paths of the document"), "{failure:?}");
 }

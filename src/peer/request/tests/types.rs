@@ -5,15 +5,15 @@ use crate::limits::COLLECTION_BYTES_MIN;
 use crate::message::{FailureKind, PatchBody};
 
 fn increment(path: &str) -> Request {
-    Request::Update(Update::increment(bytes("k"), path, 1))
+    Request::from(Update::increment(bytes("k"), path, 1))
 }
 
 fn add_member(path: &str) -> Request {
-    Request::Update(Update::elements(bytes("k"), path, vec![bytes("m")], Vec::new()))
+    Request::from(Update::elements(bytes("k"), path, vec![bytes("m")], Vec::new()))
 }
 
 fn merge(json: &str) -> Request {
-    Request::Update(Update::of(bytes("k"), PatchBody::Merge { json: bytes(json) }))
+    Request::from(Update::of(bytes("k"), PatchBody::Merge { json: bytes(json) }))
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_ANSWER_BYTES_MAX};
 use crate::message::operation::{Operation, Outcome};
 use crate::message::update::{KeyUpdate, UpdateCall, UpdateReply};
 use crate::message::values::{BriefReply, QueryResult, ValueMessage, ValueQuery};
-use crate::message::{Expiry, OperationId, PlainReply};
+use crate::message::{Expiry, OperationId, Reply};
 use bytes::Bytes;
 
 fn keys(count: usize) -> Vec<Bytes> {
@@ -151,7 +151,7 @@ fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
     assert_eq!(read(&mut cluster, other, &keys), [BriefReply::Missing]);
     cluster.put(other, "key 0", r#"{"a":1}"#, &NONE);
     let [BriefReply::Other(reply)] = &read(&mut cluster, other, &keys)[..] else { panic!("a document is not brief") };
-    assert!(matches!(&**reply, PlainReply::Found(found) if found.value == json(r#"{"a":1}"#)), "{reply:?}");
+    assert!(matches!(&**reply, Reply::Found(found) if found.value == json(r#"{"a":1}"#)), "{reply:?}");
     let large = Bytes::from(vec![7; VALUE_ANSWER_BYTES_MAX + 1]);
     let id = begin_writes(&mut cluster, other, &keys, |_| large.clone(), 0);
     finish_writes(&mut cluster, id);
@@ -171,7 +171,7 @@ fn other_peer_gets_a_changed_collection_without_forwarding() {
 
     cluster.sent_log = Some(Vec::new());
     let [BriefReply::Other(reply)] = &read(&mut cluster, other, &keys(1))[..] else { panic!("a set is not brief") };
-    let PlainReply::Found(found) = &**reply else { panic!("{reply:?}") };
+    let Reply::Found(found) = &**reply else { panic!("{reply:?}") };
     assert!(matches!(&found.value, Some(Value::Set(members)) if members.len() == 2_001));
     assert_eq!(cluster.take_sent().len(), 0);
 }

@@ -119,7 +119,7 @@ fn requests_are_unavailable_with_too_few_owners() {
     assert_eq!(failure.kind, FailureKind::Unavailable, "unreachable is not missing");
     let Request::Get(mut alone) = get("k", "") else { unreachable!() };
     alone.r = Quorum::Exactly(1);
-    assert!(matches!(cluster.request(owners[0], Request::Get(alone)), Reply::Found(_)));
+    assert!(matches!(cluster.request(owners[0], Request::from(alone)), Reply::Found(_)));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
     let retry = Retry { session: 5, number: 1, first: None };
     let attempt_with = |retry| {
         let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
-        Request::Put(Put { retry: Some(retry), ..put })
+        Request::from(Put { retry: Some(retry), ..put })
     };
     let receipt = written(cluster.request(first, attempt_with(retry)));
     cluster.put(first, "k", "2", &receipt.context);
@@ -167,7 +167,7 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
     assert_eq!(written(cluster.request(first, attempt_with(again))).dots, receipt.dots);
     let unrecorded = Retry { number: 2, ..again };
     assert_eq!(failed(cluster.request(first, attempt_with(unrecorded))).kind, FailureKind::Unknown);
-    let other = Request::Put(Put {
+    let other = Request::from(Put {
         key: bytes("k"),
         body: Body::Json(bytes("9")),
         context: NONE,
@@ -189,7 +189,7 @@ fn receipt_of_a_retry_includes_the_client_context() {
     let retry = Retry { session: 5, number: 1, first: None };
     let attempt_with = |retry| {
         let Request::Update(update) = set("k", "a", "2", &seen) else { unreachable!() };
-        Request::Update(crate::message::Update { retry: Some(retry), ..update })
+        Request::from(crate::message::Update { retry: Some(retry), ..update })
     };
     let first = written(cluster.request(0, attempt_with(retry)));
     let again = written(cluster.request(0, attempt_with(Retry { first: Some(first.coordinator), ..retry })));
@@ -205,7 +205,7 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     let retry = Retry { session: 5, number: 1, first: None };
     let attempt_with = |retry| {
         let Request::Update(update) = set("k", "b", "2", &NONE) else { unreachable!() };
-        Request::Update(crate::message::Update { retry: Some(retry), ..update })
+        Request::from(crate::message::Update { retry: Some(retry), ..update })
     };
     // An earlier write reaches only its own coordinator at first, and later the coordinator of the retried write.
     cluster.filter = Box::new(|_, message| !message.is_write());
@@ -225,7 +225,7 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
 /// A delete of `k` without a context, with the given sequence number.
 fn blind_delete(number: u64, first: Option<Attempt>) -> Request {
     let Request::Remove(remove) = remove("k", "", &NONE) else { unreachable!() };
-    Request::Remove(Remove { retry: Some(Retry { session: 5, number, first }), ..remove })
+    Request::from(Remove { retry: Some(Retry { session: 5, number, first }), ..remove })
 }
 
 /// The `first` field of a retry whose first attempt went to this peer.
@@ -276,7 +276,7 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     assert_eq!(written(cluster.request(owners[0], again.clone())), receipt, "also much later");
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
     let Request::Remove(stricter) = again.clone() else { unreachable!() };
-    let stricter = Request::Remove(Remove { w: Quorum::All, ..stricter });
+    let stricter = Request::from(Remove { w: Quorum::All, ..stricter });
     assert_eq!(failed(cluster.request(owners[0], stricter)).kind, FailureKind::Unknown, "the first attempt met only W=2");
     // The WAL does not record whether the delete was acknowledged.
     cluster.kill(owners[0]);
@@ -350,7 +350,7 @@ fn invalid_requests_fail_with_the_matching_error_kind() {
     assert_eq!(kind(&mut cluster, put("k", "1", &bytes("forged"))), FailureKind::BadContext);
     assert_eq!(kind(&mut cluster, set("k", "a..b", "1", &NONE)), FailureKind::BadRequest);
     let Request::Put(four) = put("k", "1", &NONE) else { unreachable!() };
-    assert_eq!(kind(&mut cluster, Request::Put(Put { w: Quorum::Exactly(4), ..four })), FailureKind::BadRequest);
+    assert_eq!(kind(&mut cluster, Request::from(Put { w: Quorum::Exactly(4), ..four })), FailureKind::BadRequest);
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn retransmitted_write_is_logged_once() {
     cluster.filter = Box::new(move |to, message| to == first || !message.is_write());
     let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Some(Retry { session: 5, number: 1, first: None });
-    cluster.begin(first, Request::Put(Put { retry, ..put }));
+    cluster.begin(first, Request::from(Put { retry, ..put }));
     cluster.wait(100);
     let log = |cluster: &TestCluster| cluster.peer(first).store().appended();
     let before = log(&cluster);

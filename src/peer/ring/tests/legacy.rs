@@ -81,7 +81,7 @@ fn forwarded_writes_and_proposals_are_left_to_other_owners() {
 
     let failures = Vec::from_iter(outbox.iter().filter_map(|effect| match effect {
         Effect::Send { message: PeerMessage::Forwarding(reply), .. } => match &reply.body {
-            ForwardBody::Reply(PlainReply::Failed(error)) => Some(error.clone()),
+            ForwardBody::Reply(Reply::Failed(error)) => Some(error.clone()),
             _ => None,
         },
         Effect::Send { message: PeerMessage::Consensus(messages), .. } => match &messages[..] {

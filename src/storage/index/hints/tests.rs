@@ -148,7 +148,7 @@ fn limits_reject_only_new_or_growing_hints() {
     hints.set_bounds(100, 1);
     assert!(!hints.would_overflow(None, 100) && hints.would_overflow(None, 101) && !hints.is_full());
     let dot = Dot { actor: Actor(1), counter: Generation(2).base() | 1 };
-    let entry = Entry::of(vec![version(dot)], DotSet::new());
+    let entry = Entry::new(vec![version(dot)], DotSet::new());
     let hint = Hint::new(b"key", &entry, b"", vec![MemberId(1)], 5);
     let bytes = hint.bytes;
     hints.set(&hint_key(0, 1), Hint { position: Lsn(1), ..hint }, entry.dots());

@@ -238,13 +238,13 @@ fn put_value(harness: &mut Harness, key: &Bytes, value: Bytes) {
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
-    let entry = pack(&Entry::of(vec![version], harness.store.clock(PARTITION).clone()));
+    let entry = pack(&Entry::new(vec![version], harness.store.clock(PARTITION).clone()));
     harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("the entry is applied");
 }
 
 fn remove(harness: &mut Harness, key: &Bytes) {
     let seen = harness.store.read_dots(PARTITION, key).expect("a plain dot needs no disk read").0.dots().collect();
-    let removal = pack(&Entry::of(Vec::new(), seen));
+    let removal = pack(&Entry::new(Vec::new(), seen));
     harness.with_reads(|store| store.apply(PARTITION, key, &removal, None)).expect("the entry is applied");
 }
 

@@ -30,7 +30,7 @@ fn member(number: u64) -> Version {
 }
 
 fn patch(harness: &mut Harness, key: &Bytes, added: impl IntoIterator<Item = u64>, removed: impl IntoIterator<Item = u64>) {
-    let entry = pack(&Entry::of(added.into_iter().map(member).collect::<Vec<_>>(), removed.into_iter().map(dot).collect()));
+    let entry = pack(&Entry::new(added.into_iter().map(member).collect::<Vec<_>>(), removed.into_iter().map(dot).collect()));
     let now_ms = harness.ms;
     harness.with_reads(|store| store.apply_patch(PARTITION, (key, &Selection::default()), &entry, None, now_ms)).unwrap();
 }
@@ -112,7 +112,7 @@ fn a_replacement_in_steps_equals_a_merge() {
     let replaced = std::cell::Cell::new(0);
     check_property(150, &(2..60u64, 0..70u64, 25..50u64, 0..70u64, 0..4u8), |(count, first, seen, racing, when)| {
         let added = members(first..first + count);
-        let entry = pack(&Entry::of(added, (0..seen).chain(200..210).map(dot).collect()));
+        let entry = pack(&Entry::new(added, (0..seen).chain(200..210).map(dot).collect()));
         let states = [true, false].map(|is_in_steps| {
             let mut harness = Harness::new(1);
             harness.store.set_collection_bytes_min(0);

@@ -29,7 +29,7 @@ fn change(added: impl IntoIterator<Item = u64>, removed: impl IntoIterator<Item 
             life: Life::OWN,
         }
     };
-    Entry::of(Vec::from_iter(added.into_iter().map(member)), removed.into_iter().map(dot).collect())
+    Entry::new(Vec::from_iter(added.into_iter().map(member)), removed.into_iter().map(dot).collect())
 }
 
 fn patch(harness: &mut Harness, entry: &Entry, target: MemberId) {

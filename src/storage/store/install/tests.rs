@@ -24,7 +24,7 @@ fn random_write(rng: &mut ChaCha8Rng, store: &mut Store, key: &Bytes, counter: u
     let dot = Dot { actor: Actor(7), counter };
     let version =
         Version { dot, path, kind: Kind::Scalar, value: "1".into(), time: Timestamp(counter), expires_at, life: Life::OWN };
-    pack(&Entry::of(Vec::from_iter(rng.random_bool(0.7).then_some(version)), context))
+    pack(&Entry::new(Vec::from_iter(rng.random_bool(0.7).then_some(version)), context))
 }
 
 /// Merges a write of at most one new dot at its coordinator, and returns the result for the other owners.
@@ -57,7 +57,7 @@ fn only_an_amount_beside_other_versions_needs_a_result() {
         let (kind, value) = (Kind::Amount, Bytes::copy_from_slice(&1i64.to_be_bytes()));
         let version =
             Version { dot, path: Path::ROOT, kind, value, time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN };
-        let write = pack(&Entry::of([version], DotSet::new()));
+        let write = pack(&Entry::new([version], DotSet::new()));
 
         let result = coordinate(&mut coordinator, &KEYS[0], &write, dot);
         assert_eq!(result.is_some(), has_result);

@@ -34,7 +34,7 @@ fn put(harness: &mut Harness, key: &Bytes, bytes: usize, expiry_ms: u64) -> Dot 
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     };
-    harness.store.apply(HOME, key, &pack(&Entry::of([version], DotSet::new())), None).unwrap();
+    harness.store.apply(HOME, key, &pack(&Entry::new([version], DotSet::new())), None).unwrap();
     dot
 }
 
@@ -47,7 +47,7 @@ fn upload(harness: &mut Harness, chunks: Range<u64>, bytes: usize) {
 
 /// Panics if a delete needs a disk read.
 fn delete(harness: &mut Harness, chunks: Range<u64>) {
-    let removal = pack(&Entry::of(Vec::new(), harness.store.clock(HOME).clone()));
+    let removal = pack(&Entry::new(Vec::new(), harness.store.clock(HOME).clone()));
     for index in chunks {
         assert_eq!(harness.store.apply(HOME, &chunk(index), &removal, None).unwrap().held, KeyState::Absent);
     }
@@ -128,7 +128,7 @@ fn a_cold_value_is_probed_and_deleted_without_a_read() {
     harness.restart();
     let (probed, _) = harness.store.read_only_dots(HOME, &chunk(0), Default::default()).unwrap();
     assert!(probed.dots().eq([dot]));
-    let unrelated = pack(&Entry::of(Vec::new(), [other].into_iter().collect()));
+    let unrelated = pack(&Entry::new(Vec::new(), [other].into_iter().collect()));
     assert!(matches!(harness.store.apply(HOME, &chunk(0), &unrelated, None), Err(StoreError::Cold(_))));
     delete(&mut harness, 0..1);
     harness.run_until_idle();

@@ -26,14 +26,14 @@ fn put(harness: &mut Harness, number: usize, expiry_ms: u64) {
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     };
-    let entry = pack(&Entry::of([version], harness.store.clock(PARTITION).clone()));
+    let entry = pack(&Entry::new([version], harness.store.clock(PARTITION).clone()));
     let covered = Default::default();
     let dedup_entry = DedupEntry { session: 1, number: dot.counter, digest: 0, wall_ms: WALL_MS, first: dot, count: 1, covered };
     harness.with_reads(|store| store.apply(PARTITION, &key(number), &entry, Some(&dedup_entry))).unwrap();
 }
 
 fn delete(harness: &mut Harness, number: usize) {
-    let entry = pack(&Entry::of(Vec::new(), harness.store.clock(PARTITION).clone()));
+    let entry = pack(&Entry::new(Vec::new(), harness.store.clock(PARTITION).clone()));
     harness.with_reads(|store| store.apply(PARTITION, &key(number), &entry, None)).unwrap();
 }
 

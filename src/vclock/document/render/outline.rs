@@ -150,7 +150,7 @@ mod tests {
                     life: Life::OWN,
                 }
             }));
-            let entry = Entry::of(versions, DotSet::new());
+            let entry = Entry::new(versions, DotSet::new());
 
             for (path, expiry) in [("", ExpiryOf::FirstPart), ("", ExpiryOf::WholeValue), ("a", ExpiryOf::FirstPart)] {
                 let path = Path::parse(path).unwrap();

@@ -102,7 +102,7 @@ mod tests {
                     life: Life::OWN,
                 }
             }));
-            let entry = Entry::of(versions, DotSet::new());
+            let entry = Entry::new(versions, DotSet::new());
             let whole = json_of(render(&entry, &Path::ROOT, 0, true));
 
             for path in ["0", "b", "b.c", "b.0", "b.0.c"] {

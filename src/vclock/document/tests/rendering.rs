@@ -131,7 +131,7 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
     };
-    let entry = Entry::of(vec![version("a", 1, 1_000), version("a", 2, 0), version("b.c", 3, 500)], DotSet::new());
+    let entry = Entry::new(vec![version("a", 1, 1_000), version("a", 2, 0), version("b.c", 3, 500)], DotSet::new());
     let at = |now_ms| render(&entry, &Path::ROOT, now_ms, false).unwrap();
     assert_eq!((at(499).conflicts.len(), at(499).dots.len(), at(499).value.map(text_of)), (1, 3, Some(r#"{"b":{"c":3}}"#.into())));
     assert_eq!((at(500).conflicts.len(), at(500).dots.len(), at(500).value.map(text_of)), (1, 2, Some("{}".into())));

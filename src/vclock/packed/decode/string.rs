@@ -57,7 +57,7 @@ mod tests {
             let dot = |counter| Dot { actor: Actor(counter), counter };
             let string = Version { life: Life(life), ..vclock::Leaf::bytes("value".into()).stamp(dot(1), time, own_expiry) };
             let deadline = Deadline { expires_at, time, last_born, since_ms, until, digest: 0 }.to_leaf(EXPIRY_PATH.clone());
-            let entry = Entry::of(vec![string, deadline.stamp(dot(2), time, expires_at)], DotSet::new());
+            let entry = Entry::new(vec![string, deadline.stamp(dot(2), time, expires_at)], DotSet::new());
 
             if let Ok(value) = live_bytes(pack(&entry), wall_ms) {
                 assert_eq!(render(&entry, &Path::ROOT, wall_ms, true).unwrap().value, Some(Value::Bytes(value)));

@@ -60,7 +60,7 @@ impl World {
             superseded.union_with(view.context());
         }
         let new_dots: BTreeSet<Dot> = new.iter().map(|version| version.dot).collect();
-        let mut entry = Entry::of(new, superseded);
+        let mut entry = Entry::new(new, superseded);
         let hint_targets: BTreeSet<usize> =
             owners.iter().copied().filter(|at| !recipients.contains(at) || *at == coordinator).collect();
         recipients.iter().for_each(|at| self.peers[*at].apply(key, &entry, &hint_targets));
@@ -69,7 +69,7 @@ impl World {
             let siblings = self.surviving_siblings(&recipients, key, leaves, &new_dots);
             if !siblings.is_empty() {
                 (first..self.writes.len() as u32).for_each(|number| self.extend_past(number, siblings.values()));
-                let second_round = Entry::of(Vec::new(), siblings.into_keys().collect());
+                let second_round = Entry::new(Vec::new(), siblings.into_keys().collect());
                 recipients.iter().for_each(|at| self.peers[*at].apply(key, &second_round, &hint_targets));
                 entry.merge(second_round);
             }

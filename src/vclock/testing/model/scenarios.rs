@@ -13,11 +13,11 @@ fn owners_and_write(mutant: Option<Mutant>) -> (World, Entry) {
     let mut world = World::empty(0, mutant, 3);
     world.peers[..2].iter_mut().for_each(|peer| (peer.owner, peer.complete) = (true, true));
     let dot = world.peers[2].next_dot();
-    (world, Entry::of(vec![version_of(dot, 0, 1)], [dot].into_iter().collect()))
+    (world, Entry::new(vec![version_of(dot, 0, 1)], [dot].into_iter().collect()))
 }
 
 fn delete(entry: &Entry) -> Entry {
-    Entry::of(Vec::new(), entry.context().clone())
+    Entry::new(Vec::new(), entry.context().clone())
 }
 
 /// During a pull from 0, peer 1 receives a late duplicate of a write that 0 has deleted.
@@ -55,7 +55,7 @@ pub(in crate::vclock) fn write_from_fenced_generation(mutant: Option<Mutant>) ->
     let dot = world.peers[0].next_dot();
     let (actor, mut superseded) = (dot.actor, entry.context().clone());
     superseded.union_with(&range(actor, dot.counter, dot.counter));
-    let overwrite = Entry::of(vec![version_of(dot, 0, 2)], superseded);
+    let overwrite = Entry::new(vec![version_of(dot, 0, 2)], superseded);
     world.peers[0].restart(false, 1_000);
     world.sealing = Some(Sealing::new(actor, 1, 2, world.peers[2].store.id, vec![0, 1, 2]));
     seal_gaps(&mut world);

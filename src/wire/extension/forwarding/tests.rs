@@ -14,8 +14,8 @@ fn message(body: ForwardBody) -> ForwardMessage {
     ForwardMessage::new(OperationId(7), body)
 }
 
-fn write(change: Change, expiry: WriteExpiry) -> PlainRequest {
-    PlainRequest::Write(PlainWrite {
+fn write(change: Change, expiry: WriteExpiry) -> Request {
+    Request::Write(PlainWrite {
         key: "k".into(),
         change,
         expiry,
@@ -29,7 +29,7 @@ fn write(change: Change, expiry: WriteExpiry) -> PlainRequest {
     })
 }
 
-fn requests() -> Vec<PlainRequest> {
+fn requests() -> Vec<Request> {
     let parts = [
         Part::Whole,
         Part::Path("a.b".into()),
@@ -38,7 +38,7 @@ fn requests() -> Vec<PlainRequest> {
         Part::Members(MemberQuery::Ranks(Box::new(RankQuery::of(Span::ALL)))),
         Part::Snapshot { bytes_max: 5 },
     ];
-    let reads = parts.map(|part| PlainRequest::Read(PlainRead { part, ..PlainRead::of_value("k".into()) }));
+    let reads = parts.map(|part| Request::Read(PlainRead { part, ..PlainRead::of_value("k".into()) }));
 
     let as_read = WriteExpiry::AsRead(KeyRead { expires_at: Some(ExpiresAt::at(6)), is_majority: true });
     let writes = [
@@ -57,7 +57,7 @@ fn requests() -> Vec<PlainRequest> {
     reads.into_iter().chain(writes).collect()
 }
 
-fn replies() -> Vec<PlainReply> {
+fn replies() -> Vec<Reply> {
     let found = Found {
         value: Some(Value::Bytes("v".into())),
         conflicts: Vec::new(),
@@ -77,16 +77,16 @@ fn replies() -> Vec<PlainReply> {
         context: "c".into(),
         stood_in: Vec::new(),
     };
-    let members = |report| PlainReply::Members(Box::new(FoundMembers { sample: found.clone(), report }));
+    let members = |report| Reply::Members(Box::new(FoundMembers { sample: found.clone(), report }));
 
     vec![
-        PlainReply::Written(receipt),
-        PlainReply::Found(found.clone()),
-        PlainReply::Missing(Missing { context: "c".into(), answered: 2 }),
+        Reply::Written(receipt),
+        Reply::Found(found.clone()),
+        Reply::Missing(Missing { context: "c".into(), answered: 2 }),
         members(MemberReport::Page(Cardinality { members: 3, has_only_strings: true, page_end: 4 })),
         members(MemberReport::Ranks(Ranked { rank: 1, count: 2, members: Vec::new() })),
-        PlainReply::Diverged { answered: 2 },
-        PlainReply::Failed(Failure::new(FailureKind::Unknown, "m").into()),
+        Reply::Diverged { answered: 2 },
+        Reply::Failed(Failure::new(FailureKind::Unknown, "m").into()),
     ]
 }
 
@@ -113,13 +113,11 @@ fn forwarding_matches_the_golden_file() {
 fn every_read_and_write_of_a_client_can_be_forwarded_and_answered() {
     let bodies = testing::all().into_iter().filter_map(|sample| match sample {
         Sample::Request(_, request) => match request.into() {
-            request @ (PlainRequest::Read(_) | PlainRequest::Write(_)) => Some(ForwardBody::Request(request, None)),
+            request @ (Request::Read(_) | Request::Write(_)) => Some(ForwardBody::Request(request, None)),
             _ => None,
         },
         Sample::Reply(_, reply) => match reply.into() {
-            reply @ (PlainReply::Written(_) | PlainReply::Found(_) | PlainReply::Missing(_) | PlainReply::Failed(_)) => {
-                Some(ForwardBody::Reply(reply))
-            }
+            reply @ (Reply::Written(_) | Reply::Found(_) | Reply::Missing(_) | Reply::Failed(_)) => Some(ForwardBody::Reply(reply)),
             _ => None,
         },
         _ => None,

@@ -2,7 +2,7 @@
 
 use super::Failure;
 use super::library::{Function, Library, parse_header};
-use crate::message::{DatabaseId, RequestError};
+use crate::message::{DatabaseId, Failure};
 use crate::ops::libraries::{self, Libraries, LibrariesVersion};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -28,7 +28,7 @@ pub(in crate::ops::redis) struct Catalogs {
     /// Of the successful refresh that began last. It is current for every refresh that began before.
     latest: RefCell<Refreshed>,
     /// The failure of each database's last refresh.
-    failures: RefCell<BTreeMap<DatabaseId, RequestError>>,
+    failures: RefCell<BTreeMap<DatabaseId, Failure>>,
 }
 
 #[derive(Clone, Default)]
@@ -64,7 +64,7 @@ impl Catalogs {
         Ok(self.latest.borrow().catalog.clone())
     }
 
-    async fn fetch(&self, backend: &impl RedisBackend) -> Result<(LibrariesVersion, Rc<Catalog>), RequestError> {
+    async fn fetch(&self, backend: &impl RedisBackend) -> Result<(LibrariesVersion, Rc<Catalog>), Failure> {
         let version = libraries::current_version(backend).await?;
         let known = self.latest.borrow().clone();
         if version == known.version {

@@ -17,7 +17,7 @@ use super::waiters::WaiterId;
 use crate::abandonment::SharedRequester;
 use crate::broken::mutant;
 use crate::limits::SERIAL_REPLY_BYTES_MAX;
-use crate::message::RequestError;
+use crate::message::Failure;
 use crate::message::channel::{ChannelCall, Published};
 use crate::ops::Runtime;
 use crate::ops::redis::backend::RedisBackend;
@@ -48,7 +48,7 @@ pub(super) enum Scope<'a> {
     /// Besides running requests, the batch deletes expired keys, ends holds and evicts.
     WithUpkeep,
     /// A request that would write gets this error, and blocked commands keep waiting.
-    ReadsOnly(&'a RequestError),
+    ReadsOnly(&'a Failure),
 }
 
 pub(super) struct Batch {

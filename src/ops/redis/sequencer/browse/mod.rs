@@ -12,7 +12,7 @@ use crate::activity::Largest;
 use crate::auth::Action;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::browse::{BrowseQuery, BrowseReply, KeySearch, KeySummary};
-use crate::message::{DatabaseId, RequestError};
+use crate::message::{DatabaseId, Failure};
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::serial::{Dataset, Item, Kind};
 use crate::vclock::{CheckedTime, POSITION_BITS, PageRequest, member_position};
@@ -40,9 +40,9 @@ impl DatabaseView {
         databases: &Arc<SerialDatabases>,
         backend: &impl RedisBackend,
         database: DatabaseId,
-    ) -> Result<DatabaseView, RequestError> {
+    ) -> Result<DatabaseView, Failure> {
         let dataset = SerialClient::new(databases.clone()).current_copy(backend, database).await?;
-        let time = backend.checked_time().ok_or_else(RequestError::unchecked_clock)?.follow([dataset.time_ms]);
+        let time = backend.checked_time().ok_or_else(Failure::unchecked_clock)?.follow([dataset.time_ms]);
         Ok(DatabaseView { database, dataset, time, user: backend.authorizer() })
     }
 

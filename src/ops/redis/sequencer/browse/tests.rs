@@ -11,7 +11,7 @@ const NOW_MS: u64 = 1_000;
 struct Limited;
 
 impl Authority for Limited {
-    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         unreachable!("hiding a key is no refusal")
     }
 

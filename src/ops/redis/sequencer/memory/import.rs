@@ -6,7 +6,7 @@
 use super::room::{Admitted, Purpose, Room, Shortage};
 use crate::base::btree::Size;
 use crate::message::journal_key::JournalKey;
-use crate::message::{Body, DatabaseId, FailureKind, RequestError, TransactionRequest};
+use crate::message::{Body, DatabaseId, Failure, FailureKind, TransactionRequest};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::sequencer::SerialDatabases;
 use crate::ops::redis::sequencer::client::SerialClient;
@@ -97,7 +97,7 @@ impl Import {
         databases: &Arc<SerialDatabases>,
         backend: &impl RedisBackend,
         Append { entry, .. }: &Append,
-    ) -> Result<Pushed, RequestError> {
+    ) -> Result<Pushed, Failure> {
         let mut record = match self.unfinished.take() {
             // The other writers may be waiting for this one, so the clone is kept even if the record begins again.
             Some(record) if self.database == Some(entry.database) => record,
@@ -118,7 +118,7 @@ impl Import {
         databases: &Arc<SerialDatabases>,
         backend: &impl RedisBackend,
         database: DatabaseId,
-    ) -> Result<ImportedRecord, RequestError> {
+    ) -> Result<ImportedRecord, Failure> {
         let synchronize = async |database| SerialClient::new(databases.clone()).synchronize(backend, database).await;
         if self.database != Some(database) {
             // A database that cannot be read takes no memory, and must not keep the others from being restored.
@@ -133,10 +133,10 @@ impl Import {
 
 impl ImportedRecord {
     /// Fails unless the database has room for the record. This takes as long as applying the record does.
-    pub fn check(mut self) -> Result<Admitted, RequestError> {
+    pub fn check(mut self) -> Result<Admitted, Failure> {
         let before = self.dataset.size();
-        let invalid = |error| RequestError::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
-        let outdated = |_| RequestError::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
+        let invalid = |error| Failure::new(FailureKind::BadRequest, format!("the journal entry is invalid: {error}"));
+        let outdated = |_| Failure::new(FailureKind::Unavailable, "the database has changed since the journal entry was made");
 
         for effect in RecordReader::new(self.pieces).map_err(invalid)? {
             self.dataset.apply_decoded(&effect.map_err(invalid)?).map_err(outdated)?;
@@ -145,7 +145,7 @@ impl ImportedRecord {
         check_size(self.room, before, self.dataset.size())
     }
 
-    fn extend(&mut self, entry: &ImportedEntry) -> Result<Admitted, RequestError> {
+    fn extend(&mut self, entry: &ImportedEntry) -> Result<Admitted, Failure> {
         if serial::begins_record(&entry.fragment) {
             self.pieces.clear();
         } else if entry.position == self.latest_position {
@@ -163,7 +163,7 @@ impl ImportedRecord {
     }
 }
 
-fn check_size(room: Room, before: Size, after: Size) -> Result<Admitted, RequestError> {
+fn check_size(room: Room, before: Size, after: Size) -> Result<Admitted, Failure> {
     if let Ok(admitted) = room.check(Purpose::StoresData, before, after) {
         return Ok(admitted);
     }
@@ -175,12 +175,9 @@ fn check_size(room: Room, before: Size, after: Size) -> Result<Admitted, Request
     };
 
     // After `OutOfMemory` the client would ask another peer, although every peer has to hold the keys.
-    Err(RequestError::new(FailureKind::TooLarge, message))
+    Err(Failure::new(FailureKind::TooLarge, message))
 }
 
-fn lacks_start() -> RequestError {
-    RequestError::new(
-        FailureKind::Unavailable,
-        "the journal entry continues a record of another connection; begin the record again",
-    )
+fn lacks_start() -> Failure {
+    Failure::new(FailureKind::Unavailable, "the journal entry continues a record of another connection; begin the record again")
 }

@@ -22,7 +22,7 @@ use super::time;
 use super::view::View;
 use super::waiters::{Waiters, with_timeouts};
 use crate::broken::mutant;
-use crate::message::{DatabaseId, FailureKind, RequestError};
+use crate::message::{DatabaseId, Failure, FailureKind};
 use crate::ops::Runtime;
 use crate::ops::journal::{CatchUpError, Step};
 use crate::ops::redis::backend::RedisBackend;
@@ -133,7 +133,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
     }
 
     /// `None` if there is nothing to do.
-    async fn work(&mut self) -> Option<Result<(), RequestError>> {
+    async fn work(&mut self) -> Option<Result<(), Failure>> {
         // If the catch-up fails, the reads fail with it instead of waiting for another.
         if self.copy.is_behind() {
             self.peeks.cancel(&mut self.queue);
@@ -163,7 +163,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.await_event(self.env.inbox().wait(), deadlines.into_iter().flatten().min()).await;
     }
 
-    async fn fail(&mut self, failure: RequestError) {
+    async fn fail(&mut self, failure: Failure) {
         self.is_backing_off = true;
         self.copy.mark_behind();
         self.needs_upkeep = false;
@@ -330,7 +330,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.outbox.send(self.env.backend(), &notice);
     }
 
-    async fn catch_up(&mut self) -> Result<(), RequestError> {
+    async fn catch_up(&mut self) -> Result<(), Failure> {
         self.peeks.cancel(&mut self.queue);
         let began = self.env.runtime().monotonic();
         let result = self.read_journal().await;
@@ -410,7 +410,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         View { env, copy, waiters, observers, holds, evictor }
     }
 
-    fn batch_time(&self) -> Result<CheckedTime, RequestError> {
+    fn batch_time(&self) -> Result<CheckedTime, Failure> {
         time::batch_time(self.env.backend(), self.copy.dataset())
     }
 

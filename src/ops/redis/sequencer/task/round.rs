@@ -8,7 +8,7 @@ use crate::abandonment::{Requester, SharedRequester};
 use crate::broken::{invariant, mutant};
 use crate::limits::{LOCK_HOLD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::message::lock::LockNeed;
-use crate::message::{FailureKind, RequestError};
+use crate::message::{Failure, FailureKind};
 use crate::ops::Runtime;
 use crate::ops::journal::Resolution;
 use crate::ops::redis::backend::RedisBackend;
@@ -40,7 +40,7 @@ enum Attempt {
 
 impl<B: RedisBackend> Sequencer<'_, B> {
     /// After an error, nothing has been written for the requests that are still queued.
-    pub(super) async fn run_round(&mut self) -> Result<(), RequestError> {
+    pub(super) async fn run_round(&mut self) -> Result<(), Failure> {
         await_checked_time(self.env.backend(), &mut self.waiters).await;
         if let Some(delay) = self.evictor.retry_delay(&self.env, &self.queue) {
             self.await_peer(self.env.runtime().sleep(delay)).await;
@@ -101,7 +101,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
         }
 
-        Err(RequestError::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
+        Err(Failure::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
     }
 
     fn may_write(&self) -> bool {
@@ -123,7 +123,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         scope: Scope<'_>,
         mut is_current: bool,
         lock: &mut Option<Locked<B>>,
-    ) -> Result<Batch, RequestError> {
+    ) -> Result<Batch, Failure> {
         if self.copy.is_behind() || (!is_current && matches!(scope, Scope::Requests)) {
             let closed_len = self.queue.ready().len();
             self.synchronize(lock).await?;
@@ -165,13 +165,13 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     /// Makes the copy include every entry from before the call.
-    async fn synchronize(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), RequestError> {
+    async fn synchronize(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), Failure> {
         self.await_peek().await?;
         if self.copy.is_behind() { self.catch_up_in_turn(lock).await } else { Ok(()) }
     }
 
     /// Waits until the copy has every entry from before the call, or is known to be behind.
-    async fn await_peek(&mut self) -> Result<(), RequestError> {
+    async fn await_peek(&mut self) -> Result<(), Failure> {
         self.peeks.await_next();
         self.drive_peeks(None);
         loop {
@@ -183,7 +183,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     /// Catches up, and releases the lock if that takes long, as a reload does. Unlike a batch, it loses nothing to other writers.
-    async fn catch_up_in_turn(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), RequestError> {
+    async fn catch_up_in_turn(&mut self, lock: &mut Option<Locked<B>>) -> Result<(), Failure> {
         let runtime = self.env.runtime();
         let mut catching_up = pin!(self.catch_up());
         mutant!(ReloadKeepsTurn, return catching_up.await);
@@ -198,7 +198,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         catching_up.await
     }
 
-    async fn commit(&mut self, mut batch: Batch, lock: &mut Option<Locked<B>>) -> Result<Attempt, RequestError> {
+    async fn commit(&mut self, mut batch: Batch, lock: &mut Option<Locked<B>>) -> Result<Attempt, Failure> {
         if self.contention.yield_to_writer(&self.env, self.copy.replay(), &mut self.waiters).await? {
             return Ok(Attempt::Discarded);
         }
@@ -254,7 +254,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         effects: &[Effect],
         writers: SharedRequester,
         has_lock: bool,
-    ) -> Result<Option<Head>, RequestError> {
+    ) -> Result<Option<Head>, Failure> {
         let backend = self.env.backend();
         let head = self.copy.head().then(&entry);
         let transaction = self.env.journal.append_transaction(self.copy.head(), head, entry);
@@ -282,7 +282,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         effects: &[Effect],
         writers: SharedRequester,
         lock: &mut Option<Locked<B>>,
-    ) -> Result<Option<Head>, RequestError> {
+    ) -> Result<Option<Head>, Failure> {
         let journal = self.env.journal;
         let own = OwnAppend::new(None, effects);
         if lock.is_none() {
@@ -302,7 +302,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
     }
 
     /// Runs the batch again after full disks have refused it, so that only its writes fail.
-    async fn serve_reads(&mut self, refusal: &RequestError) -> Result<Attempt, RequestError> {
+    async fn serve_reads(&mut self, refusal: &Failure) -> Result<Attempt, Failure> {
         self.is_backing_off = true;
         self.evictor.on_failure();
         self.catch_up().await?;

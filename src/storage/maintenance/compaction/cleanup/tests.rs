@@ -22,7 +22,7 @@ fn fill(harness: &mut Harness, keys: u16, value_bytes: usize) {
             expires_at: ExpiresAt::NEVER,
             life: Life::OWN,
         };
-        harness.store.apply(partition, &key, &pack(&Entry::of([version], DotSet::new())), None).unwrap();
+        harness.store.apply(partition, &key, &pack(&Entry::new([version], DotSet::new())), None).unwrap();
         harness.store.read(partition, &key).unwrap();
     }
     idle_for_a_minute(harness);
