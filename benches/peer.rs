@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use henge::membership::PROTOCOL;
 use henge::message::{Body, Form, Get, Lsn, Put, Quorum, Reply, Request, SyncMode};
 use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
-use henge::ring::{Change, ClusterId, Founder, MemberId};
+use henge::ring::{Change, ClusterId, MemberId, MemberInfo};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
 use henge::unstable::link::{Decoded, Decoder};
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     fn form(&mut self) {
-        let founder = |index: usize| Founder {
+        let founder = |index: usize| MemberInfo {
             member: self.ids[index],
             name: format!("p{index}"),
             address: format!("p{index}:1"),

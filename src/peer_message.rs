@@ -41,7 +41,7 @@ pub enum PeerMessage {
     /// Replica to coordinator: a page of keys.
     ScanPage(ScanPage),
     /// Anti-entropy between two owners.
-    Comparing(Box<ExchangeMessage>),
+    Exchange(Box<ExchangeMessage>),
     /// Membership and failure detection.
     Gossip(Box<Gossip>),
     /// Asks a member to fence an actor's old generations, so that a clock gap can be sealed.
@@ -84,14 +84,14 @@ impl PeerMessage {
     /// True if no request waits for it.
     #[inline]
     pub fn is_background(&self) -> bool {
-        use PeerMessage::{ActorAsk, ActorDenial, Comparing, Control, FenceAsk, FencePromise, Gossip, Heartbeat, Retired};
+        use PeerMessage::{ActorAsk, ActorDenial, Control, Exchange, FenceAsk, FencePromise, Gossip, Heartbeat, Retired};
         matches!(
             self,
             Heartbeat(_)
                 | Control(_)
                 | Retired(_)
                 | Gossip(_)
-                | Comparing(_)
+                | Exchange(_)
                 | FenceAsk(_)
                 | FencePromise(_)
                 | ActorAsk(_)

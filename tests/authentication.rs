@@ -76,7 +76,7 @@ async fn unproven_handshakes(peer: &Peer) -> Vec<Vec<u8>> {
     let Role::Peer(real) = decode_hello(&raw.frame().await.unwrap()).unwrap().role else { panic!("expected a peer") };
     let later = Role::Peer(Identity { start: Generation(real.start.0 + 100_000), previous: real.start, ..real });
     let message = format!("stop\nFORGED LINE \x1b[2J{}", "x".repeat(30_000));
-    let refusal = frame(|out| encode_refused(&Refused { code: RefusalCode::OldStart, message }, out));
+    let refusal = frame(|out| encode_refused(&Refused { code: RefusalCode::StaleGeneration, message }, out));
     let wrong_proof = frame(|out| encode_authenticate(&Authenticate { proofs: vec![vec![0; 32].into()], token: None }, out));
     let prefixes =
         [Vec::new(), hello(later.clone(), true), [hello(later.clone(), true), wrong_proof].concat(), hello(later, false)];

@@ -367,13 +367,13 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Peer(known.clone()))).await;
     let refused = raw.refused().await;
-    assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
+    assert_eq!(refused.code, RefusalCode::StaleGeneration, "{refused:?}");
     assert_contains(&refused.message, &[&known.name, &known.address, &peer.address, "with a different nonce"]);
     let old = Identity { start: Generation(1), ..known };
     let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Peer(old))).await;
     let refused = raw.refused().await;
-    assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
+    assert_eq!(refused.code, RefusalCode::StaleGeneration, "{refused:?}");
     assert_contains(&refused.message, &[&other.member.to_string()[..8], "old or second copy of its data directory"]);
     let mut cluster = cluster;
     cluster.linked().await;

@@ -12,7 +12,7 @@ async fn pending_hints(cluster: &mut Cluster) -> Option<u64> {
     let mut pending_hints = 0;
     for peer in &mut cluster.peers {
         if peer.is_running() {
-            pending_hints += peer.status().await?.member.debts.iter().map(|target| target.hints).sum::<u64>();
+            pending_hints += peer.status().await?.member.hints.iter().map(|target| target.hints).sum::<u64>();
         }
     }
     Some(pending_hints)

@@ -4,7 +4,7 @@ use crate::harness::process::run;
 use crate::harness::{Cluster, TIMEOUT, connect, free_address, free_ports, read_all, tools, until, write};
 use henge::client::{Connection, Options};
 use henge::membership::PROTOCOL;
-use henge::ring::{Change, ClusterId, Founder};
+use henge::ring::{Change, ClusterId, MemberInfo};
 use std::process::Command;
 use tokio::net::TcpListener;
 
@@ -14,7 +14,7 @@ async fn form_with(cluster: &mut Cluster, recorded: &[String]) {
     let client = connect(&cluster.addresses()).await;
     let mut founders = Vec::new();
     for (peer, address) in cluster.peers.iter().zip(recorded) {
-        founders.push(Founder { address: address.clone(), ..client.describe_at(&peer.address).await.unwrap().founder });
+        founders.push(MemberInfo { address: address.clone(), ..client.describe_at(&peer.address).await.unwrap().founder });
     }
     let cluster_id = ClusterId::with_protocol(rand::random(), PROTOCOL);
     let change = Change::Formed { cluster: cluster_id, secret: [1; 16], partitions: 4, replicas: 3, placement_rule: 1, founders };

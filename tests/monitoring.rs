@@ -122,7 +122,7 @@ async fn no_counter_appears_or_vanishes_with_an_event() {
     }
     cluster.peers[3].start().await;
     until("the delivery of all hints", async || {
-        let is_pending = cluster.peers[0].status().await?.member.debts.iter().any(|backlog| backlog.hints > 0);
+        let is_pending = cluster.peers[0].status().await?.member.hints.iter().any(|backlog| backlog.hints > 0);
         (!is_pending && scrape_counters(&http).await[delivered] > 0.0).then_some(())
     })
     .await;

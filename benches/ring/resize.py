@@ -173,7 +173,7 @@ class Benchmark:
 
 def fetched_keys(cluster: Cluster) -> Iterator[tuple[tuple[str, str], int]]:
     for status in cluster.statuses():
-        for partner in status["comparisons"]:
+        for partner in status["exchanges"]:
             if partner["name"]:
                 yield (status["name"], partner["name"]), partner["keys"]
 

@@ -15,7 +15,7 @@ use super::{Exit, GlobalArgs, output};
 use crate::client::Admin;
 use crate::membership::AdminRequest;
 use crate::message::Quorum;
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 use futures_util::future::join_all;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -105,7 +105,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 /// Tells the members, for their metrics, that a backup has been completed.
 async fn announce(global: &GlobalArgs) -> Result<(), Exit> {
     let client = global.connect().await?;
-    let tell = async |member: &Founder| {
+    let tell = async |member: &MemberInfo| {
         let admin = Admin::connect_with(&member.address, client.connector()).await.ok()?;
         admin.request(AdminRequest::BackupCompleted).await.ok()
     };

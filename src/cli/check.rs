@@ -77,7 +77,7 @@ fn not_a_data_dir(dir: &Path) -> String {
 
 fn print(dir: &Path, report: &CheckReport) -> Result<(), Exit> {
     let identity = &report.identity;
-    let mut lines = vec![format!("{}: member {}, generation {}", dir.display(), identity.member, identity.start.0)];
+    let mut lines = vec![format!("{}: member {}, generation {}", dir.display(), identity.member, identity.generation.0)];
 
     let records: u64 = report.segments.iter().map(|segment| segment.records).sum();
     let bytes: u64 = report.segments.iter().map(|segment| segment.bytes).sum();
@@ -154,7 +154,7 @@ fn report_json(dir: &Path, report: &CheckReport, is_repaired: bool) -> String {
 
     json!({
         "dir": dir.display().to_string(), "member": identity.member.to_string(), "actor": identity.actor.to_string(),
-        "start": identity.start.0, "cluster": identity.cluster.map(|cluster| cluster.to_string()),
+        "generation": identity.generation.0, "cluster": identity.cluster.map(|cluster| cluster.to_string()),
         "segments": segments.collect::<Vec<_>>(), "checkpoint": checkpoints.collect::<Vec<_>>(), "holds": contents,
         "findings": findings.collect::<Vec<_>>(), "notes": notes, "is_sound": report.findings.is_empty(), "repaired": is_repaired,
     })

@@ -7,7 +7,7 @@ use crate::client::{Admin, Client, Connector};
 use crate::limits;
 use crate::membership::{PROTOCOL, RingConfig};
 use crate::message::{Description, Failure};
-use crate::ring::{Change, ClusterId, Founder};
+use crate::ring::{Change, ClusterId, MemberInfo};
 use crate::server::names::DisplayNames;
 use std::collections::BTreeMap;
 
@@ -164,7 +164,7 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
     let mut bootstrapped = Vec::new();
     for (address, description) in &descriptions {
         // A joiner gets its configuration from the members.
-        if description.changes.is_empty() && !config.is_joining(description.founder.member) {
+        if description.changes.is_empty() && !config.is_joining(description.info.member) {
             client.form_at(address, change.clone()).await.map_err(|failure| bootstrap_failed(address, &bootstrapped, failure))?;
             bootstrapped.push(address.clone());
         }
@@ -210,7 +210,7 @@ fn bootstrap_failed(address: &str, bootstrapped: &[String], failure: Failure) ->
 fn check_distinct(descriptions: &[(String, Description)]) -> Result<(), Exit> {
     let mut members = BTreeMap::new();
     let mut addresses = BTreeMap::new();
-    for (address, Description { founder, .. }) in descriptions {
+    for (address, Description { info: founder, .. }) in descriptions {
         if let Some(first) = members.insert(founder.member, address) {
             let message = format!("{first} and {address} are the same peer (member {}); list each peer once", founder.member);
             return Err(Exit::new(Exit::USAGE, message));
@@ -256,7 +256,7 @@ fn existing_bootstrap(descriptions: &[(String, Description)]) -> Result<Option<C
 /// Checks that every listed peer is a member and can be given the bootstrap record.
 fn check_members(descriptions: &[(String, Description)], change: &Change, config: &RingConfig) -> Result<(), Exit> {
     let Change::Formed { cluster, secret, .. } = change;
-    for (address, Description { founder, changes, .. }) in descriptions {
+    for (address, Description { info: founder, changes, .. }) in descriptions {
         if !config.is_participant(founder.member) {
             let message = format!(
                 "{address} (member {}) is not a member of the existing cluster {cluster}; \
@@ -283,7 +283,7 @@ fn cluster(change: &Change) -> ClusterId {
 
 /// Creates a bootstrap record. The replication factor is kept even if it exceeds the peer count, to leave room for growth.
 fn new_change(descriptions: &[(String, Description)], replicas: u8, partitions: u16, protocol: u16) -> Change {
-    let founders: Vec<Founder> = descriptions.iter().map(|(_, description)| description.founder.clone()).collect();
+    let founders: Vec<MemberInfo> = descriptions.iter().map(|(_, description)| description.info.clone()).collect();
     Change::Formed {
         cluster: ClusterId::with_protocol(rand::random(), protocol),
         secret: rand::random(),

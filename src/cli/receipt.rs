@@ -37,7 +37,7 @@ pub(super) fn show(
         for ack in &receipt.acks {
             let fallback = receipt.stood_in.iter().find(|fallback| fallback.member == ack.member);
             let hint_note = fallback.map_or(String::new(), |fallback| {
-                let names: Vec<String> = fallback.owed.iter().map(|owner| member_name(client, *owner)).collect();
+                let names: Vec<String> = fallback.hint_targets.iter().map(|owner| member_name(client, *owner)).collect();
                 format!(", hint for {}", names.join(" and "))
             });
             output::eprint_line(format!("  {} (sync {}{hint_note})", member_name(client, ack.member), format_sync(ack.sync)));

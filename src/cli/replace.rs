@@ -88,7 +88,7 @@ async fn fetch(member: &str, from: &str, description: &Description, connector: &
         return Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running; stop it first, or omit --replace")));
     }
 
-    let last = description.starts.iter().find(|(member, _)| *member == id).map_or(Generation(0), |(_, start)| *start);
+    let last = description.generations.iter().find(|(member, _)| *member == id).map_or(Generation(0), |(_, start)| *start);
     Ok(Replacement { member: id, last, snapshot })
 }
 

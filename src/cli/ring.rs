@@ -7,7 +7,7 @@ use crate::base::cold_sort;
 use crate::client::Client;
 use crate::gateway::json::{founder_json, member_lines, shares};
 use crate::message::RingTable;
-use crate::ring::{Founder, partition_of};
+use crate::ring::{MemberInfo, partition_of};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use serde_json::json;
@@ -48,7 +48,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 }
 
 fn show_owners(table: &RingTable, partition: u16, json: bool) -> Result<(), Exit> {
-    let owners: Vec<&Founder> =
+    let owners: Vec<&MemberInfo> =
         table.owners[usize::from(partition)].iter().filter_map(|owner| table.members.get(usize::from(*owner))).collect();
     if json {
         let owners: Vec<_> = owners.iter().map(|owner| founder_json(owner)).collect();

@@ -122,7 +122,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
     };
 
     let result = serve(config, gateways, ready).await;
-    if let Err(ServeError::StartAnew { .. }) = &result {
+    if let Err(ServeError::RestartNeeded { .. }) = &result {
         reexec.exec();
     }
     result.map_err(|error| Exit::new(exit_code(&error), error.to_string()))
@@ -396,9 +396,9 @@ fn discovery(options: &PeerOptions, flag: &str, advertise: Option<&String>) -> R
 /// configuration gives 2.
 pub(super) fn exit_code(error: &ServeError) -> u8 {
     match error {
-        ServeError::Halted { .. } | ServeError::StartAnew { .. } | ServeError::Threads { .. } => 1,
+        ServeError::Halted { .. } | ServeError::RestartNeeded { .. } | ServeError::Threads { .. } => 1,
         ServeError::Address { .. }
-        | ServeError::PlainDoor { .. }
+        | ServeError::PlaintextListener { .. }
         | ServeError::NoSecret { .. }
         | ServeError::NoAdvertise { .. } => Exit::USAGE,
         ServeError::PortInUse { .. } | ServeError::Listen { .. } => Exit::UNAVAILABLE,

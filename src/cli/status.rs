@@ -21,7 +21,7 @@ use crate::gateway::zones::Zones;
 use crate::membership::{Impairments, RingReport, RoundTrips, SharedOptions, Topology};
 use crate::message::{Failure, FailureKind, MemberStatus, Status};
 use crate::object::ObjectUsage;
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use crate::server::Readiness;
 use crate::server::names::{DisplayNames, describe_stranger};
 use crate::system::wall_ms;
@@ -75,7 +75,7 @@ impl Report {
 /// The known state of the cluster as a whole.
 #[derive(Default)]
 struct Ring {
-    members: Vec<Founder>,
+    members: Vec<MemberInfo>,
     change: Option<RingChange>,
     /// `None` unless there are several.
     zones: Option<Zones>,
@@ -142,8 +142,8 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
 }
 
 /// Queries one member. It is down if another peer responds at its address.
-async fn ask(client: Client, expected: Founder) -> Report {
-    let Founder { member, name, address, .. } = expected.clone();
+async fn ask(client: Client, expected: MemberInfo) -> Report {
+    let MemberInfo { member, name, address, .. } = expected.clone();
     let (response, objects, security, round_trips, warnings, options, serial, view) = tokio::join!(
         client.status_at(&address),
         client.object_usage_at(&address),
@@ -200,9 +200,9 @@ fn health_of(reports: &[Report], ring: &Ring) -> Health {
 }
 
 /// The membership according to the first member that responds.
-async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> {
+async fn first_view(client: &Client, members: &[MemberInfo]) -> Option<RingReport> {
     let mut requests = JoinSet::new();
-    for Founder { member, address, .. } in members.iter().cloned() {
+    for MemberInfo { member, address, .. } in members.iter().cloned() {
         let connector = client.connector().clone();
         let is_member = move |report: &RingReport| {
             report.me.member == member && report.ring.as_ref().is_some_and(|ring| ring.config.is_participant(member))

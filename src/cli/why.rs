@@ -6,7 +6,7 @@ use super::layout::plural;
 use super::{Exit, GlobalArgs, layout, output};
 use crate::client::Client;
 use crate::gateway::json::{dot_text, kind_text, name_text, why_json};
-use crate::message::{Choice, Explained, Fate, Judged, Replica, Says, Would, key_name};
+use crate::message::{Choice, Explained, QuorumOutcomes, ReadOutcome, Replica, VersionReport, VersionStatus, key_name};
 use crate::ops;
 use crate::ring::MemberId;
 use crate::vclock::Kind;
@@ -59,8 +59,8 @@ fn render(explained: &Explained) -> String {
     let mut text = placement_text(explained);
     text.push_str(&format!("\n{}\n", replica_table(explained)));
     for (replica, held) in explained.replicas.iter().filter_map(|replica| Some((replica, replica.held.as_ref()?))) {
-        if !held.owed.is_empty() {
-            let targets = names(explained, &held.owed);
+        if !held.hint_targets.is_empty() {
+            let targets = names(explained, &held.hint_targets);
             text.push_str(&format!("{} holds a pending hint for {targets}.\n", replica.name));
         }
     }
@@ -150,10 +150,10 @@ fn versions_text(explained: &Explained) -> String {
     format!("{table}\n{more}")
 }
 
-fn status_text(explained: &Explained, version: &Judged) -> String {
-    let concurrent = version.beside.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>().join(", ");
-    match version.fate {
-        Fate::Shown => {
+fn status_text(explained: &Explained, version: &VersionReport) -> String {
+    let concurrent = version.concurrent.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>().join(", ");
+    match version.status {
+        VersionStatus::Shown => {
             const AMOUNT: u8 = Kind::Amount as u8;
             const ELEMENT: u8 = Kind::Element as u8;
             const TERM: u8 = Kind::Term as u8;
@@ -166,13 +166,13 @@ fn status_text(explained: &Explained, version: &Judged) -> String {
             let until = if version.expiry_ms == 0 { String::new() } else { format!(", until {}", time_text(version.expiry_ms)) };
             format!("{subject}{until}")
         }
-        Fate::SiblingNewest => {
+        VersionStatus::SiblingNewest => {
             format!("concurrent with {concurrent}; newest sibling, shown by --lww")
         }
-        Fate::SiblingOlder => format!("concurrent with {concurrent}; older sibling, hidden by --lww"),
-        Fate::Expired => format!("expired at {}", time_text(version.expiry_ms)),
-        Fate::Replaced => {
-            let removed_on = names(explained, &version.gone_at);
+        VersionStatus::SiblingOlder => format!("concurrent with {concurrent}; older sibling, hidden by --lww"),
+        VersionStatus::Expired => format!("expired at {}", time_text(version.expiry_ms)),
+        VersionStatus::Replaced => {
+            let removed_on = names(explained, &version.superseded_at);
             let by = if concurrent.is_empty() { "deleted".to_string() } else { format!("superseded by {concurrent}") };
             let stale_on = names(explained, &version.held_by);
             format!("{by} on {removed_on}; stale on {stale_on}")
@@ -180,19 +180,19 @@ fn status_text(explained: &Explained, version: &Judged) -> String {
     }
 }
 
-fn read_outcome_text(explained: &Explained, quorum: &Would) -> String {
+fn read_outcome_text(explained: &Explained, quorum: &QuorumOutcomes) -> String {
     let count = quorum.choices.len();
     let is_short = quorum.choices.iter().any(|choice| choice.members.len() < usize::from(quorum.r));
     if is_short {
         return "unavailable: too few replicas are up".to_string();
     }
 
-    let describe = |choice: &Choice| match (choice.says, choice.same) {
-        (Says::Unreachable, _) => "unavailable",
-        (Says::Missing, true) => "not found",
-        (Says::Missing, false) => "not found, although other replicas hold it",
-        (Says::Found, true) => "found, up to date",
-        (Says::Found, false) => "found, but stale or partial",
+    let describe = |choice: &Choice| match (choice.outcome, choice.same) {
+        (ReadOutcome::Unreachable, _) => "unavailable",
+        (ReadOutcome::Missing, true) => "not found",
+        (ReadOutcome::Missing, false) => "not found, although other replicas hold it",
+        (ReadOutcome::Found, true) => "found, up to date",
+        (ReadOutcome::Found, false) => "found, but stale or partial",
     };
 
     let mut kinds: Vec<(&str, Vec<&Choice>)> = Vec::new();

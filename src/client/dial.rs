@@ -88,7 +88,7 @@ impl Handshake<'_> {
         Ok(Dialed {
             socket: self.socket,
             read_buffer: self.read_buffer,
-            attempt: Attempt { member: identity.member, start: identity.start },
+            attempt: Attempt { member: identity.member, generation: identity.generation },
             protocol: theirs.protocol(),
         })
     }

@@ -120,7 +120,7 @@ mod tests {
         ] {
             let (peers, client) = connect(zone, round_trips).await;
             client.get(get()).await.unwrap();
-            let has_read = |peer: &MockPeer| peer.take_received().iter().any(|request| matches!(request, Request::Get(_)));
+            let has_read = |peer: &MockPeer| peer.take_received().iter().any(|request| matches!(request, Request::Read(_)));
             assert_eq!(peers.iter().position(has_read), Some(expected), "{zone:?} {round_trips:?}");
         }
     }

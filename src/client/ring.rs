@@ -4,7 +4,7 @@ use super::distance::Distance;
 use super::endpoint::Endpoint;
 use super::handle::{Client, RESPONSE_GRACE};
 use crate::message::{Reply, Request, RingTable};
-use crate::ring::{Founder, partition_of};
+use crate::ring::{MemberInfo, partition_of};
 use smallvec::SmallVec;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -142,9 +142,9 @@ impl Client {
     /// close when the requests that use the previous ring have ended.
     pub(super) fn install_ring(&self, table: RingTable) -> Arc<RingTable> {
         let old = self.view();
-        let endpoint = |founder: &Founder| {
+        let endpoint = |founder: &MemberInfo| {
             let existing = old.as_ref().and_then(|view| {
-                let same = |known: &Founder| known.member == founder.member && known.address == founder.address;
+                let same = |known: &MemberInfo| known.member == founder.member && known.address == founder.address;
                 view.table.members.iter().position(same).map(|index| view.endpoints[index].clone())
             });
             existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))

@@ -1,7 +1,7 @@
 //! Scripted mock peers on loopback sockets.
 
 use crate::message::*;
-use crate::ring::{ClusterId, Founder, MemberId};
+use crate::ring::{ClusterId, MemberId, MemberInfo};
 use crate::vclock::{Actor, Generation};
 use crate::wire::{
     FrameCodec, Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_request, decode_transaction,
@@ -30,7 +30,7 @@ pub(super) enum Action {
 /// A mock peer. Consumes one scripted action per request other than `Ring`, and then responds normally.
 #[derive(Clone)]
 pub(super) struct MockPeer {
-    pub(super) founder: Founder,
+    pub(super) founder: MemberInfo,
     start: Generation,
     transactions: Arc<Mutex<usize>>,
     actions: Arc<Mutex<VecDeque<Action>>>,
@@ -54,7 +54,7 @@ impl MockPeer {
     }
 
     pub(super) fn attempt(&self) -> Attempt {
-        Attempt { member: self.founder.member, start: self.start }
+        Attempt { member: self.founder.member, generation: self.start }
     }
 
     pub(super) async fn serve(self, listener: TcpListener) {
@@ -106,12 +106,12 @@ impl MockPeer {
         if self.refuses {
             return encode_refused(&Refused::secret_missing(true), out).unwrap();
         }
-        let Founder { member, name, address, .. } = self.founder.clone();
+        let MemberInfo { member, name, address, .. } = self.founder.clone();
         let identity = Identity {
             cluster: Some(ClusterId(1)),
             member,
             actor: Actor(1),
-            start: self.start,
+            generation: self.start,
             previous: Generation(0),
             earlier: Vec::new(),
             address,
@@ -144,7 +144,7 @@ impl MockPeer {
 
     fn default_reply(&self, request: &Request) -> Reply {
         match request {
-            Request::Get(_) => Reply::Missing(Missing { context: Bytes::new(), answered: 2 }),
+            Request::Read(_) => Reply::Missing(Missing { context: Bytes::new(), answered: 2 }),
             _ => Reply::Written(Receipt {
                 coordinator: self.attempt(),
                 acks: Default::default(),
@@ -158,7 +158,7 @@ impl MockPeer {
 }
 
 pub(super) fn failed(kind: FailureKind, retry_after_ms: u32) -> Reply {
-    Reply::Failed(Failure { kind, message: "scripted failure".into(), retry_after_ms })
+    Reply::Failed(Failure { kind, message: "scripted failure".into(), retry_after_ms, reason: None })
 }
 
 /// Three mock peers with N = 2 and four partitions. Peers p and p + 1 (modulo 3) own partition p.
@@ -167,7 +167,8 @@ pub(super) async fn three_peers() -> Vec<MockPeer> {
     for number in 1..=3_u64 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let founder = Founder { member: MemberId(number.into()), name: format!("p{number}"), address, zone: "z".into(), weight: 1 };
+        let founder =
+            MemberInfo { member: MemberId(number.into()), name: format!("p{number}"), address, zone: "z".into(), weight: 1 };
         let peer = MockPeer {
             founder,
             start: Generation(9),

@@ -44,7 +44,7 @@ pub(super) fn get() -> Get {
 }
 
 fn retry_of(request: &Request) -> Retry {
-    let Request::Put(put) = request else { panic!("{request:?} is not a put") };
+    let Request::Write(put) = request else { panic!("{request:?} is not a put") };
     put.retry.expect("the client numbers its writes")
 }
 
@@ -70,7 +70,7 @@ async fn a_request_goes_straight_to_the_first_owner_and_writes_are_numbered() {
     let received = peers[0].take_received();
     let [first, second] = [retry_of(&received[0]), retry_of(&received[1])];
     assert_eq!((first.session, first.number + 1, first.first), (second.session, second.number, None));
-    let Request::Get(get) = &received[2] else { panic!("{received:?}") };
+    let Request::Read(get) = &received[2] else { panic!("{received:?}") };
     assert_eq!(u64::from(get.deadline_ms), limits::REQUEST_DEADLINE_MS, "the peer's deadline matches the client's");
     assert!(peers[1].take_received().is_empty() && peers[2].take_received().is_empty());
 }
@@ -114,7 +114,7 @@ async fn a_stalled_peer_is_avoided_until_a_background_probe_succeeds() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let received = peers[0].take_received();
-    let [Request::Get(_), tried @ .., Request::Put(_)] = &received[..] else { panic!("{received:?}") };
+    let [Request::Read(_), tried @ .., Request::Write(_)] = &received[..] else { panic!("{received:?}") };
     assert!(tried.len() >= 2 && tried.iter().all(|request| *request == Request::Describe), "{received:?}");
 }
 

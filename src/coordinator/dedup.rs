@@ -281,7 +281,7 @@ mod tests {
         let first_attempt = |table: &DedupTable, now_ms, concern| table.get(7, 1).map(|write| write.first_attempt(now_ms, concern));
         assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay));
         assert_eq!(first_attempt(&table, 6_000, write_concern(2, false)), Some(FirstAttempt::Unknown));
-        let coordinator = Attempt { member: MemberId(1), start: Generation(1) };
+        let coordinator = Attempt { member: MemberId(1), generation: Generation(1) };
         let receipt = Receipt {
             coordinator,
             acks: Acks::new(),

@@ -458,6 +458,6 @@ impl Draft {
             Some(scope) => DotReport::Of(Arc::new(DotFilter { scope, dots: dots.clone(), before })),
         };
 
-        (Plan { key, entry: pack(&entry), naming, dots, covered: self.superseded, shown }, entry)
+        (Plan { key, entry: pack(&entry), report: naming, dots, covered: self.superseded, shown }, entry)
     }
 }

@@ -2,7 +2,7 @@
 //! quorum").
 
 use crate::broken::mutant;
-use crate::message::StoodIn;
+use crate::message::FallbackAck;
 use crate::ring::MemberId;
 use std::collections::BTreeMap;
 
@@ -117,14 +117,14 @@ impl Fallbacks {
 
     /// The fallback nodes that have acknowledged, each with the hint targets common to all messages sent to it. If none of those
     /// targets lacks the write (the messages differed, and any one may have arrived), reports the latest targets instead.
-    pub fn acked_fallbacks(&self, has_acked: impl Fn(MemberId) -> bool) -> Vec<StoodIn> {
+    pub fn acked_fallbacks(&self, has_acked: impl Fn(MemberId) -> bool) -> Vec<FallbackAck> {
         let acked = self.chosen.iter().filter(|chosen| chosen.acked);
         let confirmed = |chosen: &Fallback| {
             let mut hint_targets = chosen.targets.clone();
             hint_targets.retain(|owner| self.sent_targets(chosen).iter().all(|targets| targets.contains(owner)));
             if hint_targets.iter().all(|owner| has_acked(*owner)) { chosen.targets.clone() } else { hint_targets }
         };
-        acked.map(|chosen| StoodIn { member: chosen.member, owed: confirmed(chosen) }).collect()
+        acked.map(|chosen| FallbackAck { member: chosen.member, hint_targets: confirmed(chosen) }).collect()
     }
 
     fn sent_targets(&self, chosen: &Fallback) -> &[Vec<MemberId>] {
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(take_due(&mut fallbacks, false).len(), 2, "resent until acknowledged");
         assert!(fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(9)));
         assert_eq!((fallbacks.additional_acks(|_| false), take_due(&mut fallbacks, false).len()), (1, 1));
-        let fallbacks_used = [StoodIn { member: MemberId(7), owed: members(&[1]) }];
+        let fallbacks_used = [FallbackAck { member: MemberId(7), hint_targets: members(&[1]) }];
         assert_eq!(fallbacks.acked_fallbacks(|_| false), fallbacks_used, "the ack may predate the second target");
     }
 
@@ -213,7 +213,7 @@ mod tests {
             |fallbacks: &Fallbacks, acked: &[u128]| fallbacks.additional_acks(|owner| members(acked).contains(&owner));
         let targets_except = |fallbacks: &Fallbacks, acked: &[u128]| {
             let fallbacks_used = fallbacks.acked_fallbacks(|owner| members(acked).contains(&owner));
-            fallbacks_used[0].owed.iter().map(|owner| owner.0).collect::<Vec<_>>()
+            fallbacks_used[0].hint_targets.iter().map(|owner| owner.0).collect::<Vec<_>>()
         };
         let hint_targets = |fallbacks: &Fallbacks| targets_except(fallbacks, &[]);
         fallbacks.assign(&preference_list(&[1], &[5]), |_| false);

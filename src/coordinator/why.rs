@@ -4,7 +4,8 @@ use super::read::{ReadFilter, Verdict, verdict};
 use super::{Effects, Outcome};
 use crate::limits::WHY_VERSIONS_MAX;
 use crate::message::{
-    Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Manifest, OperationId, ReplicaDiagnostics, Says, Would,
+    Choice, Fetch, FetchMode, Fetched, Held, Manifest, OperationId, QuorumOutcomes, ReadOutcome, ReplicaDiagnostics, VersionReport,
+    VersionStatus,
 };
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
@@ -40,11 +41,11 @@ pub struct WhyReport {
     /// Each member's state, in the order given; `None` if it did not respond.
     pub held: Vec<Option<Held>>,
     /// The versions at and below the path.
-    pub versions: Vec<Judged>,
+    pub versions: Vec<VersionReport>,
     /// Number of versions omitted from the list.
     pub more: u32,
     /// The result that a read would return for each R.
-    pub quorums: Vec<Would>,
+    pub quorums: Vec<QuorumOutcomes>,
 }
 
 /// A member whose response has a readable entry.
@@ -135,14 +136,14 @@ impl WhyQuery {
 
         let statuses = statuses(&shown, &state, self.filter.wall_ms);
         let listed = shown.iter().zip(statuses);
-        let versions: Vec<Judged> =
+        let versions: Vec<VersionReport> =
             listed.map(|(presence, (status, concurrent))| self.describe(presence, &state, status, concurrent, &author)).collect();
 
         WhyReport {
             held: self.members.iter().map(|member| self.responses.get(member).map(replica_state)).collect(),
             more: (shown.len() - versions.len()) as u32,
             versions,
-            quorums: (1..=self.owners).map(|r| Would { r: r as u8, choices: self.choices(r, &presence) }).collect(),
+            quorums: (1..=self.owners).map(|r| QuorumOutcomes { r: r as u8, choices: self.choices(r, &presence) }).collect(),
         }
     }
 
@@ -183,10 +184,10 @@ impl WhyQuery {
         &self,
         presence: &VersionPresence<'_>,
         state: &Entry,
-        status: Fate,
+        status: VersionStatus,
         concurrent: Vec<Dot>,
         author: impl Fn(Actor) -> Option<MemberId>,
-    ) -> Judged {
+    ) -> VersionReport {
         let responders = self.responders();
         let members_in = |mask: u64| {
             let members = responders.iter().enumerate().filter(move |(bit, _)| mask & (1 << bit) != 0);
@@ -194,7 +195,7 @@ impl WhyQuery {
         };
 
         let version = presence.version;
-        Judged {
+        VersionReport {
             dot: version.dot,
             author: author(version.dot.actor),
             path: version.path.to_text(),
@@ -203,9 +204,9 @@ impl WhyQuery {
             wall_ms: version.time.wall_ms(),
             expiry_ms: Expiries::at(state.live(), &version.path).of(version).to_stored(),
             held_by: members_in(presence.live),
-            fate: status,
-            gone_at: members_in(presence.superseded),
-            beside: concurrent,
+            status,
+            superseded_at: members_in(presence.superseded),
+            concurrent,
         }
     }
 
@@ -248,7 +249,7 @@ impl WhyQuery {
             let verdict = verdict(is_visible, is_plain, complete, others, r);
             let same = verdict != Verdict::Unreachable && live.iter().map(dot_of).eq(all.iter().map(dot_of));
             let members = chosen().map(|responder| responder.member).chain(empty_members.iter().copied()).collect();
-            Choice { members, says: verdict.into(), same }
+            Choice { members, outcome: verdict.into(), same }
         };
 
         masks.into_iter().map(choice).collect()
@@ -271,12 +272,12 @@ fn state_of<'a>(versions: impl Iterator<Item = &'a Version>) -> Entry {
     Entry::new(versions.cloned().collect::<Vec<_>>(), DotSet::new())
 }
 
-impl From<Verdict> for Says {
-    fn from(verdict: Verdict) -> Says {
+impl From<Verdict> for ReadOutcome {
+    fn from(verdict: Verdict) -> ReadOutcome {
         match verdict {
-            Verdict::Found => Says::Found,
-            Verdict::Missing => Says::Missing,
-            Verdict::Unreachable => Says::Unreachable,
+            Verdict::Found => ReadOutcome::Found,
+            Verdict::Missing => ReadOutcome::Missing,
+            Verdict::Unreachable => ReadOutcome::Unreachable,
         }
     }
 }
@@ -291,12 +292,12 @@ fn replica_state(response: &Response) -> Held {
         complete: response.complete,
         versions: response.entry.as_ref().map_or(0, |entry| without_markers(entry.live()).count() as u32),
         context_intervals: response.diagnostics.context_intervals,
-        owed: response.diagnostics.owed.clone(),
+        hint_targets: response.diagnostics.hint_targets.clone(),
     }
 }
 
 /// The status of each version that is listed, with the live versions that replaced it or conflict with it.
-fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> Vec<(Fate, Vec<Dot>)> {
+fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> Vec<(VersionStatus, Vec<Dot>)> {
     let expiries = state.expiries();
     let is_live = |presence: &VersionPresence<'_>| presence.superseded == 0 && !expiries.has_expired(presence.version, wall_ms);
     let live: Vec<&Version> = versions.iter().filter(|presence| is_live(presence)).map(|presence| presence.version).collect();
@@ -323,10 +324,13 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         let version = presence.version;
         let group = group_of(&version.path);
         if presence.superseded != 0 {
-            return (Fate::Replaced, overlapping(&live, &version.path).take(CONCURRENT_MAX).map(|other| other.dot).collect());
+            return (
+                VersionStatus::Replaced,
+                overlapping(&live, &version.path).take(CONCURRENT_MAX).map(|other| other.dot).collect(),
+            );
         }
         if !is_live(presence) {
-            return (Fate::Expired, Vec::new());
+            return (VersionStatus::Expired, Vec::new());
         }
 
         // Empty maps and TTLs conflict only with values at or above them, so the members below need not be searched.
@@ -335,13 +339,13 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         let others: Vec<Dot> =
             nearby.filter(|other| conflicts_with(version, other)).map(|other| other.dot).take(CONCURRENT_MAX).collect();
         if others.is_empty() {
-            return (Fate::Shown, others);
+            return (VersionStatus::Shown, others);
         }
 
         let newest = newest_in_group[&group];
         // An object wins as a whole if it contains the newest leaf.
         let wins = newest.dot == version.dot || (newest.path != group && version.path != group);
-        (if wins { Fate::SiblingNewest } else { Fate::SiblingOlder }, others)
+        (if wins { VersionStatus::SiblingNewest } else { VersionStatus::SiblingOlder }, others)
     };
 
     versions.iter().take(WHY_VERSIONS_MAX).map(status).collect()

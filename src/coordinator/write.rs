@@ -18,7 +18,7 @@ use super::{Effects, Outcome};
 use crate::base::prefetch::prefetch;
 use crate::broken::mutant;
 use crate::limits::RESEND_BYTES_MAX;
-use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, OperationId, Recipients, Scope, StoodIn, SyncMode};
+use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, FallbackAck, OperationId, Recipients, Scope, SyncMode};
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::{Dot, DotSet, Dots, Entry, Path, Timestamp, pack, unpack};
@@ -33,7 +33,7 @@ pub struct Plan {
     /// The packed entry that every owner applies.
     pub entry: Bytes,
     /// Which siblings the owners must report.
-    pub naming: DotReport,
+    pub report: DotReport,
     /// The dots that the write created.
     pub dots: Dots,
     /// The dots it superseded on the coordinator.
@@ -111,7 +111,7 @@ pub struct Written {
     /// The acks received.
     pub acks: Acks,
     /// The fallback nodes among them, with their hint targets.
-    pub stood_in: Vec<StoodIn>,
+    pub stood_in: Vec<FallbackAck>,
     /// The dots that the write created.
     pub dots: Dots,
     /// The dots it superseded, including those reported by replicas.
@@ -131,7 +131,8 @@ impl Write {
     pub(crate) fn probe(key: Bytes, paths: Vec<Path>, owners: &[MemberId]) -> Write {
         let scope = Scope { removed: paths, ..Scope::default() };
         let naming = DotReport::Of(Arc::new(DotFilter { scope, dots: Dots::new(), before: Timestamp(u64::MAX) }));
-        let plan = Plan { key, entry: pack(&Entry::default()), naming, dots: Dots::new(), covered: Dots::new(), shown: None };
+        let plan =
+            Plan { key, entry: pack(&Entry::default()), report: naming, dots: Dots::new(), covered: Dots::new(), shown: None };
         let concern = WriteConcern { w: 1, strict: true, needs_owners: false };
         Write { is_last_round: true, ..Write::new(plan, owners, concern) }
     }
@@ -349,7 +350,7 @@ impl Write {
     /// The request for an owner.
     #[inline(always)]
     pub(crate) fn apply(&self, operation: OperationId) -> Apply {
-        Apply { naming: self.plan.naming.clone(), ..Apply::new(operation, self.plan.key.clone(), self.plan.entry.clone()) }
+        Apply { report: self.plan.report.clone(), ..Apply::new(operation, self.plan.key.clone(), self.plan.entry.clone()) }
     }
 
     /// Handles a response from an owner or fallback node.
@@ -362,8 +363,8 @@ impl Write {
         if !self.count(from, applied.sync, applied.complete) {
             return Outcome::Pending;
         }
-        if !applied.uncovered.is_empty() {
-            self.record_reported(&applied.uncovered);
+        if !applied.unsuperseded.is_empty() {
+            self.record_reported(&applied.unsuperseded);
         }
         self.outcome()
     }
@@ -476,7 +477,7 @@ impl Write {
         context.union_with(&reported);
 
         self.plan.entry = pack(&Entry::new(versions, context));
-        self.plan.naming = DotReport::Nothing;
+        self.plan.report = DotReport::Nothing;
         if let Some(shown) = &mut self.plan.shown {
             shown.context.union_with(&reported);
         }

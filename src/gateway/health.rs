@@ -6,7 +6,7 @@ use crate::auth::{SecurityReport, Validity};
 use crate::base::cold_sort;
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::membership::{SharedOptions, Topology};
-use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
+use crate::message::{HintStatus, MemberStatus, Status, ViewState};
 use crate::ring::MemberId;
 use crate::server::{Ability, Obstacle, Readiness};
 use serde::Serialize;
@@ -195,8 +195,8 @@ fn missing_replicas(topology: &Topology) -> Option<String> {
 }
 
 /// Progress of the repair after data loss. `None` if all partitions are complete.
-fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> Option<String> {
-    let MemberStatus { incomplete_partitions, partitions, comparisons_done: done, comparisons_needed: needed, .. } = *member;
+fn repair_progress(name: &str, Status { member, exchanges: comparisons, .. }: &Status) -> Option<String> {
+    let MemberStatus { incomplete_partitions, partitions, exchanges_done: done, exchanges_needed: needed, .. } = *member;
     if incomplete_partitions == 0 {
         return None;
     }
@@ -239,7 +239,7 @@ fn peer_warnings(name: &str, Status { member, gossip, .. }: &Status) -> Vec<Find
         warn(&warning, "if it lasts, check this peer's CPU load and network");
     }
 
-    for backlog in member.debts.iter().filter(|target| target.hints > 0) {
+    for backlog in member.hints.iter().filter(|target| target.hints > 0) {
         warn(&pending_hints(backlog), "keep the target up; hints are delivered automatically");
     }
     if member.hints_full {
@@ -248,7 +248,7 @@ fn peer_warnings(name: &str, Status { member, gossip, .. }: &Status) -> Vec<Find
     warnings
 }
 
-fn pending_hints(DebtStatus { name, hints, bytes, oldest_ms, paid, .. }: &DebtStatus) -> String {
+fn pending_hints(HintStatus { name, hints, bytes, oldest_ms, delivered: paid, .. }: &HintStatus) -> String {
     let mut line =
         format!("{} ({}) for {name}, oldest {}", plural(hints, "pending hint"), bytes_text(*bytes), duration_text(*oldest_ms));
     if *paid > 0 {

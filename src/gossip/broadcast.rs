@@ -152,7 +152,7 @@ mod tests {
     fn suspect(id: u128, incarnation: u32, from: u128) -> MemberUpdate {
         MemberUpdate::Suspect {
             member: MemberId(id),
-            rank: Rank { actors: 0, start: Generation(1), incarnation },
+            rank: Rank { actors: 0, generation: Generation(1), incarnation },
             from: MemberId(from),
         }
     }

@@ -73,7 +73,7 @@ impl Swim {
     /// Creates a state machine with an empty view. All randomness derives from `seed`.
     pub fn new(me: MemberRecord, config: GossipConfig, seed: u64) -> Swim {
         Swim {
-            prober: Prober::new(me.start),
+            prober: Prober::new(me.generation),
             me,
             config,
             view: View::default(),
@@ -335,7 +335,7 @@ impl Swim {
             MemberUpdate::Record(record) => self.on_own_record(&record, out),
             MemberUpdate::Suspect { rank, .. } | MemberUpdate::Dead { rank, .. } => {
                 let local = self.me.rank();
-                if (rank.actors, rank.start) == (local.actors, local.start) && rank >= local {
+                if (rank.actors, rank.generation) == (local.actors, local.generation) && rank >= local {
                     self.health.worsen(1);
                     self.announce(rank.incarnation);
                 }
@@ -354,8 +354,9 @@ impl Swim {
             return;
         }
 
-        let me = format!("{} at {} (member {:?}, generation {})", self.me.name, self.me.address, self.me.member, self.me.start.0);
-        let other = format!("{} at {} (generation {})", record.name, record.address, record.start.0);
+        let me =
+            format!("{} at {} (member {:?}, generation {})", self.me.name, self.me.address, self.me.member, self.me.generation.0);
+        let other = format!("{} at {} (generation {})", record.name, record.address, record.generation.0);
         if record.retired_at(self.me.actor).is_some() {
             out.events.push(Event::Copy(format!(
                 "{me} writes as actor {}, which is retired: {other} has replaced it. This is an old copy of its data directory; \
@@ -366,8 +367,9 @@ impl Swim {
         }
 
         if record.actor == self.me.actor {
-            let is_newer = record.start > self.me.start;
-            let is_duplicate = record.start == self.me.start && record.nonce != self.me.nonce && record.supersedes(&self.me);
+            let is_newer = record.generation > self.me.generation;
+            let is_duplicate =
+                record.generation == self.me.generation && record.nonce != self.me.nonce && record.supersedes(&self.me);
             if is_newer || is_duplicate {
                 out.events.push(Event::Copy(format!(
                     "{me} is an old or second copy of its data directory: the other peers have seen {other}. Run one process \
@@ -377,34 +379,34 @@ impl Swim {
             }
         }
 
-        let mut ended = record.ended.clone();
+        let mut ended = record.retired_actors.clone();
         if record.actor != self.me.actor {
             // This is how a member that lost its disk discovers its previous actor.
-            ended.push(RetiredActor { actor: record.actor, last: record.start });
+            ended.push(RetiredActor { actor: record.actor, last: record.generation });
         }
 
         let has_changed = self.merge_ended_actors(&ended);
         if has_changed {
             out.learnt.push(self.me.member);
         }
-        if has_changed || (record.start == self.me.start && record.supersedes(&self.me)) {
+        if has_changed || (record.generation == self.me.generation && record.supersedes(&self.me)) {
             self.announce(record.incarnation.max(self.me.incarnation));
         }
     }
 
     fn merge_ended_actors(&mut self, ended: &[RetiredActor]) -> bool {
-        let before = self.me.ended.clone();
+        let before = self.me.retired_actors.clone();
         for new in ended.iter().filter(|new| new.actor != self.me.actor) {
-            let has_capacity = self.me.ended.len() < ENDED_ACTORS_MAX;
-            match self.me.ended.iter_mut().find(|known| known.actor == new.actor) {
+            let has_capacity = self.me.retired_actors.len() < ENDED_ACTORS_MAX;
+            match self.me.retired_actors.iter_mut().find(|known| known.actor == new.actor) {
                 Some(known) => known.last = known.last.max(new.last),
-                None if has_capacity => self.me.ended.push(*new),
+                None if has_capacity => self.me.retired_actors.push(*new),
                 None => {}
             }
         }
 
-        self.me.ended.sort_unstable();
-        self.me.ended != before
+        self.me.retired_actors.sort_unstable();
+        self.me.retired_actors != before
     }
 
     /// Broadcasts this member's record with an incarnation higher than `above`.

@@ -60,7 +60,7 @@ impl Net {
     /// Brings a link up on both sides.
     pub(super) fn link(&mut self, a: u128, b: u128) {
         for (at, other) in [(a, b), (b, a)] {
-            let MemberRecord { actor, start: generation, .. } = *self.swims[&other].own_record();
+            let MemberRecord { actor, generation, .. } = *self.swims[&other].own_record();
             self.drive(at, |swim, now, out| swim.on_link_up(now, MemberId(other), actor, generation, out));
         }
     }
@@ -143,8 +143,8 @@ pub(super) fn record(member: u128, generation: u32, incarnation: u32) -> MemberR
     MemberRecord {
         member: MemberId(member),
         actor: Actor(member as u64 + 1_000),
-        ended: Vec::new(),
-        start: Generation(generation),
+        retired_actors: Vec::new(),
+        generation: Generation(generation),
         nonce: u64::from(generation),
         incarnation,
         name: format!("p{member}"),

@@ -153,7 +153,7 @@ impl View {
             return None;
         }
 
-        let rank = Rank { actors: entry.rank.actors, start: generation, incarnation: 0 };
+        let rank = Rank { actors: entry.rank.actors, generation, incarnation: 0 };
         self.merge_claim(member, MemberState::Alive, rank, now_ms)
     }
 
@@ -235,7 +235,7 @@ fn hash(member: MemberId, record: Option<&MemberRecord>, dead: Option<Rank>) -> 
         let Some(rank) = rank else { continue };
         bytes[at] = 1;
         bytes[at + 1..at + 3].copy_from_slice(&rank.actors.to_be_bytes());
-        bytes[at + 3..at + 7].copy_from_slice(&rank.start.0.to_be_bytes());
+        bytes[at + 3..at + 7].copy_from_slice(&rank.generation.0.to_be_bytes());
         bytes[at + 7..at + 11].copy_from_slice(&rank.incarnation.to_be_bytes());
     }
 

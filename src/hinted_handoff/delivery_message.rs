@@ -15,5 +15,12 @@ pub(crate) fn delivery_message(
     let Some((entry, _)) = hint.filter(|(_, lsn)| *lsn == delivery.position) else { return Ok(None) };
 
     // `relief` makes the target sync before it acknowledges, because the ack lets this peer delete the hint.
-    Ok(Some(Apply { operation, key: delivery.key.clone(), entry, naming: DotReport::Nothing, owed: Vec::new(), relief: true }))
+    Ok(Some(Apply {
+        operation,
+        key: delivery.key.clone(),
+        entry,
+        report: DotReport::Nothing,
+        hint_targets: Vec::new(),
+        needs_sync: true,
+    }))
 }

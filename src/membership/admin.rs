@@ -3,7 +3,7 @@
 use super::paxos::Ballot;
 use super::{Command, Consent, Progress, RingConfig};
 use crate::activity::{Counters, Report};
-use crate::ring::{Change, Founder, MemberId};
+use crate::ring::{Change, MemberId, MemberInfo};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -104,7 +104,7 @@ pub enum AdminReply {
 #[non_exhaustive]
 pub struct RingReport {
     /// The peer, as it is configured.
-    pub me: Founder,
+    pub me: MemberInfo,
     /// The peer's ring snapshot, with the signing key zeroed; `None` if it belongs to no cluster.
     pub ring: Option<Snapshot>,
     /// The participants, including the peer itself.
@@ -176,7 +176,7 @@ impl RingReport {
 #[non_exhaustive]
 pub struct MemberReport {
     /// The member, with its current address.
-    pub member: Founder,
+    pub member: MemberInfo,
     /// Whether it is reachable.
     pub is_live: bool,
     /// The protocol version of its link, if it has one.

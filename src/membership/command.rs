@@ -3,7 +3,7 @@
 use super::legacy::{PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES};
 use super::{Phase, RingConfig, Topology, Transition};
 use crate::broken::mutant;
-use crate::ring::{Change, Founder, MemberId, PlacementError};
+use crate::ring::{Change, MemberId, MemberInfo, PlacementError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub(crate) const RECOVERY_EPOCHS: u64 = 1_000_000;
 #[non_exhaustive]
 pub enum Command {
     /// Moves to this list of members: any combination of joins, leaves, weights and zones.
-    Reshape(Vec<Founder>),
+    Reshape(Vec<MemberInfo>),
     /// Evicts dead members, also during a change, and rebuilds their replicas.
     Remove(BTreeSet<MemberId>),
     /// Returns to the old layout. Joiners are removed.
@@ -25,7 +25,7 @@ pub enum Command {
     /// Raises [`RingConfig::protocol`]. During a change, only if [`RingConfig::awaits_upgrade`].
     Upgrade(u16),
     /// Like `Reshape`, and also moves to this N.
-    Replicate(Vec<Founder>, u8),
+    Replicate(Vec<MemberInfo>, u8),
 }
 
 /// Risks that the operator has accepted.

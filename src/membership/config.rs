@@ -1,7 +1,7 @@
 //! The ring configuration, and its sequence of phases.
 
 use crate::broken::mutant;
-use crate::ring::{Change, Founder, MemberId};
+use crate::ring::{Change, MemberId, MemberInfo};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub struct RingConfig {
     /// The protocol version that every participant supports. Peers below it are refused, so its features are safe to use.
     pub protocol: u16,
     /// The members, sorted by id. During a change, those of the old layout.
-    pub members: Vec<Founder>,
+    pub members: Vec<MemberInfo>,
     /// The change in progress.
     pub transition: Option<Transition>,
     /// Members that are gone for good but still appear in a layout. They count as owners that are down, so quorums do not shrink.
@@ -31,7 +31,7 @@ pub struct Transition {
     /// The current phase.
     pub phase: Phase,
     /// The members of the target layout, sorted by id.
-    pub target: Vec<Founder>,
+    pub target: Vec<MemberInfo>,
     /// True if this undoes a change that was cancelled or has lost its target, with the two layouts swapped.
     pub is_rollback: bool,
     /// N in the target layout, unless it is that of the formation.
@@ -109,17 +109,17 @@ impl RingConfig {
     }
 
     /// The members once the change in progress, if any, has ended.
-    pub fn target(&self) -> &[Founder] {
+    pub fn target(&self) -> &[MemberInfo] {
         self.transition.as_ref().map_or(&self.members, |transition| &transition.target)
     }
 
     /// The members of the layout that serves reads.
-    pub fn serving(&self) -> &[Founder] {
+    pub fn serving(&self) -> &[MemberInfo] {
         if self.phase() >= Some(Phase::Switch) { self.target() } else { &self.members }
     }
 
     /// The members of either layout, evicted or not.
-    pub fn all_members(&self) -> impl Iterator<Item = &Founder> {
+    pub fn all_members(&self) -> impl Iterator<Item = &MemberInfo> {
         self.target().iter().chain(self.members.iter().filter(|member| !contains(self.target(), member.member)))
     }
 
@@ -176,7 +176,7 @@ impl RingConfig {
     }
 
     /// The start of a change that keeps N.
-    pub(super) fn transition_to(&self, mut target: Vec<Founder>) -> Transition {
+    pub(super) fn transition_to(&self, mut target: Vec<MemberInfo>) -> Transition {
         target.sort_unstable_by_key(|member| member.member);
         let mut replicas = self.replicas;
         mutant!(ReplicasReset, replicas = None);
@@ -193,11 +193,11 @@ impl RingConfig {
         }
     }
 
-    pub(super) fn survivors(&self, members: &[Founder]) -> Vec<Founder> {
+    pub(super) fn survivors(&self, members: &[MemberInfo]) -> Vec<MemberInfo> {
         members.iter().filter(|member| !self.evicted.contains(&member.member)).cloned().collect()
     }
 }
 
-fn contains(sorted: &[Founder], member: MemberId) -> bool {
+fn contains(sorted: &[MemberInfo], member: MemberId) -> bool {
     sorted.binary_search_by_key(&member, |known| known.member).is_ok()
 }

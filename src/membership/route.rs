@@ -3,7 +3,7 @@
 use super::legacy::PROTOCOL_REPLICAS;
 use super::{Phase, PlanError, RingConfig};
 use crate::broken::mutant;
-use crate::ring::{Change, Founder, MemberId, PartitionId, Placement, PlacementError};
+use crate::ring::{Change, MemberId, MemberInfo, PartitionId, Placement, PlacementError};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl Topology {
     /// # Errors
     /// If the configuration is invalid. It may come from a disk or another peer.
     pub fn new(formed: &Change, config: RingConfig, previous: Option<&Topology>) -> Result<Topology, PlanError> {
-        let place = |members: &[Founder], replicas: u8| {
+        let place = |members: &[MemberInfo], replicas: u8| {
             let is_equal = |known: &&Arc<Placement>| {
                 mutant!(PlacementReused, return known.members() == members);
                 known.members() == members && known.configured_replicas() == replicas
@@ -190,7 +190,7 @@ impl Topology {
     }
 }
 
-fn placement_of(formed: &Change, members: &[Founder], replicas: u8) -> Result<Placement, PlacementError> {
+fn placement_of(formed: &Change, members: &[MemberInfo], replicas: u8) -> Result<Placement, PlacementError> {
     let Change::Formed { cluster, secret, partitions, placement_rule, .. } = *formed;
     Placement::from_changes(&[Change::Formed { cluster, secret, partitions, replicas, placement_rule, founders: members.to_vec() }])
 }

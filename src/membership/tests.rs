@@ -2,7 +2,7 @@
 
 use super::paxos::{Acceptor, Ballot, Round, Step};
 use super::*;
-use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo};
 use crate::vclock::Actor;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
@@ -14,8 +14,8 @@ fn ids<T: FromIterator<MemberId>>(letters: &str) -> T {
     letters.bytes().map(|letter| MemberId(letter.into())).collect()
 }
 
-fn layout(letters: &str) -> Vec<Founder> {
-    let founder = |name: char| Founder {
+fn layout(letters: &str) -> Vec<MemberInfo> {
+    let founder = |name: char| MemberInfo {
         member: MemberId(name.into()),
         name: name.into(),
         address: format!("{name}:1"),

@@ -1,9 +1,7 @@
 //! Converts between the transaction that a client builds and sends, and the request that all other code uses.
 
 use super::operation::{Edit, Operation};
-use super::{
-    Change, Condition, Detail, Expiry, KeyOperation, KeyStep, Mutation, Part, StepWrite, Transaction, TransactionRequest, patch_of,
-};
+use super::{Change, Detail, Expiry, KeyOperation, KeyStep, Mutation, Part, StepWrite, Transaction, TransactionRequest, patch_of};
 use crate::vclock::{Path, element_text};
 
 impl From<Transaction> for TransactionRequest {
@@ -98,7 +96,7 @@ fn mutation_of(write: StepWrite) -> Option<Mutation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Body, RestoreMode};
+    use crate::message::{Body, Condition, RestoreMode};
     use crate::vclock::Selection;
     use bytes::Bytes;
 

@@ -11,9 +11,9 @@ pub struct MemberRecord {
     /// The actor under which its store writes.
     pub actor: Actor,
     /// The member's retired actors, which never write again. Sorted; at most `limits::ENDED_ACTORS_MAX`.
-    pub ended: Vec<RetiredActor>,
+    pub retired_actors: Vec<RetiredActor>,
     /// The member's generation.
-    pub start: Generation,
+    pub generation: Generation,
     /// Random value drawn at startup. Distinguishes cloned peers that have the same generation.
     pub nonce: u64,
     /// SWIM incarnation within this generation. Incremented to refute a suspicion and whenever the record changes.
@@ -44,7 +44,7 @@ pub struct Rank {
     /// Number of the member's retired actors.
     pub actors: u16,
     /// The member's generation.
-    pub start: Generation,
+    pub generation: Generation,
     /// The member's incarnation within the generation.
     pub incarnation: u32,
 }
@@ -52,7 +52,7 @@ pub struct Rank {
 impl Default for Rank {
     /// Lower than the rank of any real record.
     fn default() -> Rank {
-        Rank { actors: 0, start: Generation(0), incarnation: 0 }
+        Rank { actors: 0, generation: Generation(0), incarnation: 0 }
     }
 }
 
@@ -60,7 +60,11 @@ impl MemberRecord {
     /// The record's recency.
     pub fn rank(&self) -> Rank {
         // The list is bounded far below `u16::MAX`.
-        Rank { actors: self.ended.len().min(usize::from(u16::MAX)) as u16, start: self.start, incarnation: self.incarnation }
+        Rank {
+            actors: self.retired_actors.len().min(usize::from(u16::MAX)) as u16,
+            generation: self.generation,
+            incarnation: self.incarnation,
+        }
     }
 
     /// Whether this record replaces `other`. Only cloned peers produce different records of equal rank; every peer breaks that tie
@@ -71,7 +75,7 @@ impl MemberRecord {
 
     /// The last generation of `actor`, if it is retired.
     pub fn retired_at(&self, actor: Actor) -> Option<Generation> {
-        self.ended.iter().find(|ended| ended.actor == actor).map(|ended| ended.last)
+        self.retired_actors.iter().find(|ended| ended.actor == actor).map(|ended| ended.last)
     }
 }
 
@@ -102,7 +106,7 @@ impl MemberUpdate {
     /// Upper bound on the encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
-            MemberUpdate::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.ended.len(),
+            MemberUpdate::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.retired_actors.len(),
             MemberUpdate::Suspect { .. } => 54,
             MemberUpdate::Dead { .. } => 36,
         }

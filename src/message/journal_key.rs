@@ -4,7 +4,7 @@
 //! INTERNAL_PREFIX | 'j' | '{' | 's' | database u8 | '}' | kind u8 | number u64
 //! ```
 
-use super::{DatabaseId, Failure, FailureKind, INTERNAL_PREFIX};
+use super::{DatabaseId, INTERNAL_PREFIX};
 use bytes::Bytes;
 
 const TAG_START: &[u8] = b"j{s";

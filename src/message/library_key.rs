@@ -4,7 +4,7 @@
 //! INTERNAL_PREFIX | 'f' | '{' | 'f' | '}' | kind u8
 //! ```
 
-use super::{Failure, FailureKind, INTERNAL_PREFIX};
+use super::INTERNAL_PREFIX;
 
 const TAG: &[u8] = b"f{f}";
 

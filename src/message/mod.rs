@@ -2,7 +2,6 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod apply;
 mod arguments;
 pub(crate) mod bare_failure;
 pub(crate) mod browse;
@@ -75,18 +74,18 @@ pub(crate) use plain_read::{Part, PlainRead};
 pub(crate) use plain_write::{Change, KeyRead, PlainWrite, WriteExpiry, patch_of};
 pub(crate) use reply::FoundMembers;
 pub use reply::{
-    Ack, Acks, ComparisonStatus, Conflict, DebtStatus, Description, Found, GossipStatus, LinkStatus, Listed, MemberStatus,
-    MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed, TypedError, Value,
-    ViewState,
+    Ack, Acks, Conflict, Description, ExchangeStatus, FallbackAck, Found, GossipStatus, HintStatus, LinkStatus, Listed,
+    MemberStatus, MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, SyncMode, Typed, TypedError,
+    Value, ViewState,
 };
 pub use request::{Attempt, Body, Form, List, Quorum, Request, Retry};
 #[doc(hidden)]
 pub use snapshot::{KeySnapshot, SnapshotError};
 pub use snapshot::{RestoreMode, Restored};
-pub use transaction::{
-    Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionResult, ValueType,
-};
+pub use transaction::{Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, ValueType};
 pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest, TransactionResult};
 pub use ttl::TTL_ABSOLUTE;
 pub(crate) use ttl::TTL_INHERITED;
-pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};
+pub use why::{
+    Choice, Explained, Held, QuorumOutcomes, ReadOutcome, Replica, ReplicaDiagnostics, VersionReport, VersionStatus, Why,
+};

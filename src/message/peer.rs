@@ -39,11 +39,36 @@ pub struct Apply {
     /// The packed entry (`vclock::packed`): versions and context.
     pub entry: Bytes,
     /// Which versions the replica should report if the write does not supersede them.
-    pub naming: DotReport,
+    pub report: DotReport,
     /// Hint targets, sorted. If empty, the recipient applies the entry as an owner; otherwise it stores a hint for these owners.
-    pub owed: Vec<MemberId>,
+    pub hint_targets: Vec<MemberId>,
     /// Sync before acking, in every sync mode, because the sender discards its copy on the ack.
-    pub relief: bool,
+    pub needs_sync: bool,
+}
+
+impl Apply {
+    /// A request that an owner apply a packed entry, and acknowledge it as its sync mode prescribes.
+    #[inline]
+    pub(crate) fn new(operation: OperationId, key: Bytes, entry: Bytes) -> Apply {
+        Apply { operation, key, entry, report: DotReport::Nothing, hint_targets: Vec::new(), needs_sync: false }
+    }
+
+    /// Like [`Apply::new`], but the recipient syncs before it acknowledges, in every sync mode.
+    pub(crate) fn synced(operation: OperationId, key: Bytes, entry: Bytes) -> Apply {
+        Apply { needs_sync: true, ..Apply::new(operation, key, entry) }
+    }
+
+    /// A hint. If it is optional, the recipient may ignore it, and anti-entropy then repairs the targets.
+    pub(crate) fn hint(operation: OperationId, key: Bytes, entry: Bytes, targets: &[MemberId], is_optional: bool) -> Apply {
+        // A fallback node never reports dots, so `report` can carry the flag.
+        let report = if is_optional { DotReport::Rest } else { DotReport::Nothing };
+        Apply { report, hint_targets: targets.to_vec(), ..Apply::new(operation, key, entry) }
+    }
+
+    #[inline]
+    pub(crate) fn is_optional_hint(&self) -> bool {
+        !self.hint_targets.is_empty() && matches!(self.report, DotReport::Rest)
+    }
 }
 
 /// Selects the live dots a replica reports in its ack: those that a write without a context should have superseded but did not.
@@ -113,7 +138,7 @@ pub struct Applied {
     /// The replica's sync mode.
     pub sync: SyncMode,
     /// The dots selected by the request's [`DotReport`].
-    pub uncovered: Dots,
+    pub unsuperseded: Dots,
     /// Whether a complete owner (one with no unrepaired data loss) applied it. Only then is `uncovered` authoritative.
     pub complete: bool,
 }

@@ -2,9 +2,9 @@
 
 use super::request::Attempt;
 use super::why::Explained;
-use super::{Failure, FailureKind, KeySnapshot};
+use super::{Failure, FailureKind};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo};
 use crate::vclock::{Dots, ExpiresAt, Generation, MemberReport};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -112,16 +112,16 @@ pub struct Receipt {
     /// The key's signed causal context after the write. Empty unless requested.
     pub context: Bytes,
     /// The fallback nodes among `acks`.
-    pub stood_in: Vec<StoodIn>,
+    pub stood_in: Vec<FallbackAck>,
 }
 
 /// A fallback node that stored a write as a hint, to deliver when the unavailable owners return.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StoodIn {
+pub struct FallbackAck {
     /// The fallback node.
     pub member: MemberId,
     /// The hint targets.
-    pub owed: Vec<MemberId>,
+    pub hint_targets: Vec<MemberId>,
 }
 
 pub use crate::vclock::{Conflict, Members, Typed, TypedError, Value};
@@ -225,7 +225,7 @@ pub struct RingTable {
     /// Replication factor (N).
     pub replicas: u8,
     /// The members, indexed by `owners`.
-    pub members: Vec<Founder>,
+    pub members: Vec<MemberInfo>,
     /// Each partition's owners in preference order, as indexes into `members`. The number of partitions is a power of two.
     pub owners: Vec<Vec<u16>>,
 }
@@ -234,12 +234,12 @@ pub struct RingTable {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Description {
     /// The peer's entry for the initial membership.
-    pub founder: Founder,
+    pub info: MemberInfo,
     /// The peer's membership log; empty until the cluster is formed. Secrets are blanked unless the client is on loopback or has
     /// authenticated with the shared secret.
     pub changes: Vec<Change>,
     /// The latest generation it knows for each member. A member's replacement must use a later one.
-    pub starts: Vec<(MemberId, Generation)>,
+    pub generations: Vec<(MemberId, Generation)>,
 }
 
 /// A peer's health and metrics.
@@ -250,7 +250,7 @@ pub struct Status {
     /// The peer's links to the other members.
     pub links: Vec<LinkStatus>,
     /// The peer's anti-entropy progress with each other member.
-    pub comparisons: Vec<ComparisonStatus>,
+    pub exchanges: Vec<ExchangeStatus>,
     /// The state of the peer's failure detector.
     pub gossip: GossipStatus,
 }
@@ -293,7 +293,7 @@ pub struct MemberView {
     /// Time in that state, in milliseconds.
     pub since_ms: u64,
     /// The member's latest known generation; 0 if unknown.
-    pub start: Generation,
+    pub generation: Generation,
     /// The member's incarnation within that generation.
     pub incarnation: u32,
     /// Number of its partitions with unrepaired data loss, as it reports.
@@ -343,7 +343,7 @@ pub struct MemberStatus {
     /// Cluster ID, once the cluster is formed.
     pub cluster: Option<ClusterId>,
     /// Generation, which increases at every startup.
-    pub start: Generation,
+    pub generation: Generation,
     /// The henge version.
     pub version: String,
     /// Sync mode of the write-ahead log.
@@ -373,7 +373,7 @@ pub struct MemberStatus {
     /// Replicas updated by read repair since startup.
     pub repairs: u64,
     /// Pending hints, one entry per hint target.
-    pub debts: Vec<DebtStatus>,
+    pub hints: Vec<HintStatus>,
     /// Whether hint storage is full, so that new hints are rejected.
     pub hints_full: bool,
     /// Number of owned partitions that also have other owners.
@@ -387,9 +387,9 @@ pub struct MemberStatus {
     /// Partitions with data loss that anti-entropy has not repaired yet.
     pub incomplete_partitions: u32,
     /// Anti-entropy exchanges with complete owners that those partitions have finished.
-    pub comparisons_done: u32,
+    pub exchanges_done: u32,
     /// Exchanges they need in order to become complete.
-    pub comparisons_needed: u32,
+    pub exchanges_needed: u32,
     /// Unsealed gaps in the partition clocks, left by finished generations; 0 while a member is down.
     pub open_gaps: u32,
     /// Alarms for the operator, kept until the process exits.
@@ -404,7 +404,7 @@ pub struct MemberStatus {
 
 /// The hints a peer holds for one target.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct DebtStatus {
+pub struct HintStatus {
     /// The hint target.
     pub member: MemberId,
     /// The target's name.
@@ -416,14 +416,14 @@ pub struct DebtStatus {
     /// Approximate age of the oldest hint, in milliseconds.
     pub oldest_ms: u64,
     /// Hints delivered since this peer started.
-    pub paid: u64,
+    pub delivered: u64,
     /// Deliveries in flight.
     pub in_flight: u32,
 }
 
 /// Progress of a peer's anti-entropy pulls from one other member.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct ComparisonStatus {
+pub struct ExchangeStatus {
     /// The other member.
     pub member: MemberId,
     /// Number of partitions that both own.

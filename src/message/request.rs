@@ -133,7 +133,7 @@ pub struct Attempt {
     /// The coordinator.
     pub member: MemberId,
     /// The coordinator's generation at the time.
-    pub start: Generation,
+    pub generation: Generation,
 }
 
 /// A value to write: opaque bytes, bytes with a content type, or JSON text, which is stored as a document.

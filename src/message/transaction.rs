@@ -2,7 +2,7 @@
 
 use super::operation::OperationResult;
 use super::transaction_request::{KeyStep, OVERHEAD, TransactionRequest};
-use super::{Body, ETag, Failure, Found, ObjectId, Receipt, RestoreMode, Value};
+use super::{Body, ETag, Found, ObjectId, Receipt, RestoreMode, Value};
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

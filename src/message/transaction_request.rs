@@ -3,9 +3,7 @@
 #[cfg(feature = "server")]
 use super::bucket_key::{BucketKey, Role};
 use super::operation::{Action, Edit, Operation};
-use super::{
-    Body, Change, Condition, Expiry, Failure, FailureKind, KeySnapshot, Part, RestoreMode, TransactionOutcome, may_use_reserve,
-};
+use super::{Body, Change, Condition, Expiry, Failure, FailureKind, Part, RestoreMode, TransactionOutcome, may_use_reserve};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +67,7 @@ pub enum StepWrite {
     Edit(Edit),
     /// Replaces the versions in a signed context.
     PutWithContext(Body, Expiry, Bytes),
-    /// Writes an encoded [`KeySnapshot`].
+    /// Writes an encoded [`KeySnapshot`](super::KeySnapshot).
     Restore(Bytes, RestoreMode),
     /// Deletes the key if all of its values have an expiry. Only peers may send it.
     Evict,

@@ -22,7 +22,7 @@ pub struct ReplicaDiagnostics {
     /// Number of intervals in the key's explicit context.
     pub context_intervals: u32,
     /// The hint targets, if the replica is a fallback node.
-    pub owed: Vec<MemberId>,
+    pub hint_targets: Vec<MemberId>,
 }
 
 /// Response to [`Why`]: a key's placement, its versions on each replica, and the result at each read quorum.
@@ -43,11 +43,11 @@ pub struct Explained {
     /// The owners, then the other reachable members, in preference list order.
     pub replicas: Vec<Replica>,
     /// The versions that any replica holds at or below the path, in (path, dot) order; at most `limits::WHY_VERSIONS_MAX`.
-    pub versions: Vec<Judged>,
+    pub versions: Vec<VersionReport>,
     /// Number of versions omitted by that limit.
     pub more: u32,
     /// The possible results of reads with R = 1, 2, ….
-    pub quorums: Vec<Would>,
+    pub quorums: Vec<QuorumOutcomes>,
 }
 
 /// One member's role and state for the key.
@@ -81,12 +81,12 @@ pub struct Held {
     /// Number of intervals in the key's explicit context.
     pub context_intervals: u32,
     /// The hint targets, if the replica is a fallback node.
-    pub owed: Vec<MemberId>,
+    pub hint_targets: Vec<MemberId>,
 }
 
 /// A version and its status across the replicas.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Judged {
+pub struct VersionReport {
     /// The version's dot.
     pub dot: Dot,
     /// The member that created it, if known.
@@ -105,18 +105,18 @@ pub struct Judged {
     /// The replicas that hold it.
     pub held_by: Vec<MemberId>,
     /// The version's status.
-    pub fate: Fate,
+    pub status: VersionStatus,
     /// For a superseded version, the replicas that have seen it but do not hold it.
-    pub gone_at: Vec<MemberId>,
+    pub superseded_at: Vec<MemberId>,
     /// For a superseded version, the live versions that replace it. For a sibling, the other siblings.
-    pub beside: Vec<Dot>,
+    pub concurrent: Vec<Dot>,
 }
 
 /// The status of a version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
-pub enum Fate {
+pub enum VersionStatus {
     /// The current value.
     Shown = 0,
     /// The sibling (concurrent version) that last-writer-wins selects.
@@ -131,7 +131,7 @@ pub enum Fate {
 
 /// The possible results of a read at one quorum size.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Would {
+pub struct QuorumOutcomes {
     /// Read quorum.
     pub r: u8,
     /// One entry per combination of responding owners. If too few responded, all of them combined with the fallback nodes.
@@ -144,7 +144,7 @@ pub struct Choice {
     /// The replicas.
     pub members: Vec<MemberId>,
     /// The read's outcome.
-    pub says: Says,
+    pub outcome: ReadOutcome,
     /// Whether it would return the same versions as a read of all replicas.
     pub same: bool,
 }
@@ -153,7 +153,7 @@ pub struct Choice {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
-pub enum Says {
+pub enum ReadOutcome {
     /// Too few replicas are reachable.
     Unreachable = 0,
     /// No value was found.
@@ -162,33 +162,33 @@ pub enum Says {
     Found = 2,
 }
 
-impl From<Fate> for u8 {
-    fn from(fate: Fate) -> u8 {
+impl From<VersionStatus> for u8 {
+    fn from(fate: VersionStatus) -> u8 {
         fate as u8
     }
 }
 
-impl TryFrom<u8> for Fate {
+impl TryFrom<u8> for VersionStatus {
     type Error = String;
 
-    fn try_from(number: u8) -> Result<Fate, String> {
-        use Fate::*;
+    fn try_from(number: u8) -> Result<VersionStatus, String> {
+        use VersionStatus::*;
         let fates = [Shown, SiblingNewest, SiblingOlder, Expired, Replaced];
         fates.get(usize::from(number)).copied().ok_or_else(|| format!("unknown version fate {number}"))
     }
 }
 
-impl From<Says> for u8 {
-    fn from(says: Says) -> u8 {
+impl From<ReadOutcome> for u8 {
+    fn from(says: ReadOutcome) -> u8 {
         says as u8
     }
 }
 
-impl TryFrom<u8> for Says {
+impl TryFrom<u8> for ReadOutcome {
     type Error = String;
 
-    fn try_from(number: u8) -> Result<Says, String> {
-        let says = [Says::Unreachable, Says::Missing, Says::Found];
+    fn try_from(number: u8) -> Result<ReadOutcome, String> {
+        let says = [ReadOutcome::Unreachable, ReadOutcome::Missing, ReadOutcome::Found];
         says.get(usize::from(number)).copied().ok_or_else(|| format!("unknown read response kind {number}"))
     }
 }

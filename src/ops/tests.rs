@@ -53,7 +53,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
         let backend = backend([Reply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
         run(put(WriteOptions { expiry, guard, ..WriteOptions::default() }).send(&backend)).unwrap_err();
         match (&backend.requests.take()[..], &backend.transactions.take()[..]) {
-            ([Request::Put(put)], []) => assert_eq!(Some(put.ttl_ms), plain_ttl_ms),
+            ([Request::Write(put)], []) => assert_eq!(Some(put.expiry.encode()), plain_ttl_ms),
             ([], [transaction]) if plain_ttl_ms.is_none() => {
                 assert_eq!(transaction.steps[0].write, Some(Mutation::Put(Body::Bytes("v".into()), expiry).into()));
             }
@@ -66,7 +66,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
 fn a_write_that_keeps_the_expiry_reads_it_first_and_is_plain() {
     let backend = backend([missing(), Reply::Failed(failure(FailureKind::Unknown))], []);
     run(put(WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() }).send(&backend)).unwrap_err();
-    assert!(matches!(&backend.requests.take()[..], [Request::Get(_), Request::Put(_)]));
+    assert!(matches!(&backend.requests.take()[..], [Request::Read(_), Request::Write(_)]));
 }
 
 #[test]

@@ -38,9 +38,9 @@ impl Peer {
     #[inline]
     pub fn take_is_bulk(&mut self, to: &[MemberId], message: &PeerMessage) -> bool {
         match message {
-            PeerMessage::Comparing(_) => true,
+            PeerMessage::Exchange(_) => true,
             PeerMessage::Apply(apply) => {
-                is_chunk_key(&apply.key) || (apply.needs_sync() && self.repair.hints.is_delivery(apply.operation))
+                is_chunk_key(&apply.key) || (apply.needs_sync && self.repair.hints.is_delivery(apply.operation))
             }
             PeerMessage::Fetched(fetched) => self.chunk_reads.take(to, fetched.operation),
             PeerMessage::Agreed(agreed) => self.chunk_reads.take(to, agreed.operation),

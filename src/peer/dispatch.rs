@@ -210,7 +210,7 @@ impl Peer {
             }
             PeerMessage::ActorAsk(request) => on_actor_query(cx, &self.replica, from, request),
             PeerMessage::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
-            PeerMessage::Comparing(exchange) => {
+            PeerMessage::Exchange(exchange) => {
                 self.repair.anti_entropy.on_exchange(cx, &mut self.replica, from, generation, *exchange)
             }
             PeerMessage::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
@@ -360,7 +360,7 @@ impl Peer {
             self.replica.on_scan_request(&mut self.env.cx(now, outbox), from, &request);
         }
         for (from, generation, message) in self.repair.anti_entropy.take_deferred() {
-            self.handle_message(now, from, generation, PeerMessage::Comparing(Box::new(message)), outbox);
+            self.handle_message(now, from, generation, PeerMessage::Exchange(Box::new(message)), outbox);
         }
     }
 

@@ -27,7 +27,7 @@ impl Peer {
     /// Like [`Peer::validate_handshake`], but returns any rejection as a human-readable error that names both sides.
     pub fn check_identity(&self, other: &NodeIdentity) -> Result<(), String> {
         match self.validate_handshake(other) {
-            HandshakeVerdict::Welcome => Ok(()),
+            HandshakeVerdict::Accepted => Ok(()),
             HandshakeVerdict::Refused(reason) | HandshakeVerdict::Myself(reason) | HandshakeVerdict::Copy(reason) => Err(reason),
         }
     }

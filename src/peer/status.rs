@@ -6,7 +6,7 @@ use super::{NodeIdentity, Now, Peer};
 use crate::anti_entropy::PartnerStatus;
 use crate::membership::{Agent, Impairments, MemberReport, RingReport, RoundTrips, Slowness, Snapshot};
 use crate::message::heartbeat::Stage;
-use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
+use crate::message::{Description, ExchangeStatus, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Change, MemberId, MemberInfo, Placement};
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ impl Peer {
             name: self.env.cluster.config().name.clone(),
             address: self.env.cluster.config().address.clone(),
             cluster: self.env.cluster.placement().map(Placement::cluster),
-            start: store.generation(),
+            generation: store.generation(),
             version: env!("CARGO_PKG_VERSION").to_string(),
             sync: self.replica.store().sync_mode(),
             uptime_ms: self.env.stats.uptime_ms(now),
@@ -73,15 +73,15 @@ impl Peer {
             in_flight: (self.requests.in_flight() + self.transactions.in_flight()) as u32,
             requests: self.env.stats.counts(),
             repairs: self.env.stats.read_repairs(),
-            debts: self.repair.hints.pending_hints(now, &self.env.cluster, &self.replica),
+            hints: self.repair.hints.pending_hints(now, &self.env.cluster, &self.replica),
             hints_full: store.hints_full(),
             shared,
             in_step: in_sync,
             hedges: self.env.latency.hedges(),
             stood_in: self.env.stats.fallback_reads(),
             incomplete_partitions: incomplete.partitions,
-            comparisons_done: incomplete.compared,
-            comparisons_needed: incomplete.needed,
+            exchanges_done: incomplete.compared,
+            exchanges_needed: incomplete.needed,
             open_gaps: self.repair.anti_entropy.open_gap_count(&self.env.cluster, &self.replica),
             alarms: self
                 .env
@@ -111,7 +111,7 @@ impl Peer {
         Status {
             member,
             links: others.map(link).collect(),
-            comparisons: self.exchange_status(now),
+            exchanges: self.exchange_status(now),
             gossip: self.env.cluster.gossip_status(now),
         }
     }
@@ -248,8 +248,8 @@ impl Peer {
         self.repair.hints.delivered(target)
     }
 
-    fn exchange_status(&self, now: Now) -> Vec<ComparisonStatus> {
-        let status = |partner: PartnerStatus| ComparisonStatus {
+    fn exchange_status(&self, now: Now) -> Vec<ExchangeStatus> {
+        let status = |partner: PartnerStatus| ExchangeStatus {
             member: partner.member,
             partitions: partner.partitions,
             in_step: partner.in_step,
@@ -274,7 +274,7 @@ impl Peer {
         let cluster = &self.env.cluster;
         let generation = |known: &MemberInfo| Some((known.member, cluster.newest_generation(known.member)?));
         let starts = cluster.members().iter().filter_map(generation).collect();
-        Description { founder: me, changes: self.replica.store().membership().to_vec(), starts }
+        Description { info: me, changes: self.replica.store().membership().to_vec(), generations: starts }
     }
 
     /// This peer's view of the membership, and its own capacity.
@@ -301,7 +301,7 @@ impl Peer {
         }
 
         RingReport {
-            me: self.description().founder,
+            me: self.description().info,
             ring,
             members: cluster.members().iter().map(report).collect(),
             resources: store.resources_with_cache(&self.requests.eviction_policy.prefixes),

@@ -5,8 +5,8 @@ pub(super) use super::{Call, Effect, Event, LookupHints, Now, Origin, Peer, Peer
 use crate::membership::PROTOCOL;
 use crate::message::{Apply, Part, Recipients, TransactionRequest, TransactionResult};
 pub(super) use crate::message::{Body, Failure, Form, Found, Get, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update};
-pub(super) use crate::message::{List, Retry, SyncMode, Value};
-pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+pub(super) use crate::message::{List, PlainRead, PlainWrite, Retry, SyncMode, Value, WriteExpiry};
+pub(super) use crate::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
 pub(super) use crate::vclock::Generation;
@@ -91,8 +91,8 @@ impl TestCluster {
         cluster
     }
 
-    pub fn founder(&self, node: usize) -> Founder {
-        Founder {
+    pub fn founder(&self, node: usize) -> MemberInfo {
+        MemberInfo {
             member: self.id(node),
             name: format!("p{node}"),
             address: format!("127.0.0.1:{}", 7401 + node),
@@ -176,7 +176,7 @@ impl TestCluster {
         loop {
             let machine = &mut self.machines[node];
             let Some(peer) = &mut machine.peer else { return };
-            let from = (peer.identity().member, peer.identity().start);
+            let from = (peer.identity().member, peer.identity().generation);
             let durable = peer.durable_lsn();
             let mut jobs = Vec::new();
             for effect in std::mem::take(&mut machine.held) {
@@ -326,7 +326,7 @@ impl TestCluster {
         let up = (0..self.machines.len()).find(|node| self.machines[*node].peer.is_some()).expect("a peer is up");
         let peer = self.peer(up);
         let owners = peer.env.cluster.owners_of(peer.env.cluster.partition_of(key.as_bytes())).to_vec();
-        let index = |member: &Founder| member.name[1..].parse::<usize>().expect("a number");
+        let index = |member: &MemberInfo| member.name[1..].parse::<usize>().expect("a number");
         let node_of = |id: &MemberId| index(peer.members().iter().find(|known| known.member == *id).expect("a member"));
         let mut order: Vec<usize> = owners.iter().map(node_of).collect();
         order.extend((0..self.machines.len()).filter(|node| !order.contains(node)).collect::<Vec<_>>());
@@ -393,7 +393,7 @@ pub(super) fn step(peer: &mut Peer, now: Now, mut event: Event, outbox: &mut Vec
 }
 
 pub(super) fn linked(other: &NodeIdentity) -> Event {
-    Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL }
+    Event::LinkUp { member: other.member, actor: other.actor, generation: other.generation, protocol: PROTOCOL }
 }
 
 pub(super) fn received(from: MemberId, generation: Generation, message: PeerMessage) -> Event {
@@ -522,7 +522,7 @@ pub(super) fn advance(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
 
 pub(super) fn put_with_ttl(key: &str, json: &str, ttl_ms: u64) -> Request {
     match put(key, json, &NONE) {
-        Request::Put(put) => Request::from(Put { ttl_ms, ..put }),
+        Request::Write(put) => Request::Write(PlainWrite { expiry: WriteExpiry::decode(ttl_ms), ..put }),
         other => other,
     }
 }

@@ -57,16 +57,13 @@ pub enum Change {
         /// Version of the placement algorithm. Only 1 exists.
         placement_rule: u16,
         /// The founding members.
-        founders: Vec<Founder>,
+        founders: Vec<MemberInfo>,
     },
 }
 
-/// A member's entry in a ring configuration, whether or not it was there from the start.
-pub(crate) type MemberInfo = Founder;
-
-/// A founding member.
+/// A member's entry in the formation or in a ring configuration.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Founder {
+pub struct MemberInfo {
     /// The member's id.
     pub member: MemberId,
     /// The member's display name.

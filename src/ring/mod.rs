@@ -21,7 +21,6 @@ mod virtual_nodes;
 mod tests;
 
 pub use balance::Balance;
-pub(crate) use member::MemberInfo;
-pub use member::{Change, ClusterId, Founder, MemberId, MemberIndex};
+pub use member::{Change, ClusterId, MemberId, MemberIndex, MemberInfo};
 pub use partition::{PartitionId, partition_of, routing_hash, routing_key};
 pub use placement::{Placement, PlacementError, validate_changes};

@@ -4,7 +4,7 @@ use super::bounded_load;
 use super::partition::{self, PartitionId};
 use super::share::{self, ZoneQuotas};
 use super::virtual_nodes;
-use super::{Change, ClusterId, Founder, MemberId, MemberIndex};
+use super::{Change, ClusterId, MemberId, MemberIndex, MemberInfo};
 use crate::broken::mutant;
 use crate::limits;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ pub struct Placement {
     secret: [u8; 16],
     partitions: u16,
     replicas: u8,
-    members: Vec<Founder>,
+    members: Vec<MemberInfo>,
     owners: usize,
     /// The concatenated preference lists: for each partition its owners, then its fallback nodes, both in ring order.
     preference_lists: Vec<MemberIndex>,
@@ -144,14 +144,14 @@ impl Placement {
     }
 
     /// All members, sorted by id. A [`MemberIndex`] indexes this slice.
-    pub fn members(&self) -> &[Founder] {
+    pub fn members(&self) -> &[MemberInfo] {
         &self.members
     }
 
     /// A member.
     ///
     /// Requires: the index is from this placement.
-    pub fn member(&self, member: MemberIndex) -> &Founder {
+    pub fn member(&self, member: MemberIndex) -> &MemberInfo {
         &self.members[member.as_usize()]
     }
 
@@ -242,7 +242,7 @@ pub fn validate_changes(changes: &[Change]) -> Result<&Change, PlacementError> {
     }
 }
 
-fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
+fn check_members(members: &[MemberInfo]) -> Result<(), PlacementError> {
     if !(1..=limits::MEMBERS_MAX).contains(&members.len()) {
         return Err(PlacementError::Members(members.len()));
     }
@@ -250,7 +250,7 @@ fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
     let mut ids = BTreeSet::new();
     let mut addresses = BTreeSet::new();
     let mut weights = 0;
-    for Founder { member, name, address, zone, weight } in members {
+    for MemberInfo { member, name, address, zone, weight } in members {
         let member = *member;
         let weight = *weight;
         if !ids.insert(member) {

@@ -1,6 +1,6 @@
 //! Each member's fair share of partitions: proportional to weight, subject to distinct owners and distinct zones.
 
-use super::Founder;
+use super::MemberInfo;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
@@ -25,7 +25,7 @@ pub(super) struct ZoneQuotas {
 
 impl ZoneQuotas {
     /// Requires: there is a member, `replicas` is at least 1.
-    pub fn new(members: &[Founder], replicas: usize) -> ZoneQuotas {
+    pub fn new(members: &[MemberInfo], replicas: usize) -> ZoneQuotas {
         let mut numbers: BTreeMap<&str, usize> = members.iter().map(|member| (member.zone.as_str(), 0)).collect();
         for (number, zone) in numbers.values_mut().enumerate() {
             *zone = number;
@@ -50,7 +50,7 @@ impl ZoneQuotas {
 ///
 /// Shares are proportional to weight, except that no member owns a partition twice and every zone stays within `quotas`. Any excess
 /// is redistributed by weight (water-filling across zones, then within each).
-pub(super) fn fair_shares(members: &[Founder], quotas: &ZoneQuotas, partitions: u16) -> Vec<u64> {
+pub(super) fn fair_shares(members: &[MemberInfo], quotas: &ZoneQuotas, partitions: u16) -> Vec<u64> {
     let full_share = u64::from(partitions) * SLOT;
     let member_share = |level: u64, member: usize| (level.saturating_mul(u64::from(members[member].weight)) / SLOT).min(full_share);
     let zones: Vec<Vec<usize>> = (0..quotas.min_owners.len())
@@ -104,9 +104,9 @@ fn target_balance(members: usize, owners: usize, partitions: u16) -> u64 {
 
 /// Each member's maximum slot count, by index: its fair share plus about 5%, capped at the partition count. The bound is at least
 /// the rounded-down share plus two, since with few partitions a tighter one would leave no spare capacity.
-pub(super) fn bounds(members: &[Founder], shares: &[u64], quotas: &ZoneQuotas, partitions: u16) -> Vec<u32> {
+pub(super) fn bounds(members: &[MemberInfo], shares: &[u64], quotas: &ZoneQuotas, partitions: u16) -> Vec<u32> {
     let target_balance = target_balance(members.len(), quotas.owners, partitions);
-    let bound = |(member, &share): (&Founder, &u64)| {
+    let bound = |(member, &share): (&MemberInfo, &u64)| {
         // A hundredth of a slot makes up for the rounding of shares.
         let share = share + SLOT / 100;
         // Each member has its own rounding offset. Otherwise adding a peer could lower all bounds by a whole slot at once.

@@ -180,7 +180,7 @@ pub enum ServeError {
         "the --{door} listener at {listen} would be reachable from other machines without encryption or without tokens; set up both \
          (docs/operate/security.md), listen on 127.0.0.1 behind a TLS proxy, or pass --insecure"
     )]
-    PlainDoor {
+    PlaintextListener {
         /// The frontend's name.
         door: &'static str,
         /// The frontend's listen address.
@@ -206,7 +206,7 @@ pub enum ServeError {
     },
     /// The peer stopped itself and should be restarted immediately in a new process, which recovers the lost data.
     #[error("{reason}: start the peer again")]
-    StartAnew {
+    RestartNeeded {
         /// Description of the loss.
         reason: String,
     },

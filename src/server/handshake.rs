@@ -182,7 +182,7 @@ pub(super) async fn dial(
         .and_then(|remote| validate_peer(driver, &remote, handshake.protocol).map(|()| remote).map_err(HandshakeError::Refuse))
     {
         Ok(remote) => Ok((remote, handshake.into_link(address.to_string()))),
-        Err(HandshakeError::Refused(refused)) if refused.code == RefusalCode::OldStart => {
+        Err(HandshakeError::Refused(refused)) if refused.code == RefusalCode::StaleGeneration => {
             Err(DialError::StaleDataDir(describe_refusal(address, &refused)))
         }
         Err(HandshakeError::TooOld) => Err(DialError::TooOld),
@@ -275,7 +275,7 @@ impl Handshake {
         match admit(driver, &theirs, evidence) {
             Ok(caller) => self.write(&presented.response).await.map(|()| caller),
             Err(refused) => {
-                if refused.code == RefusalCode::OldStart {
+                if refused.code == RefusalCode::StaleGeneration {
                     // A peer with a stale data directory halts only for a refusal that follows our proof.
                     self.before_refusal = presented.response;
                 }
@@ -411,21 +411,32 @@ pub(super) fn write_refused(refused: &Refused, out: &mut BytesMut) {
 /// Builds our hello. The first 8 nonce bytes are drawn at startup and distinguish cloned peers. The last 8 are drawn per hello and
 /// prevent replay of proofs.
 fn hello(driver: &SharedDriver, credentials: &Credentials) -> Hello {
-    let NodeIdentity { member, actor, start, previous, earlier, nonce: start_nonce, cluster, address, name } =
+    let NodeIdentity { member, actor, generation: start, previous, earlier, nonce: start_nonce, cluster, address, name } =
         driver.borrow().peer.identity();
     let mut nonce: [u8; 16] = rand::random();
     nonce[..8].copy_from_slice(&start_nonce.to_be_bytes());
-    let role = Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name });
+    let role = Role::Peer(Identity { cluster, member, actor, generation: start, previous, earlier, address, name });
     Hello { versions: Versions::OURS, has_secret: credentials.has_secret(), nonce, role }
 }
 
 /// The sender of a hello, if it is a peer.
 fn identity(hello: &Hello) -> Option<NodeIdentity> {
-    let Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name }) = hello.role.clone() else {
+    let Role::Peer(Identity { cluster, member, actor, generation: start, previous, earlier, address, name }) = hello.role.clone()
+    else {
         return None;
     };
     let [start_nonce @ .., _, _, _, _, _, _, _, _] = hello.nonce;
-    Some(NodeIdentity { member, actor, start, previous, earlier, nonce: u64::from_be_bytes(start_nonce), cluster, address, name })
+    Some(NodeIdentity {
+        member,
+        actor,
+        generation: start,
+        previous,
+        earlier,
+        nonce: u64::from_be_bytes(start_nonce),
+        cluster,
+        address,
+        name,
+    })
 }
 
 /// Authenticates a caller, and only then validates the identity that a peer claims.
@@ -451,13 +462,13 @@ fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), Handsh
 fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, protocol: u16) -> Result<(), Refused> {
     let driver = driver.borrow();
     let (code, message) = match driver.peer.validate_handshake(remote) {
-        HandshakeVerdict::Welcome if protocol < driver.cluster_protocol() => {
+        HandshakeVerdict::Accepted if protocol < driver.cluster_protocol() => {
             let name = &remote.name;
             let needed = driver.cluster_protocol();
             (RefusalCode::Version, format!("{name} supports protocol {protocol}, but its cluster requires {needed}; upgrade it"))
         }
-        HandshakeVerdict::Welcome => return Ok(()),
-        HandshakeVerdict::Copy(message) => (RefusalCode::OldStart, message),
+        HandshakeVerdict::Accepted => return Ok(()),
+        HandshakeVerdict::Copy(message) => (RefusalCode::StaleGeneration, message),
         HandshakeVerdict::Refused(message) if driver.peer.identity().cluster != remote.cluster => {
             (RefusalCode::WrongCluster, message)
         }

@@ -26,7 +26,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let Established { reader, connection, protocol } = established;
     let member = other.member;
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
-    let link = Link { member, generation: other.start, link_id };
+    let link = Link { member, generation: other.generation, link_id };
     connection.keep_buffer_between_bursts();
 
     let mut decoder = Decoder::default();
@@ -98,7 +98,7 @@ fn submit_frames(
         let Some(frame) = decoder.reassemble(frame)? else { continue };
 
         if let Some(refused) = handshake::refusal(&frame) {
-            if refused.code == RefusalCode::OldStart {
+            if refused.code == RefusalCode::StaleGeneration {
                 driver.signals.halt_stale(handshake::describe_refusal(&connection.address, &refused));
             }
             return Err(LinkError::Refused { message: refused.message });
@@ -257,8 +257,8 @@ impl Dialer {
             // Any address but the member's current one may be an alias of a member that is already linked.
             if index > 0 {
                 match handshake::identify(&address, credentials).await {
-                    Ok(other) if driver.borrow().link_generation(other.member) == Some(other.start) => {
-                        self.occupants.insert(candidate, (other.member, other.start));
+                    Ok(other) if driver.borrow().link_generation(other.member) == Some(other.generation) => {
+                        self.occupants.insert(candidate, (other.member, other.generation));
                         continue;
                     }
                     Ok(_) => {}
@@ -281,7 +281,7 @@ impl Dialer {
                         &candidate,
                         format!("{} now has this address; start the missing peer at any address", other.name),
                     );
-                    self.occupants.insert(candidate, (other.member, other.start));
+                    self.occupants.insert(candidate, (other.member, other.generation));
                     tokio::task::spawn_local(serve_link(driver.clone(), other, established));
                 }
                 Err(DialError::StaleDataDir(reason)) => return driver.borrow().signals.halt_stale(reason),

@@ -32,7 +32,7 @@ impl DisplayNames {
         for link in &mut status.links {
             link.name = self.name_of(link.member);
         }
-        for backlog in &mut status.member.debts {
+        for backlog in &mut status.member.hints {
             backlog.name = self.name_of(backlog.member);
         }
     }

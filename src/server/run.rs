@@ -50,7 +50,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 ///
 /// # Errors
 /// Fails if startup fails, if the peer halts to protect data, or if it needs a restart in a new process
-/// ([`ServeError::StartAnew`]).
+/// ([`ServeError::RestartNeeded`]).
 pub(crate) async fn serve(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
     LocalSet::new().run_until(serve_local(config, gateways, ready)).await
 }
@@ -140,7 +140,7 @@ async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce(
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
 
     tracing::info!(
-        name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(),
+        name = %config.name, %address, member = %identity.member, start = identity.generation.0, dir = %config.dir.display(),
         frontend_threads, "ready"
     );
     ready();
@@ -186,7 +186,7 @@ async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce(
         && !is_removed
         && !shutdown.is_pending().await
     {
-        stopped = Err(ServeError::StartAnew { reason });
+        stopped = Err(ServeError::RestartNeeded { reason });
     }
     // The process is about to exit, and freeing a large store's tries node by node would take seconds.
     std::mem::forget(driver);

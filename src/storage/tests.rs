@@ -7,7 +7,7 @@ use crate::consensus::{self, Delta, Register};
 use crate::membership::paxos::Ballot;
 use crate::membership::{RingConfig, RingState};
 use crate::message::Lsn;
-use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 use crate::storage::checkpoint::{
     DedupLog, FileKind, GlobalEncoder, GlobalState, HEADER_BYTES as CHECKPOINT_HEADER_BYTES, Header, Manifest, ManifestEntry, Part,
     PartitionEncoder,
@@ -115,7 +115,7 @@ fn encoded(seen: &DotSet) -> Vec<u8> {
 
 fn change() -> Change {
     let founder =
-        Founder { member: MEMBER, name: "peer-1".into(), address: "127.0.0.1:7401".into(), zone: "default".into(), weight: 1 };
+        MemberInfo { member: MEMBER, name: "peer-1".into(), address: "127.0.0.1:7401".into(), zone: "default".into(), weight: 1 };
     let secret = *b"sixteen byte key";
     Change::Formed { cluster: CLUSTER, secret, partitions: 256, replicas: 3, placement_rule: 1, founders: vec![founder] }
 }
@@ -153,12 +153,12 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let logged = LoggedMember {
         member: MEMBER,
         actor: ADA,
-        start: GENERATION,
+        generation: GENERATION,
         nonce: 0xe1e2_e3e4_e5e6_e7e8,
         incarnation: 2,
         name: b"peer-1",
         address: b"127.0.0.1:7401",
-        ended: &ended,
+        retired_actors: &ended,
     };
     let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Lsn(30), next: Lsn(32) };
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
@@ -179,23 +179,30 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         ("record-clock", Record::Clock { partition: PARTITION, epoch: 0, clock: &gone }),
         (
             "record-hint",
-            Record::Hint { partition: PARTITION, epoch: 0, since_ms: WALL_MS, owed: &targets, key: b"user7", entry: &entry },
+            Record::Hint {
+                partition: PARTITION,
+                epoch: 0,
+                since_ms: WALL_MS,
+                hint_targets: &targets,
+                key: b"user7",
+                entry: &entry,
+            },
         ),
         (
             "record-hint-paid",
-            Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
+            Record::HintDelivered { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
         ("record-membership", Record::Formation(&change)),
         ("record-ring-state", Record::RingState(&ring_state)),
         ("record-register", Record::Register { partition: PartitionId(PARTITION), register: &register(&entry).encode() }),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
-        ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
+        ("record-mark", Record::Mark { durable: Lsn(41), generation: GENERATION, clean: true }),
         ("record-seal", Record::Seal { durable: Lsn(41), next: 8 }),
         ("record-fence", Record::Fence { actor: BOB, member: MEMBER, below: GENERATION }),
         ("record-member", Record::Member(logged)),
-        ("record-healed", Record::Healed { gap: range, hints: 2, digest: 0xd1d2_d3d4_d5d6_d7d8 }),
+        ("record-healed", Record::Repaired { range, hints: 2, digest: 0xd1d2_d3d4_d5d6_d7d8 }),
         ("record-moved", Record::Moved { from: 6, to: cold(9), moves: Moves::new(&moves).expect("the moves are valid") }),
-        ("record-standing", Record::Standing { partition: PARTITION, epoch: 0, incomplete: true, compared: &partners }),
+        ("record-standing", Record::Completeness { partition: PARTITION, epoch: 0, incomplete: true, partners: &partners }),
     ] {
         let bytes = framed(&record);
         assert_eq!(size(&bytes[..8], 1 << 20), Ok(bytes.len()), "{name}");

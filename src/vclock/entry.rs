@@ -22,7 +22,7 @@ impl Entry {
     /// Creates an entry from versions in any order and an explicit context. If two versions share a dot, the greater is kept (see
     /// `normalize`).
     #[inline]
-    pub fn of(versions: impl Into<Versions>, context: DotSet) -> Entry {
+    pub fn new(versions: impl Into<Versions>, context: DotSet) -> Entry {
         let mut entry = Entry::from_sorted(versions, context);
         if entry.versions.len() > 1 {
             normalize(&mut entry.versions);
@@ -30,7 +30,7 @@ impl Entry {
         entry
     }
 
-    /// Like [`Entry::of`], for versions that are sorted and have distinct dots.
+    /// Like [`Entry::new`], for versions that are sorted and have distinct dots.
     pub(crate) fn from_sorted(versions: impl Into<Versions>, context: DotSet) -> Entry {
         Entry { versions: versions.into(), context }
     }

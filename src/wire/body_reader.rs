@@ -283,7 +283,7 @@ impl<'a> BodyReader<'a> {
     #[inline]
     pub(super) fn attempt(&mut self, field: &str) -> Result<Attempt, WireError> {
         let extra = self.fields(field, 2)?;
-        let attempt = Attempt { member: self.member(field)?, start: Generation(self.number(field)?) };
+        let attempt = Attempt { member: self.member(field)?, generation: Generation(self.number(field)?) };
         self.skip(extra)?;
         Ok(attempt)
     }

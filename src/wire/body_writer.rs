@@ -40,7 +40,7 @@ impl BodyWriter<'_> {
     pub(super) fn attempt(&mut self, attempt: &Attempt) {
         self.array(2);
         self.member(attempt.member);
-        self.number(attempt.start.0);
+        self.number(attempt.generation.0);
     }
 
     #[inline]

@@ -113,13 +113,14 @@ fn read_probe(number: u64, body: &mut BodyReader<'_>) -> Result<Probe, WireError
 fn write_rank(out: &mut BodyWriter<'_>, rank: Rank) {
     out.array(3);
     out.number(rank.actors);
-    out.number(rank.start.0);
+    out.number(rank.generation.0);
     out.number(rank.incarnation);
 }
 
 fn read_rank(body: &mut BodyReader<'_>) -> Result<Rank, WireError> {
     let extra = body.fields("rank", 3)?;
-    let rank = Rank { actors: body.number("rank")?, start: Generation(body.number("rank")?), incarnation: body.number("rank")? };
+    let rank =
+        Rank { actors: body.number("rank")?, generation: Generation(body.number("rank")?), incarnation: body.number("rank")? };
     body.skip(extra)?;
     Ok(rank)
 }
@@ -138,12 +139,12 @@ fn write_broadcast(out: &mut BodyWriter<'_>, news: &MemberUpdate) {
             out.number(RECORD);
             out.member(record.member);
             out.number(record.actor.0);
-            out.list(&record.ended, |out, ended| {
+            out.list(&record.retired_actors, |out, ended| {
                 out.array(2);
                 out.number(ended.actor.0);
                 out.number(ended.last.0);
             });
-            out.number(record.start.0);
+            out.number(record.generation.0);
             out.number(record.nonce);
             let mut incarnation = record.incarnation;
             mutant!(IncarnationUnsent, incarnation = 0);
@@ -200,13 +201,13 @@ fn read_record(member: crate::ring::MemberId, body: &mut BodyReader<'_>) -> Resu
     let record = MemberRecord {
         member,
         actor: Actor(body.number("actor")?),
-        ended: body.list("ended actors", 3, |body| {
+        retired_actors: body.list("ended actors", 3, |body| {
             let extra = body.fields("ended actor", 2)?;
             let ended = RetiredActor { actor: Actor(body.number("ended actor")?), last: Generation(body.number("ended actor")?) };
             body.skip(extra)?;
             Ok(ended)
         })?,
-        start: Generation(body.number("start")?),
+        generation: Generation(body.number("start")?),
         nonce: body.number("nonce")?,
         incarnation: body.number("incarnation")?,
         name: body.text("name")?,
@@ -214,7 +215,7 @@ fn read_record(member: crate::ring::MemberId, body: &mut BodyReader<'_>) -> Resu
         incomplete: body.number("incomplete")?,
     };
 
-    let too_long = record.ended.len() > ENDED_ACTORS_MAX
+    let too_long = record.retired_actors.len() > ENDED_ACTORS_MAX
         || record.name.len() > MEMBER_NAME_BYTES_MAX
         || record.address.len() > MEMBER_ADDRESS_BYTES_MAX;
     if too_long {

@@ -75,7 +75,7 @@ pub struct Identity {
     /// The actor its store currently writes as.
     pub actor: Actor,
     /// The sender's current generation.
-    pub start: Generation,
+    pub generation: Generation,
     /// The previous generation recorded in its data directory; 0 for a new directory.
     pub previous: Generation,
     /// The recorded generations before `previous`, newest first.
@@ -101,7 +101,7 @@ struct HelloBody {
     cluster: Option<ClusterId>,
     member: Option<MemberId>,
     actor: Option<Actor>,
-    start: Option<Generation>,
+    generation: Option<Generation>,
     address: String,
     name: String,
     previous: Option<Generation>,
@@ -193,7 +193,7 @@ impl From<Hello> for HelloBody {
             cluster: identity.as_ref().and_then(|identity| identity.cluster),
             member: identity.as_ref().map(|identity| identity.member),
             actor: identity.as_ref().map(|identity| identity.actor),
-            start: identity.as_ref().map(|identity| identity.start),
+            generation: identity.as_ref().map(|identity| identity.generation),
             previous: identity.as_ref().map(|identity| identity.previous),
             address: identity.as_ref().map(|identity| identity.address.clone()).unwrap_or_default(),
             name: identity.as_ref().map(|identity| identity.name.clone()).unwrap_or_default(),
@@ -209,13 +209,13 @@ impl TryFrom<HelloBody> for Hello {
         let versions = Versions { min: body.version_min, max: body.version_max };
         let has_secret = body.has_secret;
         let nonce = body.nonce.0;
-        let role = match (body.role, body.member, body.actor, body.start) {
+        let role = match (body.role, body.member, body.actor, body.generation) {
             (CLIENT, ..) => Role::Client,
             (PEER, Some(member), Some(actor), Some(start)) => {
                 let cluster = body.cluster;
                 let previous = body.previous.unwrap_or(Generation(0));
                 let HelloBody { earlier, address, name, .. } = body;
-                Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name })
+                Role::Peer(Identity { cluster, member, actor, generation: start, previous, earlier, address, name })
             }
             (PEER, ..) => return Err(malformed("a peer must send its member id, actor and generation")),
             (role, ..) => return Err(malformed(&format!("unknown role {role}"))),

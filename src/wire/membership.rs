@@ -1,7 +1,7 @@
 //! Encoding of membership changes, tagged by number rather than by variant name.
 
 use super::positional::Bytes16;
-use crate::ring::{Change, ClusterId, Founder};
+use crate::ring::{Change, ClusterId, MemberInfo};
 use serde::{Deserialize, Serialize};
 
 /// A change, encoded as its tag followed by its fields.
@@ -22,7 +22,7 @@ struct FormedBody {
     partitions: u16,
     replicas: u8,
     placement_rule: u16,
-    founders: Vec<Founder>,
+    founders: Vec<MemberInfo>,
 }
 
 /// The tag of `Change::Formed`.

@@ -104,7 +104,7 @@ pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<PeerMessa
         Kind::ActorAsk => PeerMessage::ActorAsk(contents.read_positional::<ActorBody>()?.into_request()),
         Kind::ActorDenial => PeerMessage::ActorDenial(contents.read_positional::<ActorBody>()?.into_denial()),
         _ => match exchange::read(operation, contents)? {
-            Some(exchange) => PeerMessage::Comparing(Box::new(exchange)),
+            Some(exchange) => PeerMessage::Exchange(Box::new(exchange)),
             None => return Err(contents.unexpected(EXPECTED)),
         },
     })
@@ -125,7 +125,7 @@ pub(super) fn kind_and_id(message: &PeerMessage) -> Option<(Kind, OperationId)> 
         PeerMessage::Confirmed(confirmed) => (Kind::Confirmed, confirmed.operation),
         PeerMessage::ScanAsk(ask) => (Kind::ScanAsk, ask.operation),
         PeerMessage::ScanPage(page) => (Kind::ScanPage, page.operation),
-        PeerMessage::Comparing(exchange) => (exchange::kind_of(exchange), exchange.pull()),
+        PeerMessage::Exchange(exchange) => (exchange::kind_of(exchange), exchange.pull()),
         PeerMessage::Gossip(gossip) => gossip::kind_and_id(gossip),
         PeerMessage::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
         PeerMessage::FencePromise(promise) => (Kind::FencePromise, promise.operation),
@@ -150,14 +150,14 @@ pub(super) fn payload(message: &PeerMessage) -> &[u8] {
 fn body_bytes(message: &PeerMessage) -> usize {
     let variable_bytes = match message {
         PeerMessage::Apply(apply) => {
-            let filter_dots = if let DotReport::Of(filter) = &apply.naming { filter.dots.len() } else { 0 };
-            apply.key.len() + filter_dots * DOT_BYTES + apply.owed.len() * MEMBER_BYTES
+            let filter_dots = if let DotReport::Of(filter) = &apply.report { filter.dots.len() } else { 0 };
+            apply.key.len() + filter_dots * DOT_BYTES + apply.hint_targets.len() * MEMBER_BYTES
         }
-        PeerMessage::Applied(applied) => applied.uncovered.len() * DOT_BYTES + applied.operations.len() * OPERATION_DELTA_BYTES,
+        PeerMessage::Applied(applied) => applied.unsuperseded.len() * DOT_BYTES + applied.operations.len() * OPERATION_DELTA_BYTES,
         PeerMessage::Fetch(fetch) => fetch.key.len(),
         PeerMessage::Confirm(confirm) => confirm.sums.len() * PARTITION_HASH_BYTES,
         PeerMessage::Confirmed(confirmed) => confirmed.others.len() * 5,
-        PeerMessage::Comparing(exchange) => exchange.approx_bytes() as usize,
+        PeerMessage::Exchange(exchange) => exchange.approx_bytes() as usize,
         PeerMessage::Gossip(gossip) => gossip::body_bytes(gossip),
         _ => 0,
     };
@@ -177,7 +177,7 @@ pub(super) fn write_body(message: &PeerMessage, out: &mut BytesMut) {
                 out.option(fetched.holding.as_deref(), |out, holding| {
                     out.array(2);
                     out.number(holding.context_intervals);
-                    out.list(&holding.owed, |out, member| out.member(*member));
+                    out.list(&holding.hint_targets, |out, member| out.member(*member));
                 });
             });
         }
@@ -213,7 +213,7 @@ pub(super) fn write_body(message: &PeerMessage, out: &mut BytesMut) {
         PeerMessage::FencePromise(promise) => fence::write_promise(promise, out),
         PeerMessage::ActorAsk(ask) => fence::write_actor(ask.actor, out),
         PeerMessage::ActorDenial(denial) => fence::write_actor(denial.actor, out),
-        PeerMessage::Comparing(exchange) => exchange::write_body(exchange, out),
+        PeerMessage::Exchange(exchange) => exchange::write_body(exchange, out),
         PeerMessage::Gossip(gossip) => BodyWriter::write(out, |out| gossip::write(gossip, out)),
         _ => unreachable!("only a message with a kind has its body written here"),
     }
@@ -239,9 +239,9 @@ struct ScanPageBody {
 fn write_apply(apply: &Apply, out: &mut BodyWriter<'_>) {
     out.array(4);
     out.bytes(&apply.key);
-    write_dot_report(&apply.naming, out);
-    out.list(&apply.owed, |out, member| out.member(*member));
-    out.flag(apply.relief);
+    write_dot_report(&apply.report, out);
+    out.list(&apply.hint_targets, |out, member| out.member(*member));
+    out.flag(apply.needs_sync);
 }
 
 #[inline]
@@ -266,9 +266,9 @@ fn read_apply(operation: OperationId, body: &mut BodyReader<'_>, contents: &Cont
         operation,
         key: body.bytes("key")?,
         entry: contents.payload(),
-        naming: read_dot_report(body)?,
-        owed: body.list("owed", MEMBER_BYTES, |body| body.member("owed"))?,
-        relief: body.flag("relief")?,
+        report: read_dot_report(body)?,
+        hint_targets: body.list("owed", MEMBER_BYTES, |body| body.member("owed"))?,
+        needs_sync: body.flag("relief")?,
     })
 }
 
@@ -299,7 +299,7 @@ fn read_dot_filter(body: &mut BodyReader<'_>) -> Result<DotFilter, WireError> {
 fn write_applied(applied: &Applied, out: &mut BodyWriter<'_>) {
     out.array(5);
     out.sync(applied.sync);
-    out.dots(&applied.uncovered);
+    out.dots(&applied.unsuperseded);
     // This field is retired.
     out.nil();
     out.flag(applied.complete);
@@ -319,7 +319,7 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
     if !body.consume_prefix(&[Marker::Null.to_u8()]) {
         return Err(body.malformed("retired field", "expected nil"));
     }
-    let mut applied = Applied { operations: smallvec![operation], sync, uncovered, complete: body.flag("complete")? };
+    let mut applied = Applied { operations: smallvec![operation], sync, unsuperseded: uncovered, complete: body.flag("complete")? };
 
     let mut last = operation.0;
     applied.operations.extend(body.list("further operations", 1, |body| {
@@ -327,7 +327,7 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
         Ok(OperationId(last))
     })?);
 
-    if applied.operations.len() > 1 && !applied.uncovered.is_empty() {
+    if applied.operations.len() > 1 && !applied.unsuperseded.is_empty() {
         return Err(body.malformed("further operations", "dots may be given only for a single operation"));
     }
     Ok(applied)
@@ -352,7 +352,7 @@ fn read_diagnostics(body: &mut BodyReader<'_>) -> Result<ReplicaDiagnostics, Wir
     let context_intervals = body.number("context intervals")?;
     let owed = body.list("owed", MEMBER_BYTES, |body| body.member("owed"))?;
     body.skip(extra)?;
-    Ok(ReplicaDiagnostics { context_intervals, owed })
+    Ok(ReplicaDiagnostics { context_intervals, hint_targets: owed })
 }
 
 fn read_mode(body: &mut BodyReader<'_>) -> Result<FetchMode, WireError> {

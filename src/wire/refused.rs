@@ -33,7 +33,7 @@ pub enum RefusalCode {
     /// The recipient belongs to another cluster.
     WrongCluster,
     /// The recipient runs on a stale or cloned data directory. It must stop, or it could give two writes the same dot.
-    OldStart,
+    StaleGeneration,
     /// One side has a secret and the other has none.
     SecretMissing,
     /// The proof is invalid: the secrets differ.
@@ -58,7 +58,7 @@ const CODES: [RefusalCode; 12] = [
     RefusalCode::NoHello,
     RefusalCode::Version,
     RefusalCode::WrongCluster,
-    RefusalCode::OldStart,
+    RefusalCode::StaleGeneration,
     RefusalCode::SecretMissing,
     RefusalCode::SecretWrong,
     RefusalCode::TooManyConnections,
@@ -81,7 +81,7 @@ impl From<RefusalCode> for u8 {
             RefusalCode::NoHello => 1,
             RefusalCode::Version => 2,
             RefusalCode::WrongCluster => 3,
-            RefusalCode::OldStart => 4,
+            RefusalCode::StaleGeneration => 4,
             RefusalCode::SecretMissing => 5,
             RefusalCode::SecretWrong => 6,
             RefusalCode::TooManyConnections => 7,
@@ -95,7 +95,7 @@ impl From<RefusalCode> for u8 {
     }
 }
 
-/// Says that a peer is too old to share a cluster with this release, and what to do. The field names the peer.
+/// ReadOutcome that a peer is too old to share a cluster with this release, and what to do. The field names the peer.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0} runs a release before {OLDEST_RELEASE}. Upgrade every peer to {OLDEST_RELEASE} first, or stop all peers and start them \
@@ -152,7 +152,7 @@ impl Refused {
              data directory; stop it and start the peer from its newest data directory",
             theirs.0, known.0
         );
-        Refused { code: RefusalCode::OldStart, message }
+        Refused { code: RefusalCode::StaleGeneration, message }
     }
 
     /// Refuses because only one side has a secret; `ours` is true if this side does.

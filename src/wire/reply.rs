@@ -9,8 +9,8 @@ use super::request::{FORMAT_BYTES, FORMAT_COUNTER, FORMAT_JSON, FORMAT_SET, FORM
 use super::status::StatusBody;
 use super::{Frame, Kind, WireError, positional};
 use crate::message::bare_failure::BareFailure;
-use crate::message::{Ack, Conflict, Description, Found, Members, Missing, Receipt, Reply, StoodIn, Value};
-use crate::ring::{Founder, MemberId};
+use crate::message::{Ack, Conflict, Description, FallbackAck, Found, Members, Missing, Receipt, Reply, Value};
+use crate::ring::{MemberId, MemberInfo};
 use crate::vclock::Generation;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -133,7 +133,7 @@ pub(super) fn write_written(receipt: &Receipt, out: &mut BodyWriter<'_>) {
     out.list(&receipt.stood_in, |out, fallback| {
         out.array(2);
         out.member(fallback.member);
-        out.list(&fallback.owed, |out, owner| out.member(*owner));
+        out.list(&fallback.hint_targets, |out, owner| out.member(*owner));
     });
 }
 
@@ -155,7 +155,7 @@ pub(super) fn read_written(body: &mut BodyReader<'_>) -> Result<Receipt, WireErr
             let member = body.member("fallback node")?;
             let owed = body.list("owed", 18, |body| body.member("owed"))?;
             body.skip(extra)?;
-            Ok(StoodIn { member, owed })
+            Ok(FallbackAck { member, hint_targets: owed })
         })?,
     })
 }
@@ -259,24 +259,24 @@ pub(super) fn read_missing(body: &mut BodyReader<'_>) -> Result<Missing, WireErr
 
 #[derive(Serialize, Deserialize)]
 struct DescriptionBody {
-    founder: Founder,
+    info: MemberInfo,
     changes: Vec<ChangeBody>,
-    starts: Vec<(MemberId, Generation)>,
+    generations: Vec<(MemberId, Generation)>,
 }
 
 impl From<Description> for DescriptionBody {
     fn from(description: Description) -> DescriptionBody {
-        let Description { founder, changes, starts } = description;
-        DescriptionBody { founder, changes: changes.into_iter().map(ChangeBody).collect(), starts }
+        let Description { info: founder, changes, generations: starts } = description;
+        DescriptionBody { info: founder, changes: changes.into_iter().map(ChangeBody).collect(), generations: starts }
     }
 }
 
 impl From<DescriptionBody> for Description {
     fn from(body: DescriptionBody) -> Description {
         Description {
-            founder: body.founder,
+            info: body.info,
             changes: body.changes.into_iter().map(|change| change.0).collect(),
-            starts: body.starts,
+            generations: body.generations,
         }
     }
 }

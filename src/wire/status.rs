@@ -2,7 +2,7 @@
 
 use super::body_reader::sync_from_wire;
 use super::body_writer::sync_to_wire;
-use crate::message::{ComparisonStatus, DebtStatus, GossipStatus, LinkStatus, MemberStatus, RequestCounts, Status, SyncMode};
+use crate::message::{ExchangeStatus, GossipStatus, HintStatus, LinkStatus, MemberStatus, RequestCounts, Status, SyncMode};
 use crate::ring::{ClusterId, MemberId};
 use crate::vclock::Generation;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub(super) struct StatusBody {
     name: String,
     address: String,
     cluster: Option<ClusterId>,
-    start: Generation,
+    generation: Generation,
     version: String,
     sync: SyncBody,
     uptime_ms: u64,
@@ -26,16 +26,16 @@ pub(super) struct StatusBody {
     in_flight: u32,
     requests: RequestCounts,
     repairs: u64,
-    debts: Vec<DebtStatus>,
+    hints: Vec<HintStatus>,
     hints_full: bool,
     shared: u32,
     in_step: u32,
-    comparisons: Vec<ComparisonStatus>,
+    exchanges: Vec<ExchangeStatus>,
     hedges: u64,
     stood_in: u64,
     incomplete_partitions: u32,
-    comparisons_done: u32,
-    comparisons_needed: u32,
+    exchanges_done: u32,
+    exchanges_needed: u32,
     open_gaps: u32,
     alarms: Vec<String>,
     gossip: GossipStatus,
@@ -70,14 +70,14 @@ impl TryFrom<(u8, u32)> for SyncBody {
 }
 
 impl From<Status> for StatusBody {
-    fn from(Status { member, links, comparisons, gossip }: Status) -> StatusBody {
+    fn from(Status { member, links, exchanges: comparisons, gossip }: Status) -> StatusBody {
         StatusBody {
             links,
             member: member.member,
             name: member.name,
             address: member.address,
             cluster: member.cluster,
-            start: member.start,
+            generation: member.generation,
             version: member.version,
             sync: SyncBody(member.sync),
             uptime_ms: member.uptime_ms,
@@ -89,16 +89,16 @@ impl From<Status> for StatusBody {
             in_flight: member.in_flight,
             requests: member.requests,
             repairs: member.repairs,
-            debts: member.debts,
+            hints: member.hints,
             hints_full: member.hints_full,
             shared: member.shared,
             in_step: member.in_step,
-            comparisons,
+            exchanges: comparisons,
             hedges: member.hedges,
             stood_in: member.stood_in,
             incomplete_partitions: member.incomplete_partitions,
-            comparisons_done: member.comparisons_done,
-            comparisons_needed: member.comparisons_needed,
+            exchanges_done: member.exchanges_done,
+            exchanges_needed: member.exchanges_needed,
             open_gaps: member.open_gaps,
             alarms: member.alarms,
             gossip,
@@ -116,13 +116,13 @@ impl From<StatusBody> for Status {
     fn from(body: StatusBody) -> Status {
         Status {
             links: body.links,
-            comparisons: body.comparisons,
+            exchanges: body.exchanges,
             member: MemberStatus {
                 member: body.member,
                 name: body.name,
                 address: body.address,
                 cluster: body.cluster,
-                start: body.start,
+                generation: body.generation,
                 version: body.version,
                 sync: body.sync.0,
                 uptime_ms: body.uptime_ms,
@@ -137,15 +137,15 @@ impl From<StatusBody> for Status {
                 in_flight: body.in_flight,
                 requests: body.requests,
                 repairs: body.repairs,
-                debts: body.debts,
+                hints: body.hints,
                 hints_full: body.hints_full,
                 shared: body.shared,
                 in_step: body.in_step,
                 hedges: body.hedges,
                 stood_in: body.stood_in,
                 incomplete_partitions: body.incomplete_partitions,
-                comparisons_done: body.comparisons_done,
-                comparisons_needed: body.comparisons_needed,
+                exchanges_done: body.exchanges_done,
+                exchanges_needed: body.exchanges_needed,
                 open_gaps: body.open_gaps,
                 alarms: body.alarms,
                 scrub_rounds: body.scrub_rounds,

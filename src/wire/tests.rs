@@ -126,8 +126,8 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
 #[test]
 fn keys_contexts_and_values_are_decoded_without_copying() {
     let frame = frame_of(encode(&Sample::Request(1, Request::from(long_put()))));
-    let Ok(Request::Put(put)) = decode_request(&frame) else { panic!("a put") };
-    let Body::Bytes(value) = put.body else { panic!("bytes") };
+    let Ok(Request::Write(put)) = decode_request(&frame) else { panic!("a put") };
+    let crate::message::Change::Put(Body::Bytes(value)) = put.change else { panic!("bytes") };
     let whole = frame.bytes().as_ptr_range();
     for slice in [put.key, put.context, value, frame.payload()] {
         assert!(whole.contains(&slice.as_ptr()), "copied");

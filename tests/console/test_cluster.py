@@ -66,12 +66,12 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
     page.goto(second.url)
 
     def shows_all_hints() -> bool:
-        held = [sum(debt["hints"] for debt in peer.get("/status").json()["debts"]) for peer in peers if peer is not fourth]
+        held = [sum(backlog["hints"] for backlog in peer.get("/status").json()["hints"]) for peer in peers if peer is not fourth]
         return sum(held) > held[1] and ring.locator(".badge").all_text_contents() == [f"{sum(held)} hints"]
 
     wait_until("the badge to count all hints", shows_all_hints)
     assert ring.locator(".flow.warn").count() > 0
-    hinted = next(key for key in map("key-{}".format, range(100)) if '"owed_to":["peer-4"]' in first.get(f"/why/{key}").text)
+    hinted = next(key for key in map("key-{}".format, range(100)) if '"hint_targets":["peer-4"]' in first.get(f"/why/{key}").text)
     page.goto(f"{first.url}/#keys/{hinted}")
     expect(page.locator("#replicas")).to_contain_text(re.compile("peer-4ownerno reply.*fallback for peer-4hint"))
     page.get_by_role("link", name="Cluster").click()

@@ -104,7 +104,7 @@ def test_an_edit_changes_only_what_was_edited(page: Page, peer: HttpPeer) -> Non
     assert peer.get("/doc/ada").text == (
         f'{{"__proto__":{{"x":2}},"city":"Paris",{numbers[:-1]},2.50],"name":"Augusta","session":"s","spouse":null,"visits":1}}'
     )
-    live = [version for version in peer.get("/why/ada").json()["versions"] if version["fate"] == "shown"]
+    live = [version for version in peer.get("/why/ada").json()["versions"] if version["status"] == "shown"]
     assert [version["path"] for version in live if version["expiry_ms"]] == ["session"]
     assert [version["path"] for version in live if version["kind"] == "an amount"] == ["visits"]
 

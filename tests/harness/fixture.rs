@@ -4,7 +4,7 @@ use super::process::run;
 use super::{Folder, tools};
 use bytes::Bytes;
 use henge::message::SyncMode;
-use henge::ring::{Change, ClusterId, Founder, MemberId};
+use henge::ring::{Change, ClusterId, MemberId, MemberInfo};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
 use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version};
@@ -51,8 +51,8 @@ fn disk_in(folder: &Folder) -> FileDisk {
     FileDisk::open(&folder.path().join("peer")).unwrap()
 }
 
-pub fn members(count: u128) -> Vec<Founder> {
-    let member = |id| Founder {
+pub fn members(count: u128) -> Vec<MemberInfo> {
+    let member = |id| MemberInfo {
         member: MemberId(id),
         name: format!("peer-{id}"),
         address: format!("127.0.0.{id}:0"),

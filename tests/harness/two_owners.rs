@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use henge::membership::PROTOCOL;
 use henge::message::{Apply, DotReport, ExchangeMessage, Form, OperationId, Request, SyncMode};
 use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
-use henge::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use henge::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
 use henge::unstable::{Call, Effect, Event, PeerMessage};
@@ -66,7 +66,7 @@ impl TwoOwners {
         let nodes = vec![node(0), node(1)];
         let cost = Cost { bytes: 0, frames: 0 };
         let mut owners = TwoOwners { dir, nodes, in_flight: VecDeque::new(), now, cost, dots: 0 };
-        let founder = |index: usize| Founder {
+        let founder = |index: usize| MemberInfo {
             member: owners.id(index),
             name: format!("p{index}"),
             address: format!("p{index}:1"),
@@ -120,7 +120,7 @@ impl TwoOwners {
     fn send(&mut self, to: usize, message: &PeerMessage) {
         let mut frame = BytesMut::new();
         wire::encode_message(message, &mut frame).expect("the message fits a frame");
-        if matches!(message, PeerMessage::Comparing(exchange) if !matches!(**exchange, ExchangeMessage::Declined(_))) {
+        if matches!(message, PeerMessage::Exchange(exchange) if !matches!(**exchange, ExchangeMessage::Declined(_))) {
             self.cost.bytes += frame.len();
             self.cost.frames += 1;
         }

@@ -104,7 +104,7 @@ async fn succeeds(arguments: &[&str]) -> Json {
 
 /// The hints that the peer holds for others.
 pub async fn pending_hints(peer: &Peer) -> u64 {
-    peer.status().await.expect("a status").member.debts.iter().map(|backlog| backlog.hints).sum()
+    peer.status().await.expect("a status").member.hints.iter().map(|backlog| backlog.hints).sum()
 }
 
 /// Checks the peer's own copy (R = 1) of every key that it owns.

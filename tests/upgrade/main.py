@@ -48,7 +48,7 @@ def create_loads(cluster: Cluster, old: Path) -> list[Load]:
 
 def has_delivered_hints(cluster: Cluster) -> bool:
     statuses = cluster.statuses()
-    hints = sum(debt["hints"] for status in statuses for debt in status["debts"])
+    hints = sum(backlog["hints"] for status in statuses for backlog in status["hints"])
     return len(statuses) == len(cluster.members) and hints == 0
 
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use henge::message::SyncMode;
-use henge::ring::{Change, ClusterId, Founder, PartitionId};
+use henge::ring::{Change, ClusterId, MemberInfo, PartitionId};
 use henge::server::disk::DiskThreads;
 use henge::server::file_disk::FileDisk;
 use henge::storage::{DiskDone, DiskEvent, DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
@@ -69,7 +69,7 @@ impl Engine {
         let disk = Arc::new(FileDisk::open(root).expect("the data directory opens"));
         let (mut store, _) = Store::open(&*disk, options).expect("the store opens");
         if store.membership().is_empty() {
-            let founder = Founder {
+            let founder = MemberInfo {
                 member: store.member(),
                 name: "alone".into(),
                 address: "127.0.0.1:1".into(),

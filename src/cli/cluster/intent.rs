@@ -5,7 +5,7 @@ use super::survey::{Survey, cluster_of, inspect, resolve};
 use crate::cli::Exit;
 use crate::client::{Admin, Connector};
 use crate::membership::{Command, PROTOCOL, PlanError, RingReport};
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use crate::server::check_dial_address;
 use std::collections::BTreeSet;
 
@@ -88,8 +88,8 @@ impl Intent {
 }
 
 /// Refuses a peer that cannot join. `target` holds the members and the joiners that were accepted before this one.
-fn check_joiner(survey: &Survey, target: &[Founder], joiner: &RingReport) -> Result<(), Exit> {
-    let Founder { member, name, address, .. } = &joiner.me;
+fn check_joiner(survey: &Survey, target: &[MemberInfo], joiner: &RingReport) -> Result<(), Exit> {
+    let MemberInfo { member, name, address, .. } = &joiner.me;
     let reason = if survey.config().is_participant(*member) {
         "it is already a member".to_string()
     } else if let Some(cluster) = cluster_of(joiner) {

@@ -9,7 +9,7 @@ use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
 use crate::membership::{Command, Consent, Proposal, Resources, RingConfig, RingReport, Topology};
-use crate::ring::{Founder, MemberId, PartitionId, Placement};
+use crate::ring::{MemberId, MemberInfo, PartitionId, Placement};
 use crate::server::names::DisplayNames;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ pub(super) struct Shape {
 /// One member's part in a plan.
 pub(super) struct MemberPlan {
     /// The member after the change, under its display name.
-    pub(super) member: Founder,
+    pub(super) member: MemberInfo,
     pub(super) action: &'static str,
     pub(super) partitions_before: usize,
     pub(super) partitions_after: usize,
@@ -250,7 +250,7 @@ fn member_plans(survey: &Survey, next: &RingConfig, after: &Placement) -> Vec<Me
     let names = DisplayNames::new(&members);
     let transfers = transfers(survey, after);
 
-    let plan = |member: Founder| {
+    let plan = |member: MemberInfo| {
         let id = member.member;
         let action = match before.index_of(id).map(|index| before.member(index)) {
             _ if !next.is_participant(id) => "remove",
@@ -260,7 +260,7 @@ fn member_plans(survey: &Survey, next: &RingConfig, after: &Placement) -> Vec<Me
             Some(_) => "keep",
         };
         MemberPlan {
-            member: Founder { name: names.name_of(id), ..member },
+            member: MemberInfo { name: names.name_of(id), ..member },
             action,
             partitions_before: partitions_of(before, id),
             partitions_after: partitions_of(after, id),

@@ -4,7 +4,7 @@ use super::refused;
 use crate::cli::Exit;
 use crate::client::{Admin, ClientError, Connector};
 use crate::membership::{AdminReply, AdminRequest, PartitionUsage, RingConfig, RingReport, Snapshot, Topology};
-use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo};
 use crate::server::names::DisplayNames;
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
@@ -84,10 +84,10 @@ impl Survey {
     }
 
     /// The participants, at their current addresses.
-    pub(in crate::cli) fn members(&self) -> Vec<Founder> {
-        let current = |member: &Founder| {
+    pub(in crate::cli) fn members(&self) -> Vec<MemberInfo> {
+        let current = |member: &MemberInfo| {
             let seen = self.view().members.iter().map(|seen| &seen.member).find(|seen| seen.member == member.member);
-            Founder { address: seen.unwrap_or(member).address.clone(), ..member.clone() }
+            MemberInfo { address: seen.unwrap_or(member).address.clone(), ..member.clone() }
         };
         self.config().all_members().filter(|member| self.config().is_participant(member.member)).map(current).collect()
     }
@@ -141,13 +141,13 @@ async fn first_member(contacts: &[String], connector: &Connector) -> Result<(Str
 }
 
 /// Finds a member by name, display name, address or id prefix. Exit code 2 unless exactly one matches.
-pub(in crate::cli) fn resolve(members: &[Founder], text: &str) -> Result<MemberId, Exit> {
+pub(in crate::cli) fn resolve(members: &[MemberInfo], text: &str) -> Result<MemberId, Exit> {
     let names = DisplayNames::new(members);
-    let is_match = |member: &&Founder| {
+    let is_match = |member: &&MemberInfo| {
         let is_id = text.len() >= ID_DIGITS && member.member.to_string().starts_with(text);
         is_id || member.name == text || member.address == text || names.name_of(member.member) == text
     };
-    let matching: Vec<&Founder> = members.iter().filter(is_match).collect();
+    let matching: Vec<&MemberInfo> = members.iter().filter(is_match).collect();
 
     let candidates = match matching.as_slice() {
         [member] => return Ok(member.member),

@@ -6,12 +6,12 @@ use crate::cli::Exit;
 use crate::membership::{
     Command, Consent, MemberReport, PROTOCOL, PartitionUsage, Resources, RingConfig, RingReport, Snapshot, Topology,
 };
-use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo};
 
 const PARTITIONS: u16 = 16;
 
-fn founder(id: u128) -> Founder {
-    Founder { member: MemberId(id << 96), name: format!("p{id}"), address: format!("host:{id}"), zone: String::new(), weight: 1 }
+fn founder(id: u128) -> MemberInfo {
+    MemberInfo { member: MemberId(id << 96), name: format!("p{id}"), address: format!("host:{id}"), zone: String::new(), weight: 1 }
 }
 
 fn unformed(id: u128) -> RingReport {
@@ -32,7 +32,7 @@ fn survey(count: u128, live: u128) -> Survey {
     survey_of(count, live, founder)
 }
 
-fn survey_of(count: u128, live: u128, founder: fn(u128) -> Founder) -> Survey {
+fn survey_of(count: u128, live: u128, founder: fn(u128) -> MemberInfo) -> Survey {
     let founders = (1..=count).map(founder).collect();
     let formed = Change::Formed {
         cluster: ClusterId::with_protocol(1, PROTOCOL),
@@ -108,7 +108,7 @@ fn a_change_of_n_warns_about_numeric_quorums() {
 #[test]
 fn a_plan_warns_if_a_zone_could_no_longer_be_lost() {
     for (replicas, warns) in [(4, true), (5, false), (6, false)] {
-        let in_three_zones = survey_of(6, 6, |id| Founder { zone: format!("zone-{}", id % 3), ..founder(id) });
+        let in_three_zones = survey_of(6, 6, |id| MemberInfo { zone: format!("zone-{}", id % 3), ..founder(id) });
         let warnings = set_replicas(in_three_zones, replicas, Consent::default()).unwrap().warnings.concat();
         assert_eq!(warnings.contains("if one zone is lost"), warns, "N = {replicas}: {warnings}");
     }
@@ -182,7 +182,7 @@ fn an_upgrade_needs_current_binaries() {
 
 #[test]
 fn a_shared_name_is_ambiguous() {
-    let members = [founder(1), Founder { name: "p1".into(), ..founder(2) }];
+    let members = [founder(1), MemberInfo { name: "p1".into(), ..founder(2) }];
     assert_refused(resolve(&members, "p1"), "matches 2 members");
     assert_refused(resolve(&members, "0000"), "matches 0 members");
     for text in ["p1-00000002", "00000002", "host:2"] {

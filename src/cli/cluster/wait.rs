@@ -8,7 +8,7 @@ use crate::client::Connector;
 use crate::gateway::json::RingChange;
 use crate::gateway::text::progress_text;
 use crate::membership::{Progress, RingConfig, RingReport, Snapshot, Transition};
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
@@ -85,7 +85,7 @@ pub(super) fn outcome(started: &RingConfig, now: &RingConfig) -> Option<Outcome>
         return None;
     }
 
-    let role = |members: &[Founder], id: MemberId| {
+    let role = |members: &[MemberInfo], id: MemberId| {
         members.iter().find(|member| member.member == id).map(|member| (member.zone.clone(), member.weight))
     };
     let goal = |id| if started.is_participant(id) { role(started.target(), id) } else { None };

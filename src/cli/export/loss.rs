@@ -1,6 +1,6 @@
 //! The ways in which an exported line can differ from the stored key.
 
-use crate::message::{Explained, Fate, Found, Judged, Value};
+use crate::message::{Explained, Found, Value, VersionReport, VersionStatus};
 use crate::vclock::Kind;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -73,8 +73,13 @@ pub(super) struct Inspection {
 impl Inspection {
     /// `None` if the explanation is incomplete and shows no loss.
     pub(super) fn of(value: &Value, explained: &Explained) -> Option<Inspection> {
-        let shown = || explained.versions.iter().filter(|version| matches!(version.fate, Fate::Shown | Fate::SiblingNewest));
-        let is = |version: &Judged, kind: Kind| version.kind == kind as u8;
+        let shown = || {
+            explained
+                .versions
+                .iter()
+                .filter(|version| matches!(version.status, VersionStatus::Shown | VersionStatus::SiblingNewest))
+        };
+        let is = |version: &VersionReport, kind: Kind| version.kind == kind as u8;
         let has_nested = |kind| matches!(value, Value::Json(_)) && shown().any(|version| is(version, kind));
 
         // The expiry of a counter is a separate version at the same path.

@@ -110,7 +110,7 @@ fn memory(member: &MemberStatus) -> String {
 }
 
 /// How many partitions anti-entropy found in sync, and how recently. `None` if the peer shares no partitions.
-fn sync_summary(name: &str, Status { member, comparisons, .. }: &Status) -> Option<String> {
+fn sync_summary(name: &str, Status { member, exchanges: comparisons, .. }: &Status) -> Option<String> {
     let within = comparisons.iter().try_fold(0, |longest, comparison| Some(longest.max(comparison.all_within_ms?)));
     let within = within.map(|ms| format!(", all compared within {}", duration_text(ms))).unwrap_or_default();
     (member.shared > 0)

@@ -4,8 +4,8 @@ use super::{Report, Ring};
 use crate::cli::layout::WIDTH;
 use crate::limits::{HINT_AGE_WARNING_MS, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX, PLACEMENT_RULE};
 use crate::membership::{RingConfig, Topology};
-use crate::message::{ComparisonStatus, DebtStatus, Failure, FailureKind, LinkStatus, MemberStatus, MemberView, Status, ViewState};
-use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::message::{ExchangeStatus, Failure, FailureKind, HintStatus, LinkStatus, MemberStatus, MemberView, Status, ViewState};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo};
 use crate::vclock::Generation;
 
 /// Five healthy peers, named `{prefix}-1` to `{prefix}-5`.
@@ -19,7 +19,7 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             name: name.clone(),
             address: address.clone(),
             cluster: Some(ClusterId(1)),
-            start: Generation(1),
+            generation: Generation(1),
             version: String::new(),
             sync: Default::default(),
             uptime_ms: 3_599_000,
@@ -34,15 +34,15 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             in_flight: 0,
             requests: Default::default(),
             repairs: 0,
-            debts: Vec::new(),
+            hints: Vec::new(),
             hints_full: false,
             shared: 150,
             in_step: 149,
             hedges: 0,
             stood_in: 0,
             incomplete_partitions: 0,
-            comparisons_done: 0,
-            comparisons_needed: 0,
+            exchanges_done: 0,
+            exchanges_needed: 0,
             open_gaps: 0,
             alarms: Vec::new(),
             scrub_rounds: 0,
@@ -50,7 +50,7 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             scrub_damage: 0,
         };
         let links = (1..=5).filter(|other| *other != id).map(link).collect();
-        Report::new(member.member, name, address, Ok(Status { member, links, comparisons: Vec::new(), gossip: Default::default() }))
+        Report::new(member.member, name, address, Ok(Status { member, links, exchanges: Vec::new(), gossip: Default::default() }))
     };
     (1..=5).map(report).collect()
 }
@@ -89,8 +89,8 @@ fn repair_progress_sums_over_replicas_and_omits_an_empty_fetch() {
     assert_contains(&render(&reports, &Ring::default(), false), "peer-1: repair 73% done (0 of 0 exchanges); 40 of 150");
 
     let status = first(&mut reports);
-    (status.member.comparisons_done, status.member.comparisons_needed) = (20, 80);
-    status.comparisons.extend([2, 3].map(|id| ComparisonStatus {
+    (status.member.exchanges_done, status.member.exchanges_needed) = (20, 80);
+    status.exchanges.extend([2, 3].map(|id| ExchangeStatus {
         member: MemberId(id),
         partitions: 75,
         in_step: 0,
@@ -121,18 +121,18 @@ fn problems_fit_the_width_with_any_names_and_the_peer_count_comes_last() {
     for mut reports in [cluster("peer", "127.0.0.1"), cluster(&long_name, "127.0.0.1"), cluster(&long_name, &long_host)] {
         let (member, name) = (MemberId(4), reports[3].name.clone());
         let message = format!("{}: connection refused", reports[3].address);
-        reports[3].response = Err(Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 });
+        reports[3].response = Err(Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0, reason: None });
         let status = first(&mut reports);
         status.links[2].up = false;
         status.member.alarms.push(["the disk is full"; 12].join(", "));
         (status.member.incomplete_partitions, status.member.scrub_damage, status.member.hints_full) = (40, 1, true);
-        let hints = DebtStatus { member, name, hints: 7, bytes: 700, oldest_ms: HINT_AGE_WARNING_MS, paid: 0, in_flight: 0 };
-        status.member.debts = vec![DebtStatus { hints: 0, ..hints.clone() }, hints];
+        let hints = HintStatus { member, name, hints: 7, bytes: 700, oldest_ms: HINT_AGE_WARNING_MS, delivered: 0, in_flight: 0 };
+        status.member.hints = vec![HintStatus { hints: 0, ..hints.clone() }, hints];
         status.gossip.others.push(MemberView {
             member,
             state: ViewState::Dead,
             since_ms: 9_000,
-            start: Generation(1),
+            generation: Generation(1),
             incarnation: 0,
             incomplete: 0,
             wall_offset_ms: None,
@@ -169,7 +169,7 @@ fn the_minority_side_of_a_cut_counts_as_down_although_it_responds() {
             member: MemberId(id),
             state: ViewState::Dead,
             since_ms: 9_000,
-            start: Generation(1),
+            generation: Generation(1),
             incarnation: 0,
             incomplete: 0,
             wall_offset_ms: None,
@@ -182,7 +182,7 @@ fn the_minority_side_of_a_cut_counts_as_down_although_it_responds() {
 #[test]
 fn a_peer_cannot_be_stopped_while_another_owner_is_not_dependable() {
     let founder =
-        |id| Founder { member: MemberId(id), name: format!("p-{id}"), address: format!("h:{id}"), zone: "z".into(), weight: 1 };
+        |id| MemberInfo { member: MemberId(id), name: format!("p-{id}"), address: format!("h:{id}"), zone: "z".into(), weight: 1 };
     let members = Vec::from_iter((1..=5).map(founder));
     let formed = Change::Formed {
         cluster: ClusterId(1),
@@ -219,8 +219,8 @@ fn a_peer_cannot_be_stopped_while_another_owner_is_not_dependable() {
 
     let hold_a_hint = |reports: &mut [Report]| {
         let backlog =
-            DebtStatus { member: MemberId(2), name: "p-2".into(), hints: 1, bytes: 1, oldest_ms: 0, paid: 0, in_flight: 0 };
-        first(reports).member.debts.push(backlog);
+            HintStatus { member: MemberId(2), name: "p-2".into(), hints: 1, bytes: 1, oldest_ms: 0, delivered: 0, in_flight: 0 };
+        first(reports).member.hints.push(backlog);
     };
     assert_eq!(first_obstacle(hold_a_hint), "p-2 has yet to receive hints");
 }

@@ -148,6 +148,6 @@ pub(super) fn obstacles(name: &str, reports: &[Report], ring: &Ring) -> Result<V
 
 /// True if a member may lack an acknowledged write. Only the holders of its hints know that.
 fn awaits_hints(member: MemberId, reports: &[Report]) -> bool {
-    let mut backlogs = reports.iter().flat_map(|report| &report.response).flat_map(|status| &status.member.debts);
+    let mut backlogs = reports.iter().flat_map(|report| &report.response).flat_map(|status| &status.member.hints);
     backlogs.any(|backlog| backlog.member == member && backlog.hints > 0)
 }

@@ -10,7 +10,7 @@ use crate::base::cold_sort;
 use crate::client::{Admin, Connector};
 use crate::gateway::json::activity_json;
 use crate::membership::{AdminReply, AdminRequest};
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 use crate::server::names::DisplayNames;
 use futures_util::future::join_all;
 use std::io::IsTerminal;
@@ -79,7 +79,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 }
 
 impl Cluster {
-    fn set_members(&mut self, members: Vec<Founder>) {
+    fn set_members(&mut self, members: Vec<MemberInfo>) {
         let names = DisplayNames::new(&members);
         self.watchers.retain(|watcher| members.iter().any(|member| watcher.watches(member)));
         for member in members {

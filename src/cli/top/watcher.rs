@@ -5,7 +5,7 @@ use crate::cli::Exit;
 use crate::cli::cluster::survey::unexpected_reply;
 use crate::client::{Admin, Connector};
 use crate::membership::{AdminReply, AdminRequest, RingReport, Snapshot};
-use crate::ring::{Change, Founder};
+use crate::ring::{Change, MemberInfo};
 use crate::server::names::describe_stranger;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 pub(super) struct Watcher {
     pub name: String,
-    member: Founder,
+    member: MemberInfo,
     /// `None` after a failure.
     admin: Option<Admin>,
     failure: Option<Exit>,
@@ -40,11 +40,11 @@ pub(super) struct Delays {
 }
 
 impl Watcher {
-    pub fn new(name: String, member: Founder) -> Watcher {
+    pub fn new(name: String, member: MemberInfo) -> Watcher {
         Watcher { name, member, admin: None, failure: None, last: None, spans: VecDeque::new() }
     }
 
-    pub fn watches(&self, member: &Founder) -> bool {
+    pub fn watches(&self, member: &MemberInfo) -> bool {
         self.member.member == member.member && self.member.address == member.address
     }
 

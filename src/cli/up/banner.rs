@@ -58,7 +58,7 @@ const ZONE_COLUMNS: &[Column] = &[
 
 const INCARNATION_COLUMNS: &[Column] = &[
     ("member", |row| row.status.member.member.to_string().chars().take(8).collect()),
-    ("generation", |row| row.status.member.start.0.to_string()),
+    ("generation", |row| row.status.member.generation.0.to_string()),
 ];
 
 const STATE_COLUMNS: &[Column] = &[
@@ -131,7 +131,7 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
     output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
 }
 
-/// Says which Redis port is for what. The serial port comes first, since most applications need commands that only it has.
+/// ReadOutcome which Redis port is for what. The serial port comes first, since most applications need commands that only it has.
 fn show_redis_ports(args: &Args, rows: &[Row]) -> Result<(), Exit> {
     let scheme = if args.security().is_some() { "rediss" } else { "redis" };
     if let Some(address) = rows.iter().find_map(|row| row.spec.serial.as_deref()) {
@@ -150,7 +150,7 @@ pub(super) fn show_json(rows: &[Row]) -> Result<(), Exit> {
             "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp, "s3": spec.s3,
             "resp_serial": spec.serial,
             "member": member.member.to_string(), "zone": zone,
-            "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": links_up(status),
+            "generation": member.generation.0, "partitions": member.partitions, "keys": member.keys, "links_up": links_up(status),
         });
         output::print_line(line)?;
     }

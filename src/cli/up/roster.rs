@@ -7,7 +7,7 @@ use crate::cli::form::form;
 use crate::cli::{Exit, output};
 use crate::client::Connector;
 use crate::membership::{RingConfig, RingReport};
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 
 const PEERS_DEFAULT: u16 = 5;
 /// The port ranges of the four protocols are this far apart.
@@ -80,14 +80,14 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
 
 /// Refuses flags that leave out or move this directory's members. Members that were joined from elsewhere only get a note.
 fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Result<(), Exit> {
-    let mut members: Vec<&Founder> = config.all_members().filter(|member| config.is_participant(member.member)).collect();
+    let mut members: Vec<&MemberInfo> = config.all_members().filter(|member| config.is_participant(member.member)).collect();
     cold_sort::by_peer_name(&mut members, |member| &member.name);
-    let is_absent = |member: &&&Founder| started.iter().all(|peer| peer.me.address != member.address);
+    let is_absent = |member: &&&MemberInfo| started.iter().all(|peer| peer.me.address != member.address);
     let absent: Vec<_> = members.iter().filter(is_absent).collect();
     let omitted: Vec<_> =
         existing_numbers(args).into_iter().filter(|number| *number > args.peers.unwrap_or(PEERS_MAX)).map(peer_name).collect();
 
-    for Founder { member, name, address, .. } in &absent {
+    for MemberInfo { member, name, address, .. } in &absent {
         let is_moved = started.iter().any(|peer| peer.me.member == *member);
         if (config.epoch == 0 && (is_moved || args.peers.is_some())) || absent.len() == members.len() || omitted.contains(name) {
             let verb = if config.epoch == 0 { "was formed with" } else { "has" };

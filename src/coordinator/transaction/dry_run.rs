@@ -133,7 +133,7 @@ impl DryRun {
             first_dot: self.take_dots(0),
             clock: &mut self.clock,
             signing_keys: SigningKeys { newest: SigningKey { number: 0, secret: [0; 16] }, previous: None },
-            coordinator: Attempt { member: MemberId(0), start: Generation(0) },
+            coordinator: Attempt { member: MemberId(0), generation: Generation(0) },
             answered: 0,
             is_being_deleted: &|_, _| false,
             merge_result: &|_| None,

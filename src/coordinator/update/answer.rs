@@ -1,6 +1,6 @@
 //! The results of an update's steps.
 
-use crate::message::{Failure, FailureKind, Found, Reply, StoodIn, TransactionOutcome, TransactionResult};
+use crate::message::{Failure, FailureKind, FallbackAck, Found, Reply, TransactionOutcome, TransactionResult};
 use crate::vclock::{Contents, Dot, ExpiresAt, Outline};
 use bytes::Bytes;
 
@@ -39,7 +39,7 @@ impl Answer {
     }
 
     #[inline]
-    pub fn of_write(superseded: &[Dot], fallbacks: &[StoodIn]) -> Answer {
+    pub fn of_write(superseded: &[Dot], fallbacks: &[FallbackAck]) -> Answer {
         Answer::Written { has_replaced: !superseded.is_empty(), is_sloppy: !fallbacks.is_empty() }
     }
 

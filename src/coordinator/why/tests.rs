@@ -36,7 +36,7 @@ fn report(path: &str, entries: [Option<Entry>; 5]) -> WhyReport {
         let Some(entry) = entry else { continue };
         assert!(!query.is_done());
         let hint_targets = if member.0 > 3 && !entry.is_empty() { vec![MemberId(1)] } else { Vec::new() };
-        let holding = Some(Box::new(ReplicaDiagnostics { context_intervals: 1, owed: hint_targets }));
+        let holding = Some(Box::new(ReplicaDiagnostics { context_intervals: 1, hint_targets }));
         let fetched = Fetched { operation: ID, entry: pack(entry), mode: FetchMode::Explain, complete: true, holding };
         query.on_fetched(member, &fetched);
     }
@@ -44,13 +44,13 @@ fn report(path: &str, entries: [Option<Entry>; 5]) -> WhyReport {
     query.report(|actor| (actor == Actor(7)).then_some(MemberId(1)))
 }
 
-fn results(report: &WhyReport, r: usize) -> Vec<(Says, bool)> {
-    report.quorums[r - 1].choices.iter().map(|choice| (choice.says, choice.same)).collect()
+fn results(report: &WhyReport, r: usize) -> Vec<(ReadOutcome, bool)> {
+    report.quorums[r - 1].choices.iter().map(|choice| (choice.outcome, choice.same)).collect()
 }
 
-fn status(report: &WhyReport, n: u64) -> (Fate, Vec<Dot>) {
+fn status(report: &WhyReport, n: u64) -> (VersionStatus, Vec<Dot>) {
     let version = report.versions.iter().find(|version| version.dot == dot(n)).expect("the version is reported");
-    (version.fate, version.beside.clone())
+    (version.status, version.concurrent.clone())
 }
 
 #[test]
@@ -59,14 +59,14 @@ fn reports_stale_replicas_and_the_result_of_each_quorum() {
     let current = || Some(entry_with(std::slice::from_ref(&new), &[1]));
     let found =
         report("", [current(), current(), Some(entry_with(std::slice::from_ref(&old), &[])), Some(entry_with(&[], &[])), None]);
-    assert_eq!(status(&found, 1), (Fate::Replaced, vec![dot(2)]));
-    assert_eq!(status(&found, 2), (Fate::Shown, vec![]));
+    assert_eq!(status(&found, 1), (VersionStatus::Replaced, vec![dot(2)]));
+    assert_eq!(status(&found, 2), (VersionStatus::Shown, vec![]));
     let replaced = &found.versions[0];
-    assert_eq!((&replaced.held_by[..], &replaced.gone_at[..]), (&[MemberId(3)][..], &[MemberId(1), MemberId(2)][..]));
+    assert_eq!((&replaced.held_by[..], &replaced.superseded_at[..]), (&[MemberId(3)][..], &[MemberId(1), MemberId(2)][..]));
     assert_eq!(replaced.author, Some(MemberId(1)));
-    assert_eq!(results(&found, 1), [(Says::Found, true), (Says::Found, true), (Says::Found, false)]);
-    assert_eq!(results(&found, 2), [(Says::Found, true); 3]);
-    assert_eq!(results(&found, 3), [(Says::Found, true)]);
+    assert_eq!(results(&found, 1), [(ReadOutcome::Found, true), (ReadOutcome::Found, true), (ReadOutcome::Found, false)]);
+    assert_eq!(results(&found, 2), [(ReadOutcome::Found, true); 3]);
+    assert_eq!(results(&found, 3), [(ReadOutcome::Found, true)]);
     assert!(found.held[4].is_none() && found.held[3].as_ref().is_some_and(|held| !held.complete));
 }
 
@@ -74,22 +74,22 @@ fn reports_stale_replicas_and_the_result_of_each_quorum() {
 fn distinguishes_siblings_from_independent_leaves() {
     let both = entry_with(&[version(1, "a"), version(2, "a"), version(3, "b")], &[]);
     let found = report("", [Some(both.clone()), Some(both), None, None, None]);
-    assert_eq!(status(&found, 1), (Fate::SiblingOlder, vec![dot(2)]));
-    assert_eq!(status(&found, 2), (Fate::SiblingNewest, vec![dot(1)]));
-    assert_eq!(status(&found, 3), (Fate::Shown, vec![]));
+    assert_eq!(status(&found, 1), (VersionStatus::SiblingOlder, vec![dot(2)]));
+    assert_eq!(status(&found, 2), (VersionStatus::SiblingNewest, vec![dot(1)]));
+    assert_eq!(status(&found, 3), (VersionStatus::Shown, vec![]));
     let above = entry_with(&[version(1, "a"), version(2, "a.b"), version(3, "a.c")], &[]);
     let found = report("", [Some(above.clone()), Some(above), None, None, None]);
-    assert_eq!(status(&found, 1).0, Fate::SiblingOlder);
-    assert_eq!(status(&found, 2), (Fate::SiblingNewest, vec![dot(1)]), "an object is shown as a whole");
-    assert_eq!(status(&found, 3).0, Fate::SiblingNewest);
+    assert_eq!(status(&found, 1).0, VersionStatus::SiblingOlder);
+    assert_eq!(status(&found, 2), (VersionStatus::SiblingNewest, vec![dot(1)]), "an object is shown as a whole");
+    assert_eq!(status(&found, 3).0, VersionStatus::SiblingNewest);
 }
 
 #[test]
 fn filters_by_path_and_reports_expired_versions() {
     let held = || Some(entry_with(&[version(1, "a"), Version { expires_at: ExpiresAt::at(900), ..version(2, "b") }], &[]));
     let found = report("b", [held(), held(), held(), None, None]);
-    assert_eq!((found.versions.len(), status(&found, 2).0), (1, Fate::Expired));
-    assert_eq!(results(&found, 2), [(Says::Missing, true); 3]);
+    assert_eq!((found.versions.len(), status(&found, 2).0), (1, VersionStatus::Expired));
+    assert_eq!(results(&found, 2), [(ReadOutcome::Missing, true); 3]);
 }
 
 #[test]
@@ -97,18 +97,18 @@ fn absent_key_is_missing_with_a_quorum_and_unreachable_without() {
     let empty = || Some(entry_with(&[], &[]));
     let found = report("", [empty(), empty(), empty(), empty(), empty()]);
     assert!(found.versions.is_empty());
-    assert_eq!(results(&found, 3), [(Says::Missing, true)]);
+    assert_eq!(results(&found, 3), [(ReadOutcome::Missing, true)]);
     let found = report("", [empty(), None, None, empty(), empty()]);
-    assert_eq!(results(&found, 1), [(Says::Missing, true)]);
-    assert_eq!(results(&found, 2), [(Says::Unreachable, false)]);
+    assert_eq!(results(&found, 1), [(ReadOutcome::Missing, true)]);
+    assert_eq!(results(&found, 2), [(ReadOutcome::Unreachable, false)]);
 }
 
 #[test]
 fn reports_hints_with_their_targets() {
     let hint = || Some(entry_with(&[version(1, "")], &[]));
     let found = report("", [None, None, None, hint(), Some(entry_with(&[], &[]))]);
-    assert_eq!(found.held[3].as_ref().map(|held| &held.owed[..]), Some(&[MemberId(1)][..]));
-    assert_eq!((results(&found, 1), results(&found, 2)), (vec![(Says::Found, true)], vec![(Says::Found, true)]));
+    assert_eq!(found.held[3].as_ref().map(|held| &held.hint_targets[..]), Some(&[MemberId(1)][..]));
+    assert_eq!((results(&found, 1), results(&found, 2)), (vec![(ReadOutcome::Found, true)], vec![(ReadOutcome::Found, true)]));
     assert_eq!(found.quorums[1].choices[0].members, [MemberId(4), MemberId(5)]);
-    assert_eq!(results(&found, 3), [(Says::Unreachable, false)]);
+    assert_eq!(results(&found, 3), [(ReadOutcome::Unreachable, false)]);
 }

@@ -2,7 +2,7 @@
 
 use crate::base::cold_sort;
 use crate::membership::{MemberReport, RingConfig, RingReport, Snapshot};
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use crate::server::names::DisplayNames;
 use serde::Serialize;
 use serde_json::json;
@@ -34,7 +34,7 @@ impl RingChange {
         let [replicas_before, replicas_after] = config.replication_factors(formed);
         let transition = config.transition.as_ref()?;
 
-        let mut members: Vec<Founder> = config.all_members().cloned().collect();
+        let mut members: Vec<MemberInfo> = config.all_members().cloned().collect();
         cold_sort::by_peer_name(&mut members, |member| &member.name);
         let names = DisplayNames::new(&members);
 

@@ -9,7 +9,7 @@ use crate::gateway::zones::{Zone, Zones};
 use crate::membership::{Phase, Route};
 use crate::message::{Status, ViewState};
 use crate::ops::redis::SerialUsage;
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use crate::server::names::DisplayNames;
 use crate::server::{Principal, Survey};
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
     }
 
     let labels: Vec<String> = members.iter().map(|member| names.name_of(member.member)).collect();
-    let response_of = |member: &Founder| statuses.get(&member.member).map(|status| status.as_ref().map_err(String::as_str));
+    let response_of = |member: &MemberInfo| statuses.get(&member.member).map(|status| status.as_ref().map_err(String::as_str));
     let responses: Vec<Response> =
         members.iter().zip(&labels).filter_map(|(member, name)| Some((name.as_str(), response_of(member)?))).collect();
 
@@ -85,7 +85,7 @@ pub(crate) fn activity_summary(survey: &Survey, limit: usize) -> Summary {
     // The survey may predate the first request for activity.
     let empty = Report::default();
 
-    let peers = members.iter().filter_map(|Founder { member, .. }| {
+    let peers = members.iter().filter_map(|MemberInfo { member, .. }| {
         let status = survey.statuses.get(member)?.as_ref().map_err(String::clone);
         let report = status.map(|_| survey.activity.get(member).unwrap_or(&empty));
         Some((names.name_of(*member), report))
@@ -105,12 +105,12 @@ fn serial_json(usage: &SerialUsage) -> Value {
 }
 
 /// The participants, the members that are being removed and this peer, in natural order: peer-2 before peer-10.
-fn members(Survey { report, topology, .. }: &Survey) -> Vec<Founder> {
+fn members(Survey { report, topology, .. }: &Survey) -> Vec<MemberInfo> {
     let configured = topology.iter().flat_map(|topology| topology.config().all_members());
     // Of the entries for one member the last is kept, since the report has the current addresses.
     let all = [&report.me].into_iter().chain(configured).chain(report.members.iter().map(|seen| &seen.member));
-    let unique: BTreeMap<MemberId, &Founder> = all.map(|member| (member.member, member)).collect();
-    let mut members: Vec<Founder> = unique.into_values().cloned().collect();
+    let unique: BTreeMap<MemberId, &MemberInfo> = all.map(|member| (member.member, member)).collect();
+    let mut members: Vec<MemberInfo> = unique.into_values().cloned().collect();
     cold_sort::by_peer_name(&mut members, |member| &member.name);
     members
 }
@@ -127,11 +127,11 @@ fn state(survey: &Survey, member: MemberId, response: Result<&Status, &str>) -> 
 
 fn figures(Status { member, .. }: &Status, counters: &Counters, positions: &Positions) -> Value {
     let requests = member.requests;
-    let hints = member.debts.iter().filter(|backlog| backlog.hints > 0).filter_map(|backlog| {
+    let hints = member.hints.iter().filter(|backlog| backlog.hints > 0).filter_map(|backlog| {
         Some(json!({ "target": positions.get(&backlog.member)?, "count": backlog.hints, "bytes": backlog.bytes }))
     });
     json!({
-        "version": member.version, "start": member.start.0, "uptime_ms": member.uptime_ms, "keys": member.keys,
+        "version": member.version, "start": member.generation.0, "uptime_ms": member.uptime_ms, "keys": member.keys,
         "reads": requests.gets.saturating_add(requests.lists),
         "writes": requests.puts.saturating_add(requests.updates).saturating_add(requests.removes),
         "failed": requests.failed,

@@ -1,7 +1,7 @@
 //! Write receipts as JSON.
 
 use super::{KeyJson, sync_text};
-use crate::message::{Ack, Receipt, RingTable, StoodIn, key_name};
+use crate::message::{Ack, FallbackAck, Receipt, RingTable, key_name};
 use crate::ring::MemberId;
 use crate::vclock::SignedContext;
 use serde_json::json;
@@ -26,8 +26,8 @@ impl Names {
 /// Renders the receipt for a write to `key`.
 pub fn receipt_json(key: &[u8], receipt: &Receipt, names: &Names) -> serde_json::Value {
     let ack = |ack: &Ack| json!({ "name": names.get(ack.member), "member": ack.member.to_string(), "sync": sync_text(ack.sync) });
-    let fallback = |fallback: &StoodIn| {
-        let targets: Vec<String> = fallback.owed.iter().map(|owner| names.get(*owner)).collect();
+    let fallback = |fallback: &FallbackAck| {
+        let targets: Vec<String> = fallback.hint_targets.iter().map(|owner| names.get(*owner)).collect();
         json!({ "name": names.get(fallback.member), "for": targets })
     };
     json!({

@@ -2,11 +2,11 @@
 
 use crate::base::cold_sort;
 use crate::message::RingTable;
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 use serde_json::json;
 
 /// Renders a member as recorded at bootstrap.
-pub fn founder_json(founder: &Founder) -> serde_json::Value {
+pub fn founder_json(founder: &MemberInfo) -> serde_json::Value {
     json!({
         "name": founder.name, "address": founder.address, "member": founder.member.to_string(),
         "zone": founder.zone, "weight": founder.weight,
@@ -31,7 +31,7 @@ pub fn shares(table: &RingTable) -> Vec<(usize, usize)> {
 pub fn member_lines(table: &RingTable) -> Vec<serde_json::Value> {
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
     cold_sort::by_peer_name(&mut shares, |(member, _)| &member.name);
-    let line = |(founder, (owned, first)): (&Founder, (usize, usize))| {
+    let line = |(founder, (owned, first)): (&MemberInfo, (usize, usize))| {
         let mut line = founder_json(founder);
         line["partitions"] = owned.into();
         line["first_owner_of"] = first.into();

@@ -1,6 +1,6 @@
 //! Peer status as JSON.
 
-use crate::message::{ComparisonStatus, DebtStatus, LinkStatus, Quorum, Status, SyncMode, ViewState};
+use crate::message::{ExchangeStatus, HintStatus, LinkStatus, Quorum, Status, SyncMode, ViewState};
 use crate::ring::MemberId;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub(crate) fn quorum_text(quorum: Quorum) -> String {
 
 /// Renders a peer's status under the given name and address.
 pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Value {
-    let Status { member, links, comparisons, gossip } = status;
+    let Status { member, links, exchanges: comparisons, gossip } = status;
     let views: BTreeMap<MemberId, _> = gossip.others.iter().map(|view| (view.member, view)).collect();
     let link = |link: &LinkStatus| match views.get(&link.member) {
         None => json!({ "name": link.name, "address": link.address, "up": link.up }),
@@ -44,7 +44,7 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
             "up": link.up,
             "state": state_text(view.state),
             "since_ms": view.since_ms,
-            "start": view.start.0,
+            "generation": view.generation.0,
             "incarnation": view.incarnation,
             "incomplete": view.incomplete,
             "wall_offset_ms": view.wall_offset_ms,
@@ -59,7 +59,7 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
         "state": if member.cluster.is_some() { "up" } else { "standing by" },
         "member": member.member.to_string(),
         "cluster": member.cluster.map(|cluster| cluster.to_string()),
-        "start": member.start.0,
+        "generation": member.generation.0,
         "version": member.version,
         "sync": sync_text(member.sync),
         "uptime_ms": member.uptime_ms,
@@ -74,40 +74,40 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
         "in_flight": member.in_flight,
         "requests": member.requests,
         "repairs": member.repairs,
-        "debts": member.debts.iter().map(hint_backlog_json).collect::<Vec<_>>(),
+        "hints": member.hints.iter().map(hint_backlog_json).collect::<Vec<_>>(),
         "hints_full": member.hints_full,
         "shared": member.shared,
         "in_step": member.in_step,
         "hedges": member.hedges,
         "stood_in": member.stood_in,
         "incomplete_partitions": member.incomplete_partitions,
-        "comparisons_done": member.comparisons_done,
-        "comparisons_needed": member.comparisons_needed,
+        "exchanges_done": member.exchanges_done,
+        "exchanges_needed": member.exchanges_needed,
         "open_gaps": member.open_gaps,
         "alarms": member.alarms,
         "scrub_rounds": member.scrub_rounds,
         "scrubbed_bytes": member.scrubbed_bytes,
         "scrub_damage": member.scrub_damage,
         "links": links,
-        "comparisons": comparisons,
+        "exchanges": comparisons,
         "incarnation": gossip.incarnation,
         "local_health": gossip.local_health,
         "clock_trouble": gossip.clock_trouble,
     })
 }
 
-fn hint_backlog_json(backlog: &DebtStatus) -> serde_json::Value {
+fn hint_backlog_json(backlog: &HintStatus) -> serde_json::Value {
     json!({
         "name": backlog.name,
         "hints": backlog.hints,
         "bytes": backlog.bytes,
         "oldest_ms": backlog.oldest_ms,
-        "paid": backlog.paid,
+        "delivered": backlog.delivered,
         "in_flight": backlog.in_flight,
     })
 }
 
-fn exchange_json(exchange: &ComparisonStatus, status: &Status) -> serde_json::Value {
+fn exchange_json(exchange: &ExchangeStatus, status: &Status) -> serde_json::Value {
     let name = status.links.iter().find(|link| link.member == exchange.member).map(|link| link.name.as_str());
     json!({
         "name": name,

@@ -1,7 +1,7 @@
 //! Read explanations (`henge why`, `/why`) as JSON.
 
 use super::KeyJson;
-use crate::message::{Explained, Fate, Says, key_name};
+use crate::message::{Explained, ReadOutcome, VersionStatus, key_name};
 use crate::ring::MemberId;
 use crate::vclock::Dot;
 use serde_json::json;
@@ -15,7 +15,7 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
             "owner": replica.is_owner, "live": replica.is_live,
             "held": replica.held.as_ref().map(|held| json!({
                 "readable": held.is_readable, "complete": held.complete, "versions": held.versions,
-                "context_intervals": held.context_intervals, "owed_to": names(&held.owed),
+                "context_intervals": held.context_intervals, "hint_targets": names(&held.hint_targets),
             })),
         })
     });
@@ -24,26 +24,26 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
         json!({
             "version": dot_text(explained, version.dot),
             "actor": format!("{:016x}", version.dot.actor.0), "counter": version.dot.counter,
-            "author": version.author.map(|author| name_text(explained, author)), "start": version.dot.generation().0,
+            "author": version.author.map(|author| name_text(explained, author)), "generation": version.dot.generation().0,
             "path": version.path, "kind": kind_text(version.kind), "bytes": version.bytes, "wall_ms": version.wall_ms,
             "expiry_ms": version.expiry_ms, "held_by": names(&version.held_by),
-            "fate": match version.fate {
-                Fate::Shown => "shown", Fate::SiblingNewest => "sibling_newest", Fate::SiblingOlder => "sibling_older",
-                Fate::Expired => "expired", Fate::Replaced => "replaced",
+            "status": match version.status {
+                VersionStatus::Shown => "shown", VersionStatus::SiblingNewest => "sibling_newest", VersionStatus::SiblingOlder => "sibling_older",
+                VersionStatus::Expired => "expired", VersionStatus::Replaced => "replaced",
             },
-            "gone_at": names(&version.gone_at),
-            "beside": version.beside.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>(),
+            "superseded_at": names(&version.superseded_at),
+            "concurrent": version.concurrent.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>(),
         })
     });
 
     let quorums = explained.quorums.iter().map(|quorum| {
         let choices = quorum.choices.iter().map(|choice| {
-            let outcome = match choice.says {
-                Says::Unreachable => "unreachable",
-                Says::Missing => "not_found",
-                Says::Found => "found",
+            let outcome = match choice.outcome {
+                ReadOutcome::Unreachable => "unreachable",
+                ReadOutcome::Missing => "not_found",
+                ReadOutcome::Found => "found",
             };
-            json!({ "peers": names(&choice.members), "says": outcome, "same": choice.same })
+            json!({ "peers": names(&choice.members), "outcome": outcome, "same": choice.same })
         });
         json!({ "r": quorum.r, "choices": choices.collect::<Vec<_>>() })
     });

@@ -1,13 +1,13 @@
 use super::*;
 use crate::limits::PLACEMENT_RULE;
 use crate::membership::{Command, Phase, RingConfig};
-use crate::ring::{Change, ClusterId, Founder};
+use crate::ring::{Change, ClusterId, MemberInfo};
 
 const PARTITIONS: usize = 64;
 
 /// Member i is in the i-th of `zones`.
-fn members(zones: &[&str]) -> Vec<Founder> {
-    let member = |(id, zone): (u128, &&str)| Founder {
+fn members(zones: &[&str]) -> Vec<MemberInfo> {
+    let member = |(id, zone): (u128, &&str)| MemberInfo {
         member: MemberId(id),
         name: format!("p{id}"),
         address: format!("h:{id}"),

@@ -21,7 +21,7 @@ enum Update {
 fn any_update() -> impl Strategy<Value = Update> {
     let rank = (0..2_u16, 0..3_u32, 0..3_u32).prop_map(|(actors, generation, incarnation)| Rank {
         actors,
-        start: Generation(generation),
+        generation: Generation(generation),
         incarnation,
     });
     let state = prop_oneof![Just(MemberState::Alive), Just(MemberState::Suspect), Just(MemberState::Dead)];
@@ -32,7 +32,7 @@ fn any_update() -> impl Strategy<Value = Update> {
                 (0..rank.actors).map(|actor| RetiredActor { actor: Actor(u64::from(actor)), last: Generation(1) }).collect();
             // Two processes with the same identity may publish different records at one rank.
             let address = format!("twin {kind}");
-            Update::Record(MemberRecord { ended, address, ..record(member, rank.start.0, rank.incarnation) })
+            Update::Record(MemberRecord { retired_actors: ended, address, ..record(member, rank.generation.0, rank.incarnation) })
         }
     })
 }

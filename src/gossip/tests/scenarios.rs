@@ -133,7 +133,7 @@ fn restarted_peer_is_alive_immediately_and_its_new_address_propagates() {
     for at in [1, 2, 3, 5] {
         assert!(!net.is_dead_to(4, at));
         let record = net.swim(at).view().record(MemberId(4)).expect("the record has propagated");
-        assert_eq!((record.start, &record.address), (moved.start, &moved.address));
+        assert_eq!((record.generation, &record.address), (moved.generation, &moved.address));
     }
     assert_eq!(net.swim(4).view().record(MemberId(5)), Some(&record(5, 1, 0)), "received over the only link");
 }
@@ -192,7 +192,7 @@ fn new_actor_supersedes_the_old_one_regardless_of_generation() {
         let ended = vec![RetiredActor { actor: Actor(1_004), last: Generation(9) }];
         for at in [1, 2, 3, 5] {
             let record = net.swim(at).view().record(MemberId(4)).expect("the record has propagated");
-            assert_eq!((record.actor, record.start, &record.ended), (Actor(7), Generation(generation), &ended));
+            assert_eq!((record.actor, record.generation, &record.retired_actors), (Actor(7), Generation(generation), &ended));
         }
         net.events.clear();
         net.start_peer(record(4, 11, 0), 5);

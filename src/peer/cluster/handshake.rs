@@ -12,7 +12,7 @@ use crate::vclock::{Actor, Generation};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HandshakeVerdict {
     /// The peer is accepted.
-    Welcome,
+    Accepted,
     /// The peer is rejected: it is in another cluster, is not a member, or uses another member's address. The message names both
     /// sides.
     Refused(String),
@@ -35,7 +35,7 @@ impl KnownGeneration {
     /// Returns a reason if this generation proves that `other` runs from a copied data directory. A different actor means a
     /// different store, about which it proves nothing.
     fn copy_evidence(&self, other: &NodeIdentity) -> Option<String> {
-        let NodeIdentity { member, actor, start: generation, previous, nonce, .. } = *other;
+        let NodeIdentity { member, actor, generation, previous, nonce, .. } = *other;
         if actor != self.actor {
             return None;
         }
@@ -69,7 +69,7 @@ impl Cluster {
     /// See [`Peer::validate_handshake`](crate::peer::Peer::validate_handshake).
     pub fn validate_handshake(&self, store: &Store, other: &NodeIdentity) -> HandshakeVerdict {
         let me = self.identity(store);
-        if (other.member, other.actor, other.start, other.nonce) == (me.member, me.actor, me.start, me.nonce) {
+        if (other.member, other.actor, other.generation, other.nonce) == (me.member, me.actor, me.generation, me.nonce) {
             return HandshakeVerdict::Myself(format!("{} at {} has dialled itself", me.name, me.address));
         }
         if let Err(reason) = self.check_membership(store, other) {
@@ -78,7 +78,7 @@ impl Cluster {
 
         let record = self.gossip.record(other.member);
         let recorded =
-            record.map(|record| KnownGeneration { actor: record.actor, generation: record.start, nonce: Some(record.nonce) });
+            record.map(|record| KnownGeneration { actor: record.actor, generation: record.generation, nonce: Some(record.nonce) });
         let known = [self.generations.get(&other.member).copied(), recorded].into_iter().flatten();
         let retired = record.and_then(|record| record.retired_at(other.actor)).map(|last| {
             format!(
@@ -90,7 +90,7 @@ impl Cluster {
 
         let copy_evidence = retired.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
         match copy_evidence.or_else(|| Cluster::stale_copy_reason(store, other)) {
-            None => HandshakeVerdict::Welcome,
+            None => HandshakeVerdict::Accepted,
             Some(reason) => {
                 let remote = format!("{} at {}", other.name, other.address);
                 HandshakeVerdict::Copy(format!("{remote} was rejected by {} at {}: {reason}", me.name, me.address))
@@ -101,12 +101,12 @@ impl Cluster {
     /// See [`Peer::newest_generation`](crate::peer::Peer::newest_generation).
     pub fn newest_generation(&self, member: MemberId) -> Option<Generation> {
         let linked = self.generations.get(&member).map(|known| known.generation);
-        linked.max(self.gossip.record(member).map(|record| record.start))
+        linked.max(self.gossip.record(member).map(|record| record.generation))
     }
 
     /// See [`Peer::accept_handshake`](crate::peer::Peer::accept_handshake).
     pub fn accept_handshake(&mut self, other: &NodeIdentity) {
         self.generations
-            .insert(other.member, KnownGeneration { actor: other.actor, generation: other.start, nonce: Some(other.nonce) });
+            .insert(other.member, KnownGeneration { actor: other.actor, generation: other.generation, nonce: Some(other.nonce) });
     }
 }

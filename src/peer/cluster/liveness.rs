@@ -34,8 +34,8 @@ impl Liveness {
         let record = MemberRecord {
             member: store.member(),
             actor: store.actor(),
-            ended: retired_actors(store),
-            start: store.generation(),
+            retired_actors: retired_actors(store),
+            generation: store.generation(),
             nonce: rng.next_u64(),
             incarnation: 0,
             name: config.name.clone(),
@@ -83,7 +83,7 @@ impl Liveness {
 /// This member's former actors, as recorded in the store: those learned through gossip and those it retired itself.
 fn retired_actors(store: &Store) -> Vec<RetiredActor> {
     let mut retired =
-        store.members().find(|record| record.member == store.member()).map_or(Vec::new(), |record| record.ended.clone());
+        store.members().find(|record| record.member == store.member()).map_or(Vec::new(), |record| record.retired_actors.clone());
     for (actor, fence) in store.fences() {
         let is_own = fence.member == store.member() && fence.below == Generation(u32::MAX) && actor != store.actor();
         if is_own && retired.len() < ENDED_ACTORS_MAX && retired.iter().all(|known| known.actor != actor) {
@@ -194,7 +194,7 @@ impl Cluster {
                     MemberState::Dead => ViewState::Dead,
                 },
                 since_ms: now.monotonic_ms.saturating_sub(swim.since_ms(member)),
-                start: rank.start.max(swim.view().record(member).map_or(Generation(0), |record| record.start)),
+                generation: rank.generation.max(swim.view().record(member).map_or(Generation(0), |record| record.generation)),
                 incarnation: rank.incarnation,
                 incomplete: swim.view().record(member).map_or(0, |record| record.incomplete),
                 wall_offset_ms: swim.wall_offset_ms(member, now),

@@ -18,7 +18,7 @@ pub struct NodeIdentity {
     /// The actor under which its store writes.
     pub actor: Actor,
     /// The peer's generation.
-    pub start: Generation,
+    pub generation: Generation,
     /// The previous generation recorded in its data directory, or 0 for a new directory.
     pub previous: Generation,
     /// The recorded generations before `previous`, newest first.
@@ -66,7 +66,7 @@ impl NodeIdentity {
     pub fn lacks(&self, generation: Generation) -> bool {
         let mut past = [self.previous].into_iter().chain(self.earlier.iter().copied());
         let oldest = self.earlier.last().map_or(self.previous, |last| *last);
-        oldest < generation && generation < self.start && past.all(|known| known != generation)
+        oldest < generation && generation < self.generation && past.all(|known| known != generation)
     }
 }
 
@@ -77,7 +77,7 @@ impl Cluster {
         NodeIdentity {
             member: self.me,
             actor: store.actor(),
-            start: store.generation(),
+            generation: store.generation(),
             previous: past.next().unwrap_or(Generation(0)),
             earlier: past.collect(),
             nonce: self.gossip.nonce(),
@@ -126,7 +126,7 @@ impl Cluster {
     /// See [`Peer::stale_copy_reason`](crate::peer::Peer::stale_copy_reason).
     pub fn stale_copy_reason(store: &Store, other: &NodeIdentity) -> Option<String> {
         // A fence's bound is either a real generation of the actor or the marker for an ended actor.
-        let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
+        let fenced = store.fence(other.actor).filter(|below| *below > other.generation || other.lacks(*below));
         if let Some(below) = fenced {
             let evidence =
                 if below == Generation(u32::MAX) { "its actor has been retired" } else { "newer generations have been seen" };
@@ -138,7 +138,7 @@ impl Cluster {
         }
 
         let seen = store.newest_generation_of(other.actor)?;
-        (seen > other.start || other.lacks(seen)).then(|| {
+        (seen > other.generation || other.lacks(seen)).then(|| {
             format!(
                 "{} at {} has no record of its generation {}, whose writes have been seen (its previous generation was {}): this \
                  is an old copy of its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",

@@ -101,7 +101,7 @@ impl Outgoing {
 /// The size of a write without its key. A patch names every path that it removes, even if its entry is empty.
 #[inline]
 fn bytes_of(apply: &Apply) -> usize {
-    let DotReport::Of(filter) = &apply.naming else { return apply.entry.len() };
+    let DotReport::Of(filter) = &apply.report else { return apply.entry.len() };
     let paths = filter.scope.set.iter().chain(&filter.scope.removed).chain(&filter.scope.objects);
     apply.entry.len() + paths.map(|path| 1 + path.as_bytes().len()).sum::<usize>()
 }

@@ -164,7 +164,7 @@ fn reported_ended_actors(cluster: &Cluster, replica: &Replica) -> BTreeMap<Actor
     let records = cluster.members().iter().filter_map(|member| cluster.gossip().record(member.member));
     let reported = records.chain([cluster.gossip().own_record()]).flat_map(|record| {
         let member = record.member;
-        record.ended.iter().map(move |ended| (ended.actor, member))
+        record.retired_actors.iter().map(move |ended| (ended.actor, member))
     });
     let fenced = replica.store().fences().filter(|(_, fence)| fence.below == ENDED);
     fenced.map(|(actor, fence)| (actor, fence.member)).chain(reported).collect()

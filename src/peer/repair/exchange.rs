@@ -248,7 +248,7 @@ impl AntiEntropy {
     fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, request: ExchangeMessage) {
         let Some(to) = self.pulls.get_mut(id).map(|pull| pull.partner()) else { return };
         if cx.cluster.links().contains_key(&to) {
-            cx.outbox.push(Effect::send(to, PeerMessage::Comparing(Box::new(request)), Lsn(0)));
+            cx.outbox.push(Effect::send(to, PeerMessage::Exchange(Box::new(request)), Lsn(0)));
         }
     }
 
@@ -388,5 +388,5 @@ fn check_pulled_key(cluster: &Cluster, partition: PartitionId, key: &Bytes) -> R
 fn respond_to_exchange(cx: &mut Cx<'_>, replica: &Replica, to: MemberId, response: ExchangeMessage) {
     let store = replica.store();
     let after = store.ack_barrier(store.appended());
-    replica.respond(cx, to, PeerMessage::Comparing(Box::new(response)), after);
+    replica.respond(cx, to, PeerMessage::Exchange(Box::new(response)), after);
 }

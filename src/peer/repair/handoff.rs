@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::hinted_handoff::{Delivery, Handoff, delivery_message};
-use crate::message::{DebtStatus, Failure, Lsn, OperationId};
+use crate::message::{Failure, HintStatus, Lsn, OperationId};
 use crate::peer::Now;
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
@@ -161,17 +161,17 @@ impl HintSender {
     }
 
     /// The pending hints per target, for the status report.
-    pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<DebtStatus> {
+    pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<HintStatus> {
         let status = |backlog: HintBacklog| {
             let member = cluster.members().iter().find(|known| known.member == backlog.member);
             let (delivered, in_flight) = self.handoff.progress(backlog.member);
-            DebtStatus {
+            HintStatus {
                 member: backlog.member,
                 name: member.map_or_else(|| format!("{:?}", backlog.member), |member| member.name.clone()),
                 hints: backlog.hints,
                 bytes: backlog.bytes,
                 oldest_ms: now.wall_ms.saturating_sub(backlog.since_ms),
-                paid: delivered,
+                delivered,
                 in_flight,
             }
         };

@@ -88,8 +88,7 @@ impl Replica {
             cluster.partition_to_serve(&apply.key)?;
         }
 
-        if apply.needs_sync() && !self.store.is_complete(partition) && needs_complete_owner(cluster, from, partition, &apply.entry)
-        {
+        if apply.needs_sync && !self.store.is_complete(partition) && needs_complete_owner(cluster, from, partition, &apply.entry) {
             return Err(Refusal::Incomplete { name: cluster.config().name.clone() });
         }
 
@@ -131,8 +130,8 @@ impl Replica {
 
         // Checked again when a queued write resumes, because the ring may have changed.
         let is_holder = cx.cluster.is_holder(partition);
-        let is_hint = !is_holder || !apply.hint_targets().is_empty();
-        if is_hint && !self.accepts_hint(cx.cluster, partition, apply.hint_targets()) {
+        let is_hint = !is_holder || !apply.hint_targets.is_empty();
+        if is_hint && !self.accepts_hint(cx.cluster, partition, &apply.hint_targets) {
             let reason = format!("{} does not own partition {}", cx.cluster.config().name, partition.0);
             refuse_write(cx, from, apply.operation, Failure::new(FailureKind::Unavailable, reason));
             return None;
@@ -185,7 +184,11 @@ impl Replica {
     /// True if a write is a collection's deadline alone, and this replica differs from its coordinator's. A delete here would then
     /// remove the deadline, and leave the members that it has missed with their old expiry.
     #[inline]
-    fn lacks_values(&mut self, partition: PartitionId, Apply { key, entry, naming, .. }: &Apply) -> Result<bool, StoreError> {
+    fn lacks_values(
+        &mut self,
+        partition: PartitionId,
+        Apply { key, entry, report: naming, .. }: &Apply,
+    ) -> Result<bool, StoreError> {
         mutant!(LoneDeadlineAccepted, return Ok(false));
         if !matches!(naming, DotReport::Nothing) || !has_one_member(entry) {
             return Ok(false);
@@ -264,7 +267,7 @@ impl Replica {
             return Ok(outcome);
         }
 
-        let Apply { key, entry, naming, .. } = apply;
+        let Apply { key, entry, report: naming, .. } = apply;
         let store = &mut self.store;
         let lookup = store.refresh_lookup(partition, key, lookup);
         let reported = match naming {
@@ -283,7 +286,7 @@ impl Replica {
         partition: PartitionId,
         apply: &Apply,
     ) -> Result<(Lsn, Dots), Blocked> {
-        let outcome = self.store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?;
+        let outcome = self.store.patch_hint(partition, &apply.key, &apply.entry, &apply.hint_targets, cx.now.wall_ms)?;
         self.observe_time(cx, from, outcome.newest);
         Ok((outcome.position, Dots::new()))
     }
@@ -307,7 +310,7 @@ impl Replica {
     #[inline(always)]
     fn ack(&mut self, apply: &Apply, position: Lsn, uncovered: Dots, complete: bool) -> WriteAck {
         let sync = self.store().sync_mode();
-        let applied = Applied { operations: smallvec![apply.operation], sync, uncovered, complete };
+        let applied = Applied { operations: smallvec![apply.operation], sync, unsuperseded: uncovered, complete };
         WriteAck { applied, after: self.ack_barrier(apply, position) }
     }
 
@@ -315,7 +318,7 @@ impl Replica {
     fn replace_in_steps(
         &mut self,
         partition: PartitionId,
-        Apply { key, entry, naming, .. }: &Apply,
+        Apply { key, entry, report: naming, .. }: &Apply,
         dedup_entry: Option<&DedupEntry>,
         method: &mut Method,
     ) -> Result<Option<ApplyOutcome>, Blocked> {
@@ -345,9 +348,9 @@ impl Replica {
             return;
         }
 
-        let class = if !applied.uncovered.is_empty() || is_internal_key(&apply.key) {
+        let class = if !applied.unsuperseded.is_empty() || is_internal_key(&apply.key) {
             AckClass::Alone
-        } else if apply.needs_sync() {
+        } else if apply.needs_sync {
             AckClass::Synced
         } else {
             AckClass::Plain

@@ -216,7 +216,7 @@ impl Replica {
         };
         let holding = (fetch.mode == FetchMode::Explain).then(|| {
             let hint_targets = if is_holder { Vec::new() } else { self.store.targets_of_hint(partition, &fetch.key) };
-            Box::new(ReplicaDiagnostics { context_intervals: entry.context().interval_count() as u32, owed: hint_targets })
+            Box::new(ReplicaDiagnostics { context_intervals: entry.context().interval_count() as u32, hint_targets })
         });
         if is_holder {
             entry.fill(self.store.clock(partition));

@@ -263,7 +263,7 @@ impl Replica {
         let store = &mut self.store;
         let mut is_chunk = is_internal_key(&apply.key);
         mutant!(ChunkUnsynced, is_chunk = false);
-        if !apply.needs_sync() && !is_chunk {
+        if !apply.needs_sync && !is_chunk {
             return store.ack_barrier(position);
         }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 impl Replica {
     /// The dots to report of `entry`, which is the key's state after the write.
     pub(super) fn report(&mut self, partition: PartitionId, apply: &Apply, entry: &Entry, now_ms: u64) -> Dots {
-        let mut reported = dots_to_report(&apply.naming, &apply.entry, entry);
+        let mut reported = dots_to_report(&apply.report, &apply.entry, entry);
         if !reported.is_empty() {
             self.hold_amounts(partition, apply, entry, &mut reported, now_ms);
         }
@@ -23,7 +23,7 @@ impl Replica {
     fn hold_amounts(&mut self, partition: PartitionId, apply: &Apply, entry: &Entry, reported: &mut Dots, now_ms: u64) {
         self.reported_amounts.record(&apply.key, entry.live(), reported, now_ms);
 
-        if let DotReport::Of(filter) = &apply.naming
+        if let DotReport::Of(filter) = &apply.report
             && filter.dots.is_empty()
             && entry.live().iter().any(|version| version.kind == Kind::Amount)
         {
@@ -50,7 +50,7 @@ pub(in crate::peer) fn dots_to_report(report: &DotReport, write: &Bytes, entry: 
 
 /// True for the probe of a key delete. It writes nothing, and asks for all dots, whatever their kinds and timestamps.
 #[inline]
-pub(super) fn is_probe(Apply { naming, entry, .. }: &Apply) -> bool {
+pub(super) fn is_probe(Apply { report: naming, entry, .. }: &Apply) -> bool {
     matches!(naming, DotReport::Of(filter) if filter.before == Timestamp(u64::MAX) && filter.scope.is_whole())
         && has_no_versions(entry)
         && unpack(entry).is_ok_and(|entry| entry.is_empty())

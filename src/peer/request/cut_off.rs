@@ -17,7 +17,7 @@ impl Requests {
     /// Checks an owner's response to a forwarded write for hints to owners that this peer reaches.
     pub(super) fn check_forwarded_write(&self, cx: &mut Cx<'_>, owner: MemberId, reply: &Reply) {
         if let Reply::Written(receipt) = reply
-            && receipt.stood_in.iter().flat_map(|fallback| fallback.hint_targets()).any(|target| cx.cluster.is_live(*target))
+            && receipt.stood_in.iter().flat_map(|fallback| &fallback.hint_targets).any(|target| cx.cluster.is_live(*target))
         {
             cx.reports.record_cut_off(owner, cx.now.monotonic_ms);
         }

@@ -107,7 +107,7 @@ impl Requests {
                 None
             }
             (None, Some(link)) => {
-                let to = Attempt { member: target, start: link.generation };
+                let to = Attempt { member: target, generation: link.generation };
                 self.dedup.record_forward(cx.now.monotonic_ms, retry, to);
                 Some((retry.session, retry.number))
             }
@@ -210,7 +210,7 @@ impl Requests {
 
         if let Some((session, number)) = forwarding.write_id()
             && let Some(link) = cx.cluster.links().get(&another)
-            && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.generation })
+            && !self.dedup.redirect_forward(session, number, Attempt { member: another, generation: link.generation })
         {
             return false;
         }

@@ -52,7 +52,7 @@ impl LocalEntry {
         } else if self.has_values {
             self.entry.merge(write);
             // An owner that installs reports nothing.
-            let must_report = !dots_to_report(&plan.naming, &plan.entry, &self.entry).is_empty();
+            let must_report = !dots_to_report(&plan.report, &plan.entry, &self.entry).is_empty();
             if must_report {
                 return None;
             }

@@ -55,7 +55,8 @@ impl Requests {
         }
 
         let generation = replica.store().generation();
-        if first_attempt.is_none() && retry.first.is_some_and(|first| first.member == cx.cluster.me() && first.start != generation)
+        if first_attempt.is_none()
+            && retry.first.is_some_and(|first| first.member == cx.cluster.me() && first.generation != generation)
         {
             let message = format!(
                 "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
@@ -193,7 +194,7 @@ pub(super) fn plan_retry(
     Ok(Plan {
         key,
         entry: pack(&entry),
-        naming,
+        report: naming,
         dots: first_attempt.dots(),
         covered: first_attempt.covered.dots().collect(),
         shown: Some(Box::new(ReceiptContext { context, left: remaining })),

@@ -144,10 +144,10 @@ impl Requests {
     pub(super) fn first_coordinator(&self, cluster: &Cluster, replica: &Replica, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
         if self.dedup.get(retry.session, retry.number).is_some() {
-            return Some(Attempt { member: cluster.me(), start: replica.store().generation() });
+            return Some(Attempt { member: cluster.me(), generation: replica.store().generation() });
         }
         match self.dedup.forwarded_to(retry.session, retry.number) {
-            Some(to) if first.member == cluster.me() && first.start == replica.store().generation() => Some(to),
+            Some(to) if first.member == cluster.me() && first.generation == replica.store().generation() => Some(to),
             _ => Some(first),
         }
     }

@@ -90,7 +90,7 @@ impl Requests {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
 
         // The value may be a counter. The lock of a Redis command already orders it with the increments.
-        if !applied.uncovered.is_empty() && write.deletes_unseen_value() && !matches!(operation.to, ReplyTo::Update(_)) {
+        if !applied.unsuperseded.is_empty() && write.deletes_unseen_value() && !matches!(operation.to, ReplyTo::Update(_)) {
             await_all_owners(cx, write);
         }
 
@@ -205,7 +205,7 @@ impl Requests {
             return cx.outgoing.answers.push(Lsn(0), (update, Answer::of_write(&written.covered, &written.stood_in)));
         }
 
-        let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().generation() };
+        let coordinator = Attempt { member: cx.cluster.me(), generation: replica.store().generation() };
         let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
         let receipt = receipt(written, coordinator, write.key(), signing_keys);
         if let Some((session, number)) = *delete_id {

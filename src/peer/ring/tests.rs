@@ -72,7 +72,7 @@ impl Ring {
                 match effect {
                     Effect::Send { to, message, .. } => {
                         if let Some(to) = self.running().into_iter().find(|node| self.cluster.id(*node) == to[0]) {
-                            self.cluster.step(to, Event::Message { from: sender.member, generation: sender.start, message });
+                            self.cluster.step(to, Event::Message { from: sender.member, generation: sender.generation, message });
                         }
                     }
                     Effect::Respond { response: Response::Admin(reply), .. } if !matches!(*reply, AdminReply::Snapshot(_)) => {

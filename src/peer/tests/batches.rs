@@ -16,7 +16,7 @@ fn write_sees_earlier_writes_of_the_same_batch() {
     assert_eq!(written(second).covered, written(first).dots);
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
     let is_second_round =
-        |(_, message): &(usize, PeerMessage)| message.applies().iter().any(|apply| apply.naming == DotReport::Nothing);
+        |(_, message): &(usize, PeerMessage)| message.applies().iter().any(|apply| apply.report == DotReport::Nothing);
     assert!(!cluster.take_sent().iter().any(is_second_round), "no second round was needed");
 }
 
@@ -59,8 +59,8 @@ fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
 
 /// A put of raw bytes that requests no context.
 fn put_bytes(key: &str, value: &str) -> Request {
-    let Request::Put(base) = put(key, value, &NONE) else { unreachable!() };
-    Request::from(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..base })
+    let Request::Write(base) = put(key, value, &NONE) else { unreachable!() };
+    Request::Write(PlainWrite { change: crate::message::Change::Put(Body::Bytes(bytes(value))), wants_context: false, ..base })
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn writes_of_a_batch_share_one_message_and_one_ack() {
     cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Writes(_)));
     submit_batch(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
     let coordinator = cluster.peer(0).identity();
-    let (from, start) = (coordinator.member, coordinator.start);
+    let (from, start) = (coordinator.member, coordinator.generation);
     let mut sent = cluster.take_sent();
     sent.retain(|(_, message)| message.is_write());
     assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
@@ -101,7 +101,7 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
     let sent = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, PeerMessage::Writes(_)));
     let (_, message) = sent.expect("they were sent in one batch");
-    let NodeIdentity { member: from, start, .. } = cluster.peer(0).identity();
+    let NodeIdentity { member: from, generation: start, .. } = cluster.peer(0).identity();
     let request = |number, key| requested(Origin { client: 2, request: number }, put_bytes(key, "8"));
     submit_events(&mut cluster, 1, vec![request(901, "x"), received(from, start, message), request(902, "y")]);
     for id in ids.into_iter().chain([901, 902]) {
@@ -126,7 +126,9 @@ fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
         &mut cluster,
         0,
         std::array::from_fn::<_, 80, _>(|number| match get(&key(number / 2), "") {
-            Request::Get(base) if number % 2 == 1 => Request::from(Get { r: Quorum::Exactly(1), wants_context: false, ..base }),
+            Request::Read(base) if number % 2 == 1 => {
+                Request::Read(PlainRead { r: Quorum::Exactly(1), wants_context: false, ..base })
+            }
             _ => put_bytes(&key(number / 2), &format!("{number}")),
         }),
     );
@@ -141,8 +143,8 @@ fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
     let mut cluster = TestCluster::new(3);
     cluster.kill(2);
     cluster.sent_log = Some(Vec::new());
-    let Request::Put(plain) = put_bytes("one", "1") else { unreachable!() };
-    let single_ack = Request::from(Put { w: Quorum::Exactly(1), ..plain });
+    let Request::Write(plain) = put_bytes("one", "1") else { unreachable!() };
+    let single_ack = Request::Write(PlainWrite { w: Quorum::Exactly(1), ..plain });
     let requests = [put("document", r#"{"a":1,"b":2}"#, &NONE), get("other", ""), put_with_ttl("ttl", "1", 9_000), single_ack];
     let [document, _, ttl, single_ack] = submit_batch(&mut cluster, 0, requests);
     assert!([document, ttl, single_ack].iter().all(|id| matches!(cluster.replies[id], Reply::Written(_))));
@@ -155,8 +157,8 @@ fn patch_that_names_many_paths_has_a_message_of_its_own() {
     let mut cluster = TestCluster::new(3);
     let removal = |paths: usize| {
         let members = Vec::from_iter((0..paths).map(|number| format!(r#""absent {number}":null"#)));
-        let Request::Update(base) = set("k", "a", "1", &NONE) else { unreachable!() };
-        Request::from(Update { patch: PatchBody::Merge { json: format!("{{{}}}", members.join(",")).into() }, ..base })
+        let Request::Write(base) = set("k", "a", "1", &NONE) else { unreachable!() };
+        Request::Write(PlainWrite { change: crate::message::Change::Merge(format!("{{{}}}", members.join(",")).into()), ..base })
     };
 
     for (paths, is_shared) in [(10, true), (1_000, false)] {

@@ -24,8 +24,8 @@ fn chunks_repair_and_drain_notices_are_bulk_but_no_write_is_because_of_its_size(
     cluster.put(0, "k", "1", &NONE);
     cluster.wait(10_000);
     let sent = cluster.take_sent();
-    assert!(sent.iter().all(|(_, message)| is_bulk(&mut cluster, message) == matches!(message, PeerMessage::Comparing(_))));
-    assert!(sent.iter().any(|(_, message)| matches!(message, PeerMessage::Comparing(_))));
+    assert!(sent.iter().all(|(_, message)| is_bulk(&mut cluster, message) == matches!(message, PeerMessage::Exchange(_))));
+    assert!(sent.iter().any(|(_, message)| matches!(message, PeerMessage::Exchange(_))));
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch(
         &mut LookupHints::default(),
         &mut outbox,
     );
-    step(peer, now, received(owner.member, owner.start, ForwardMessage::DRAIN.into()), &mut outbox);
+    step(peer, now, received(owner.member, owner.generation, ForwardMessage::DRAIN.into()), &mut outbox);
     let sent = outbox.iter().filter_map(|effect| match effect {
         Effect::Send { to, message, .. } if to[..] == [owner.member] => Some(message),
         _ => None,

@@ -91,7 +91,7 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
         while late.front().is_some_and(|(due, _)| *due <= ms) {
             let (_, message) = late.pop_front().expect("the queue is not empty");
             cluster.filter = Box::new(|_, _| true);
-            cluster.step(owners[1], received(identity.member, identity.start, message));
+            cluster.step(owners[1], received(identity.member, identity.generation, message));
             cluster.run();
             drop_messages_to(&mut cluster, owners[1]);
         }
@@ -144,8 +144,8 @@ fn forwarding_avoids_a_slow_owner_until_it_recovers() {
     forward_targets(&mut cluster);
     cluster.put(owners[3], "k", "1", &NONE);
     // Use R = 1: the new coordinator has not detected the slow owner yet and might query it.
-    let Request::Get(read) = get("k", "") else { unreachable!() };
-    assert!(matches!(cluster.request(owners[3], Request::from(Get { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
+    let Request::Read(read) = get("k", "") else { unreachable!() };
+    assert!(matches!(cluster.request(owners[3], Request::Read(PlainRead { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
     assert_eq!(forward_targets(&mut cluster), [owners[1], owners[1]]);
     cluster.filter = Box::new(|_, _| true);
     // The next read probes the slow owner in the background.
@@ -218,7 +218,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     let other = cluster.peer(owners[1]).identity();
     let acks = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, PeerMessage::Applied(_)));
     for (_, message) in acks {
-        cluster.step(first, received(other.member, other.start, message));
+        cluster.step(first, received(other.member, other.generation, message));
     }
     cluster.run();
     assert_eq!(failed(cluster.replies.remove(&id).expect("the write times out immediately")).kind, FailureKind::Unknown);
@@ -246,7 +246,7 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Effect>) {
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + pause_ms, wall_ms: cluster.now.wall_ms + pause_ms };
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[to].peer.as_mut().expect("the peer is up");
-    step(peer, now, received(from.member, from.start, forward.into()), &mut outbox);
+    step(peer, now, received(from.member, from.generation, forward.into()), &mut outbox);
     (cluster, outbox)
 }
 

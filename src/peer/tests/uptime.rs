@@ -54,9 +54,9 @@ fn a_peer_out_of_dots_refuses_writes_until_it_has_restarted() {
     assert_eq!(failed(cluster.request(0, put("k", r#"{"a":1,"b":2}"#, &NONE))).kind, FailureKind::Unavailable);
     let last = cluster.put(0, "k", "1", &NONE).dots[0];
     assert_eq!(last.generation(), cluster.peer(0).store().generation());
-    let Request::Put(plain) = put("k", "", &NONE) else { unreachable!() };
-    let plain = Put { body: Body::Bytes(bytes("v")), wants_context: false, ..plain };
-    assert_eq!(failed(cluster.request(0, Request::from(plain))).kind, FailureKind::Unavailable);
+    let Request::Write(plain) = put("k", "", &NONE) else { unreachable!() };
+    let plain = PlainWrite { change: crate::message::Change::Put(Body::Bytes(bytes("v"))), wants_context: false, ..plain };
+    assert_eq!(failed(cluster.request(0, Request::Write(plain))).kind, FailureKind::Unavailable);
     assert_eq!(cluster.found(0, "k").value, json("1"));
     written(cluster.request(0, remove("k", "", &NONE)));
 

@@ -134,7 +134,7 @@ fn deleted_keys_leave_nothing_behind() {
 fn a_chosen_batch_outlives_its_proposer() {
     let cluster = &mut cluster(3);
     let owners = cluster.owners("k");
-    cluster.filter = Box::new(|_, message| !message.is_write() && !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !message.is_write() && !matches!(message, PeerMessage::Exchange(_)));
     let impatient = Transaction { deadline_ms: 300, ..Transaction::new([on("k").then(Mutation::Add(1))]) };
     assert_eq!(cluster.transact(owners[0], impatient).unwrap_err().kind, FailureKind::Unknown);
     cluster.kill(owners[0]);
@@ -230,7 +230,7 @@ fn a_restore_whose_outcome_is_unknown_can_be_repeated() {
     let cluster = &mut cluster(3);
     cluster.request(0, Request::from(crate::message::Update::increment(bytes("old"), "", 7)));
     let (packed, owners) = (read_snapshot(cluster, 0, "old", u32::MAX).unwrap(), cluster.owners("k"));
-    cluster.filter = Box::new(|_, message| !message.is_write() && !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !message.is_write() && !matches!(message, PeerMessage::Exchange(_)));
     let impatient = Transaction { deadline_ms: 300, ..Transaction::new([restore("k", &packed)]) };
     assert_eq!(cluster.transact(owners[0], impatient).unwrap_err().kind, FailureKind::Unknown);
     cluster.kill(owners[0]);

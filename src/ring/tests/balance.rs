@@ -1,7 +1,7 @@
 //! Measures balance and data movement across member counts, weights and zones. Prints a table and checks the attainable bounds.
 
 use crate::long::sized;
-use crate::ring::{Change, ClusterId, Founder, MemberId, Placement};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo, Placement};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
@@ -17,10 +17,10 @@ const MEAN_MAX_SPARE_ZONES: f64 = 1.30;
 /// Bound on that ratio for any single change, allowing for unlucky virtual node positions.
 const WORST_MAX: f64 = 1.6;
 
-fn founders(count: usize, zones: usize, weights: &[u16], seed: u64) -> Vec<Founder> {
+fn founders(count: usize, zones: usize, weights: &[u16], seed: u64) -> Vec<MemberInfo> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     (0..count)
-        .map(|i| Founder {
+        .map(|i| MemberInfo {
             member: MemberId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())),
             name: format!("peer-{i}"),
             address: format!("127.0.0.1:{}", 7401 + i),
@@ -31,7 +31,7 @@ fn founders(count: usize, zones: usize, weights: &[u16], seed: u64) -> Vec<Found
         .collect()
 }
 
-fn placement(founders: &[Founder], partitions: u16, replicas: u8) -> Placement {
+fn placement(founders: &[MemberInfo], partitions: u16, replicas: u8) -> Placement {
     Placement::from_changes(&[Change::Formed {
         cluster: ClusterId(1),
         secret: [0; 16],

@@ -2,13 +2,13 @@
 
 use crate::limits;
 use crate::ring::share::{self, ZoneQuotas};
-use crate::ring::{Change, ClusterId, Founder, MemberId, MemberIndex, PartitionId, Placement, PlacementError};
+use crate::ring::{Change, ClusterId, MemberId, MemberIndex, MemberInfo, PartitionId, Placement, PlacementError};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn founder(id: u128, zone: usize, weight: u16) -> Founder {
-    Founder {
+fn founder(id: u128, zone: usize, weight: u16) -> MemberInfo {
+    MemberInfo {
         member: MemberId(id),
         name: format!("peer-{id}"),
         address: format!("10.0.0.1:{id}"),
@@ -17,11 +17,11 @@ fn founder(id: u128, zone: usize, weight: u16) -> Founder {
     }
 }
 
-fn formed(partitions: u16, replicas: u8, founders: Vec<Founder>) -> Change {
+fn formed(partitions: u16, replicas: u8, founders: Vec<MemberInfo>) -> Change {
     Change::Formed { cluster: ClusterId(7), secret: [9; 16], partitions, replicas, placement_rule: 1, founders }
 }
 
-fn three_founders() -> Vec<Founder> {
+fn three_founders() -> Vec<MemberInfo> {
     (1..=3).map(|id| founder(id, 0, 1)).collect()
 }
 
@@ -120,7 +120,7 @@ fn placement_ignores_member_order_names_and_addresses() {
 
 #[test]
 fn fair_shares_are_by_weight_as_far_as_distinct_owners_and_zones_allow() {
-    let shares = |partitions, founders: Vec<Founder>| -> Vec<f64> {
+    let shares = |partitions, founders: Vec<MemberInfo>| -> Vec<f64> {
         let placement = Placement::from_changes(&[formed(partitions, 3, founders)]).unwrap();
         placement.shares().iter().map(|&share| (share as f64 / 655.36).round() / 100.0).collect()
     };
@@ -212,7 +212,7 @@ fn invalid_change_list_is_rejected() {
 
 #[test]
 fn invalid_member_is_rejected() {
-    let error_for = |change: &dyn Fn(&mut Founder)| {
+    let error_for = |change: &dyn Fn(&mut MemberInfo)| {
         let mut founders = three_founders();
         change(&mut founders[2]);
         Placement::from_changes(&[formed(256, 3, founders)]).unwrap_err()

@@ -6,7 +6,7 @@ use crate::link::SendQueues;
 use crate::message::Failure;
 use crate::ring::MemberId;
 use crate::server::access::Principal;
-use crate::wire::{self, ExtensionKind};
+use crate::wire::{self};
 
 impl Driver {
     /// Authorizes a request that is not for data, and logs a denied attempt to change members or tokens.

@@ -402,7 +402,7 @@ impl Driver {
     /// another generation of the member has connected, or the configuration has ruled the link out, since the handshake.
     pub(super) fn add_link(&mut self, remote: &NodeIdentity, protocol: u16, connection: Rc<Connection>) -> Option<u64> {
         let is_allowed = self.is_running() && !self.peer.is_removed() && protocol >= self.cluster_protocol();
-        if !is_allowed || self.peer.validate_handshake(remote) != HandshakeVerdict::Welcome {
+        if !is_allowed || self.peer.validate_handshake(remote) != HandshakeVerdict::Accepted {
             return None;
         }
 
@@ -418,7 +418,7 @@ impl Driver {
             LinkState {
                 connection,
                 link_id: self.next_link,
-                generation: remote.start,
+                generation: remote.generation,
                 protocol,
                 http_address: None,
                 stored_tokens: 0,
@@ -429,7 +429,7 @@ impl Driver {
 
         self.announce_addresses(remote.member);
         self.offer_tokens(remote.member);
-        self.step(Event::LinkUp { member: remote.member, actor: remote.actor, generation: remote.start, protocol });
+        self.step(Event::LinkUp { member: remote.member, actor: remote.actor, generation: remote.generation, protocol });
         Some(self.next_link)
     }
 

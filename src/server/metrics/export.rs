@@ -7,7 +7,7 @@
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
 use super::steps::StepMetrics;
 use crate::membership::{MemberReport, Phase, RingReport, Slowness};
-use crate::message::{ComparisonStatus, Status, ViewState};
+use crate::message::{ExchangeStatus, Status, ViewState};
 use crate::object::ObjectUsage;
 use crate::ops::redis::{DatabaseUsage, SerialUsage};
 use crate::peer::{Load, Now, Peer, TransactionStats};
@@ -402,7 +402,7 @@ fn hints(scrape: &mut Scrape, status: &Status, peer: &Peer) {
     let member = &status.member;
     scrape.gauge("hints_full", "1 while hint storage is full and new hints are rejected", u64::from(member.hints_full));
 
-    let backlogs = || member.debts.iter();
+    let backlogs = || member.hints.iter();
     scrape.gauges(
         "hints",
         "Hinted keys, by target",
@@ -437,8 +437,8 @@ fn repair(scrape: &mut Scrape, status: &Status) {
     let name = |member: MemberId| {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
-    let exchanges = || status.comparisons.iter().map(|exchange| (name(exchange.member), exchange));
-    let mut per_owner = |name: &str, help: &str, value: fn(&ComparisonStatus) -> u64| {
+    let exchanges = || status.exchanges.iter().map(|exchange| (name(exchange.member), exchange));
+    let mut per_owner = |name: &str, help: &str, value: fn(&ExchangeStatus) -> u64| {
         // Any member can become a co-owner, and its first exchanges are then the largest.
         let zeros = status.links.iter().map(|link| (link.name.clone(), 0));
         scrape.counters(name, help, "owner", zeros.chain(exchanges().map(|(owner, exchange)| (owner, value(exchange)))));

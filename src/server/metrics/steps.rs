@@ -69,7 +69,7 @@ fn kind_of(event: &Event) -> &'static str {
             | PeerMessage::Confirmed(_)
             | PeerMessage::Values(ValueMessage::Answers(..)) => "read response",
             PeerMessage::ScanAsk(_) | PeerMessage::ScanPage(_) | PeerMessage::Folders(_) | PeerMessage::Feed(_) => "scan",
-            PeerMessage::Comparing(_) => "anti-entropy",
+            PeerMessage::Exchange(_) => "anti-entropy",
             PeerMessage::Forwarding(_) => "forwarded request",
             PeerMessage::Consensus(_) => "consensus",
             PeerMessage::Control(_) => "ring change",

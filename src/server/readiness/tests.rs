@@ -1,10 +1,10 @@
 use super::*;
 use crate::membership::Command;
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 
 #[test]
 fn a_leaver_is_ready_only_while_its_departure_can_be_cancelled() {
-    let members = [1, 2].map(|id| Founder {
+    let members = [1, 2].map(|id| MemberInfo {
         member: MemberId(id),
         name: String::new(),
         address: String::new(),

@@ -3,7 +3,7 @@
 use crate::limits::SURVEY_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, RingReport};
 use crate::message::DatabaseId;
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 use crate::server::driver::SharedDriver;
 use crate::server::handshake::{Credentials, dial_as_client};
 use crate::wire::{decode_admin_reply, encode_admin_request};
@@ -60,7 +60,7 @@ async fn count(driver: &SharedDriver, credentials: &Credentials) -> Option<KeyCo
 }
 
 /// `None` if the member fails to report. Other owners of its partitions may still do so.
-async fn inspect(member: &Founder, credentials: &Credentials) -> Option<Box<RingReport>> {
+async fn inspect(member: &MemberInfo, credentials: &Credentials) -> Option<Box<RingReport>> {
     let (remote, mut established) = dial_as_client(&member.address, credentials).await.ok()?;
     if remote.member != member.member {
         return None;

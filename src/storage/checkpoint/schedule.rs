@@ -43,8 +43,8 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
         }
         Record::Clock { partition, .. }
         | Record::Hint { partition, .. }
-        | Record::HintPaid { partition, .. }
-        | Record::Standing { partition, .. } => each(part_of(*partition)),
+        | Record::HintDelivered { partition, .. }
+        | Record::Completeness { partition, .. } => each(part_of(*partition)),
         Record::Moved { moves, .. } => {
             for moved in moves.iter() {
                 each(part_of(moved.partition.0));
@@ -55,7 +55,7 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
         | Record::Register { .. }
         | Record::Fence { .. }
         | Record::Member(_)
-        | Record::Healed { .. } => each(0),
+        | Record::Repaired { .. } => each(0),
         Record::Batch(batch) => {
             for record in batch.iter() {
                 parts_of(&record, each);
@@ -224,7 +224,7 @@ impl Checkpoints {
                 }
             }
             // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
-            Record::Healed { .. } => self.expedite(),
+            Record::Repaired { .. } => self.expedite(),
             _ => {}
         }
     }

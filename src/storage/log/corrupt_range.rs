@@ -1,7 +1,7 @@
 //! Corrupt ranges of the log, each bounded by readable records, and the online segment scan that finds them.
 //!
 //! A range includes the LSNs of the lost records, and thus where the log resumes. Once their live data has been rewritten, a
-//! [`Record::Healed`](crate::storage::Record::Healed) is logged, which lets recovery skip exactly that range.
+//! [`Record::Repaired`](crate::storage::Record::Repaired) is logged, which lets recovery skip exactly that range.
 
 use super::frame::{self, FRAME_BYTES, MARK_BYTES, UNIT};
 use super::location::Location;

@@ -91,14 +91,14 @@ pub enum Record<'a> {
         /// Creation time in Unix milliseconds.
         since_ms: u64,
         /// The hint targets: 16 bytes each, big-endian, sorted, never empty.
-        owed: &'a [u8],
+        hint_targets: &'a [u8],
         /// The key.
         key: &'a [u8],
         /// The packed entry.
         entry: &'a [u8],
     },
     /// A hint has been delivered to one of its targets.
-    HintPaid {
+    HintDelivered {
         /// The partition.
         partition: u16,
         /// The ownership epoch.
@@ -138,7 +138,7 @@ pub enum Record<'a> {
         below: Generation,
     },
     /// A partition's completeness, replacing earlier records of it.
-    Standing {
+    Completeness {
         /// The partition.
         partition: u16,
         /// The ownership epoch.
@@ -146,14 +146,14 @@ pub enum Record<'a> {
         /// True if it has lost data that anti-entropy has not yet restored.
         incomplete: bool,
         /// The owners pulled from since the loss, 17 bytes each: member ID and whether it was complete.
-        compared: &'a [u8],
+        partners: &'a [u8],
     },
     /// A member's gossip record, replacing its earlier ones. Seeds the member list at startup.
     Member(LoggedMember<'a>),
     /// A repair record: all live data in a corrupt range was rewritten before this record, so recovery may skip the range.
-    Healed {
+    Repaired {
         /// The corrupt range.
-        gap: CorruptRange,
+        range: CorruptRange,
         /// The number of hints at the time. If 0, all earlier hint records are void.
         hints: u64,
         /// The store's state digest at the time. Recovery that skips the range must reproduce it.
@@ -173,7 +173,7 @@ pub enum Record<'a> {
         /// The LSN that was durable before this record was written.
         durable: Lsn,
         /// The generation that wrote it.
-        start: Generation,
+        generation: Generation,
         /// True for the last record of a clean shutdown.
         clean: bool,
     },
@@ -213,7 +213,7 @@ pub struct LoggedMember<'a> {
     /// The actor under which its store writes.
     pub actor: Actor,
     /// The member's generation.
-    pub start: Generation,
+    pub generation: Generation,
     /// A random value chosen at that generation's startup.
     pub nonce: u64,
     /// The record's version within the generation.
@@ -223,7 +223,7 @@ pub struct LoggedMember<'a> {
     /// The member's `host:port` address, as UTF-8.
     pub address: &'a [u8],
     /// The member's previous actors, 12 bytes each: the actor and its last generation.
-    pub ended: &'a [u8],
+    pub retired_actors: &'a [u8],
 }
 
 /// An atomic group of encoded records.
@@ -308,7 +308,7 @@ impl<'a> Record<'a> {
             Record::Clock { .. } => kind::CLOCK,
             Record::Hint { epoch: HINT_DELTA_EPOCH, .. } => kind::HINT_DELTA,
             Record::Hint { .. } => kind::HINT,
-            Record::HintPaid { .. } => kind::HINT_DELIVERED,
+            Record::HintDelivered { .. } => kind::HINT_DELIVERED,
             Record::Formation(_) => kind::FORMATION,
             Record::RingState(_) => kind::RING_STATE,
             Record::Register { .. } => kind::REGISTER,
@@ -316,15 +316,15 @@ impl<'a> Record<'a> {
             Record::Mark { .. } => kind::MARK,
             Record::Seal { .. } => kind::SEAL,
             Record::Fence { .. } => kind::FENCE,
-            Record::Standing { .. } => kind::COMPLETENESS,
+            Record::Completeness { .. } => kind::COMPLETENESS,
             Record::Member(_) => kind::MEMBER,
-            Record::Healed { .. } => kind::REPAIRED,
+            Record::Repaired { .. } => kind::REPAIRED,
             Record::Moved { .. } => kind::MOVED,
         }
     }
 
     fn is_batchable(&self) -> bool {
-        !matches!(self, Record::Batch(_) | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. })
+        !matches!(self, Record::Batch(_) | Record::Mark { .. } | Record::Seal { .. } | Record::Repaired { .. })
     }
 
     /// Appends kind and body. `salt` authenticates marks, seals and repair records.
@@ -341,7 +341,7 @@ impl<'a> Record<'a> {
                 put_varint(out, epoch.into());
                 out.put_slice(clock);
             }
-            Record::Hint { partition, epoch, since_ms, owed: targets, key, entry } => {
+            Record::Hint { partition, epoch, since_ms, hint_targets: targets, key, entry } => {
                 put_varint(out, partition.into());
                 put_varint(out, epoch.into());
                 put_varint(out, since_ms);
@@ -349,7 +349,7 @@ impl<'a> Record<'a> {
                 put_slice(out, key);
                 out.put_slice(entry);
             }
-            Record::HintPaid { partition, epoch, member, position, key } => {
+            Record::HintDelivered { partition, epoch, member, position, key } => {
                 put_varint(out, partition.into());
                 put_varint(out, epoch.into());
                 out.put_u128(member);
@@ -374,14 +374,14 @@ impl<'a> Record<'a> {
                 out.put_u128_le(member.0);
                 out.put_u32_le(below.0);
             }
-            Record::Standing { partition, epoch, incomplete, compared: partners } => {
+            Record::Completeness { partition, epoch, incomplete, partners } => {
                 out.put_u8(if incomplete { FLAG_INCOMPLETE } else { 0 });
                 put_varint(out, partition.into());
                 put_varint(out, epoch.into());
                 out.put_slice(partners);
             }
             Record::Member(logged) => logged.put(out),
-            Record::Healed { gap: range, hints, digest } => {
+            Record::Repaired { range, hints, digest } => {
                 out.put_u32_le(range.segment);
                 for number in [range.from, range.to, range.first.0, range.next.0, hints, digest, salt] {
                     out.put_u64_le(number);
@@ -392,7 +392,7 @@ impl<'a> Record<'a> {
                 out.put_u32_le(to);
                 out.put_slice(moves.encoded());
             }
-            Record::Mark { durable, start: generation, clean } => {
+            Record::Mark { durable, generation, clean } => {
                 put_proof(out, if clean { FLAG_CLEAN } else { 0 }, generation.0, durable, salt)
             }
             Record::Seal { durable, next } => put_proof(out, 0, next, durable, salt),
@@ -509,7 +509,7 @@ fn decode_proof<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'
     }
 
     Ok(Some(match kind {
-        kind::MARK => Record::Mark { durable, start: Generation(number), clean: flags & FLAG_CLEAN != 0 },
+        kind::MARK => Record::Mark { durable, generation: Generation(number), clean: flags & FLAG_CLEAN != 0 },
         _ => Record::Seal { durable, next: number },
     }))
 }
@@ -532,7 +532,7 @@ fn decode_repair_marker<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let _salt = reader.u64()?;
 
     let range = CorruptRange { segment, from, to, first, next };
-    reader.is_empty().then_some(Record::Healed { gap: range, hints, digest })
+    reader.is_empty().then_some(Record::Repaired { range, hints, digest })
 }
 
 fn decode_moved<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
@@ -550,7 +550,7 @@ fn decode_completeness<'a>(reader: &mut Reader<'a>) -> Result<Option<Record<'a>>
     let Some((partition, epoch)) = reader.partition_and_epoch() else { return Ok(None) };
     let partners = reader.rest();
     let is_valid = partners.len().is_multiple_of(PARTNER_BYTES);
-    Ok(is_valid.then_some(Record::Standing { partition, epoch, incomplete: flags & FLAG_INCOMPLETE != 0, compared: partners }))
+    Ok(is_valid.then_some(Record::Completeness { partition, epoch, incomplete: flags & FLAG_INCOMPLETE != 0, partners }))
 }
 
 fn decode_entry<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'a>>, Malformed> {
@@ -577,38 +577,38 @@ fn decode_hint<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let since_ms = reader.varint()?;
     let targets = reader.slice().filter(|targets| !targets.is_empty() && targets.len().is_multiple_of(size_of::<u128>()))?;
     let key = reader.slice()?;
-    Some(Record::Hint { partition, epoch, since_ms, owed: targets, key, entry: reader.rest() })
+    Some(Record::Hint { partition, epoch, since_ms, hint_targets: targets, key, entry: reader.rest() })
 }
 
 fn decode_hint_delivered<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let (partition, epoch) = reader.partition_and_epoch()?;
     let member = u128::from_be_bytes(reader.take(size_of::<u128>())?.try_into().ok()?);
     let position = Lsn(reader.varint()?);
-    Some(Record::HintPaid { partition, epoch, member, position, key: reader.rest() })
+    Some(Record::HintDelivered { partition, epoch, member, position, key: reader.rest() })
 }
 
 impl<'a> LoggedMember<'a> {
     fn put(&self, out: &mut BytesMut) {
         out.put_u128_le(self.member.0);
         out.put_u64_le(self.actor.0);
-        out.put_u32_le(self.start.0);
+        out.put_u32_le(self.generation.0);
         out.put_u64_le(self.nonce);
         put_varint(out, self.incarnation.into());
         put_slice(out, self.name);
         put_slice(out, self.address);
-        out.put_slice(self.ended);
+        out.put_slice(self.retired_actors);
     }
 
     fn decode(reader: &mut Reader<'a>) -> Option<LoggedMember<'a>> {
         Some(LoggedMember {
             member: MemberId(reader.u128()?),
             actor: Actor(reader.u64()?),
-            start: Generation(reader.u32()?),
+            generation: Generation(reader.u32()?),
             nonce: reader.u64()?,
             incarnation: reader.varint_u32()?,
             name: reader.slice()?,
             address: reader.slice()?,
-            ended: Some(reader.rest()).filter(|ended| ended.len().is_multiple_of(ENDED_BYTES))?,
+            retired_actors: Some(reader.rest()).filter(|ended| ended.len().is_multiple_of(ENDED_BYTES))?,
         })
     }
 }

@@ -519,7 +519,7 @@ impl Log {
         }
         self.begin_chunk();
         // A placeholder: `send` rewrites the mark once the durable LSN is known.
-        self.append_control(&Record::Mark { durable: Lsn(0), start: self.generation, clean: false });
+        self.append_control(&Record::Mark { durable: Lsn(0), generation: self.generation, clean: false });
     }
 
     fn begin_chunk(&mut self) {
@@ -585,7 +585,7 @@ impl Log {
         let alone = chunk.first == chunk.last;
 
         if !(chunk.sealed.is_some() && alone) {
-            let mark = Record::Mark { durable: self.durable, start: self.generation, clean };
+            let mark = Record::Mark { durable: self.durable, generation: self.generation, clean };
             let mut bytes = BytesMut::with_capacity(MARK_BYTES);
             frame::encode_unstamped(&mut bytes, &mark, chunk.segment.salt);
             frame::stamp(&mut bytes, chunk.segment.salt, chunk.offset, chunk.first);

@@ -2,7 +2,7 @@
 //! the dot. The state is fetched from the other owners and rewritten.
 //!
 //! So that recovery can skip the corrupt range, the segment is then scanned and the other affected keys are repaired. Any metadata
-//! the range may have held is rewritten from memory, and finally a repair record (`Record::Healed`) is appended.
+//! the range may have held is rewritten from memory, and finally a repair record (`Record::Repaired`) is appended.
 
 use crate::message::Lsn;
 use crate::ring::PartitionId;

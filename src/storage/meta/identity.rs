@@ -28,7 +28,7 @@ pub struct Identity {
     /// The actor for new writes.
     pub actor: Actor,
     /// The current generation. Durable before anything is written under it.
-    pub start: Generation,
+    pub generation: Generation,
     /// The cluster ID, once the cluster is formed.
     pub cluster: Option<ClusterId>,
     /// The newest log segment at the last startup, or 0 if there is no log yet. If it is missing, the log is corrupt.
@@ -49,17 +49,17 @@ impl Identity {
     /// The identity of a store that has never been started and belongs to no cluster.
     pub(in crate::storage) fn new(member: MemberId, actor: Actor) -> Identity {
         let past = [Generation(0); PAST_GENERATIONS];
-        Identity { member, actor, start: Generation(0), cluster: None, segment: 0, first_segment: 0, past, sequence: 0 }
+        Identity { member, actor, generation: Generation(0), cluster: None, segment: 0, first_segment: 0, past, sequence: 0 }
     }
 
     /// Advances to generation `generation`, adding the current one to the history.
     pub(in crate::storage) fn begin(self, generation: Generation) -> Identity {
         let mut past = self.past;
-        if self.start.0 > 0 {
+        if self.generation.0 > 0 {
             past.rotate_right(1);
-            past[0] = self.start;
+            past[0] = self.generation;
         }
-        Identity { start: generation, past, ..self }
+        Identity { generation, past, ..self }
     }
 
     /// Like [`Identity::begin`], but keeps the oldest recorded generation. Peers detect a stale copy only while its history reaches
@@ -259,7 +259,7 @@ pub(in crate::storage) fn encode(identity: &Identity) -> Vec<u8> {
     slot.extend_from_slice(&identity.sequence.to_le_bytes());
     slot.extend_from_slice(&identity.member.0.to_le_bytes());
     slot.extend_from_slice(&identity.actor.0.to_le_bytes());
-    slot.extend_from_slice(&identity.start.0.to_le_bytes());
+    slot.extend_from_slice(&identity.generation.0.to_le_bytes());
     slot.extend_from_slice(&identity.segment.to_le_bytes());
     slot.extend_from_slice(&identity.cluster.map_or(0, |cluster| cluster.0).to_le_bytes());
     slot.extend_from_slice(&identity.first_segment.to_le_bytes());
@@ -300,7 +300,7 @@ pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> 
     for generation in &mut past {
         *generation = Generation(reader.u32()?);
     }
-    Some(Ok(Identity { member, actor, start: generation, cluster, segment, first_segment, past, sequence }))
+    Some(Ok(Identity { member, actor, generation, cluster, segment, first_segment, past, sequence }))
 }
 
 impl Reader<'_> {
@@ -347,7 +347,7 @@ mod tests {
             identity = identity.begin(Generation(generation * 10));
             let past: Vec<u32> = identity.past.iter().map(|generation| generation.0).filter(|generation| *generation > 0).collect();
             let expected: Vec<u32> = (1..generation).rev().take(PAST_GENERATIONS).map(|generation| generation * 10).collect();
-            assert_eq!((identity.start, past), (Generation(generation * 10), expected));
+            assert_eq!((identity.generation, past), (Generation(generation * 10), expected));
         }
     }
 
@@ -357,7 +357,7 @@ mod tests {
             let identity = Identity {
                 member: MemberId(77),
                 actor: Actor(5),
-                start: Generation(9),
+                generation: Generation(9),
                 cluster,
                 segment: 3,
                 first_segment: 2,

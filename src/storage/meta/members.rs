@@ -54,8 +54,8 @@ impl Members {
     /// Stores `record` if it is newer and differs in a way that must be logged. `is_local` is true for the local member.
     pub(in crate::storage) fn update(&mut self, record: &MemberRecord, is_local: bool) -> bool {
         let logged_fields = |record: &MemberRecord| {
-            let generation = if is_local { None } else { Some((record.actor, record.start)) };
-            (generation, record.address.clone(), record.ended.clone())
+            let generation = if is_local { None } else { Some((record.actor, record.generation)) };
+            (generation, record.address.clone(), record.retired_actors.clone())
         };
         if let Some(known) = self.records.get(&record.member)
             && (!record.supersedes(known) || logged_fields(record) == logged_fields(known))
@@ -72,12 +72,12 @@ impl Members {
 pub(in crate::storage) fn with_logged_member(record: &MemberRecord, visit: impl FnOnce(LoggedMember<'_>)) {
     let ended =
         |ended: &RetiredActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
-    let ended: Vec<u8> = record.ended.iter().flat_map(ended).collect();
+    let ended: Vec<u8> = record.retired_actors.iter().flat_map(ended).collect();
 
-    let MemberRecord { member, actor, start: generation, nonce, incarnation, .. } = *record;
+    let MemberRecord { member, actor, generation, nonce, incarnation, .. } = *record;
     let name = record.name.as_bytes();
     let address = record.address.as_bytes();
-    visit(LoggedMember { member, actor, start: generation, nonce, incarnation, name, address, ended: &ended });
+    visit(LoggedMember { member, actor, generation, nonce, incarnation, name, address, retired_actors: &ended });
 }
 
 /// Inverse of [`with_logged_member`].
@@ -93,15 +93,15 @@ pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberReco
         RetiredActor { actor, last: Generation(u32::from_le_bytes(last.try_into().expect("four bytes"))) }
     };
 
-    let ended: Vec<RetiredActor> = logged.ended.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
+    let ended: Vec<RetiredActor> = logged.retired_actors.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
     if ended.len() > ENDED_ACTORS_MAX {
         return Err(BadMember::TooManyActors(ended.len()));
     }
 
-    let LoggedMember { member, actor, start: generation, nonce, incarnation, .. } = *logged;
+    let LoggedMember { member, actor, generation, nonce, incarnation, .. } = *logged;
     let name = text("name", logged.name, MEMBER_NAME_BYTES_MAX)?;
     let address = text("address", logged.address, MEMBER_ADDRESS_BYTES_MAX)?;
-    Ok(MemberRecord { member, actor, ended, start: generation, nonce, incarnation, name, address, incomplete: 0 })
+    Ok(MemberRecord { member, actor, retired_actors: ended, generation, nonce, incarnation, name, address, incomplete: 0 })
 }
 
 #[cfg(test)]
@@ -112,11 +112,11 @@ mod tests {
         MemberRecord {
             member: MemberId(u128::MAX - 4),
             actor: Actor(5),
-            ended: vec![
+            retired_actors: vec![
                 RetiredActor { actor: Actor(3), last: Generation(8) },
                 RetiredActor { actor: Actor(u64::MAX), last: Generation(u32::MAX) },
             ],
-            start: Generation(generation),
+            generation: Generation(generation),
             nonce: 77,
             incarnation,
             name: "stone-4".into(),
@@ -151,7 +151,7 @@ mod tests {
             let wrong = [
                 (LoggedMember { name: b"\xff\xfe", ..logged }, "its name is not UTF-8"),
                 (LoggedMember { address: &long, ..logged }, "its address has 262 bytes"),
-                (LoggedMember { ended: &many, ..logged }, "it has 65 retired actors"),
+                (LoggedMember { retired_actors: &many, ..logged }, "it has 65 retired actors"),
             ];
             for (logged, expected) in wrong {
                 let reason = members.replay(&logged).expect_err("the record is invalid").to_string();

@@ -157,7 +157,7 @@ pub(in crate::storage) fn complete<D: Disk>(
     let identity = store_identity(disk, Identity { segment, ..identity })?;
 
     let log = Log::resume(Resume {
-        generation: identity.start,
+        generation: identity.generation,
         segments,
         ready,
         firsts: recovered.firsts.clone(),
@@ -186,18 +186,18 @@ fn advance_generation<D: Disk>(
         },
     };
 
-    let mut generation = next_generation(identity.start, options.wall_ms);
+    let mut generation = next_generation(identity.generation, options.wall_ms);
     mutant!(
         NoStart,
         if loaded.is_some() {
-            generation = Some(identity.start)
+            generation = Some(identity.generation)
         }
     );
     let generation = generation.ok_or(OpenError::Starts)?;
 
     let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(generation) } else { identity.begin(generation) };
     let identity = store_identity(disk, identity)?;
-    Ok((loaded.map(|identity| identity.start), identity))
+    Ok((loaded.map(|identity| identity.generation), identity))
 }
 
 fn new_identity(rng: &mut ChaCha8Rng) -> Identity {

@@ -53,7 +53,7 @@ impl PartialPartition {
             Record::Delta { key, entry, gone, .. } => {
                 self.deltas.entry(Bytes::copy_from_slice(key)).or_default().push(entry, gone).map(drop)
             }
-            Record::Hint { epoch, since_ms, owed: targets, key, entry, .. } => {
+            Record::Hint { epoch, since_ms, hint_targets: targets, key, entry, .. } => {
                 let targets = decode_targets(targets).ok_or(BadRecord::UnsortedTargets)?;
                 let mut hint = match self.hints.remove(*key).filter(|_| *epoch == HINT_DELTA_EPOCH) {
                     Some(earlier) => RecoveredHint { position, targets, ..earlier },
@@ -63,7 +63,7 @@ impl PartialPartition {
                 self.hints.insert(Bytes::copy_from_slice(key), hint);
                 Ok(())
             }
-            Record::HintPaid { member, position, key, .. } => {
+            Record::HintDelivered { member, position, key, .. } => {
                 if let Some(hint) = self.hints.get_mut(*key).filter(|hint| hint.position == *position) {
                     hint.targets.retain(|targets| targets.0 != *member);
                 }

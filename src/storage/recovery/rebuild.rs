@@ -70,7 +70,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     salvaged.fences.insert(identity.actor, (identity.member, Generation(u32::MAX)));
 
     let first = newest_segment(disk)?.max(identity.segment) + 1;
-    let mut log = NewLog::begin(disk, options, rng, first, identity.start)?;
+    let mut log = NewLog::begin(disk, options, rng, first, identity.generation)?;
     let encoded = ring_state.encode();
     log.append_metadata(&formed, Record::RingState(&encoded), &salvaged.fences, &salvaged.members)?;
 
@@ -94,7 +94,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         let Ok(entry) = unpack(&packed) else { continue };
         let entry = pack(&hint.deltas.merge_into(entry));
         let targets = encode_targets(&hint.targets);
-        log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &targets, key, entry: &entry })?;
+        log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, hint_targets: &targets, key, entry: &entry })?;
     }
     mutant!(
         HoleClock,
@@ -192,7 +192,7 @@ pub fn replace_in<D: Disk>(
     let sequence = previous.map_or(0, |identity| identity.sequence);
     store_identity(
         disk,
-        Identity { start: last, cluster, segment, first_segment: first, sequence, ..Identity::new(member, actor) },
+        Identity { generation: last, cluster, segment, first_segment: first, sequence, ..Identity::new(member, actor) },
     )?;
     Ok(())
 }
@@ -209,7 +209,7 @@ pub(in crate::storage) fn quarantine_old_segments<D: Disk>(
     if with_refusal && exists(disk, REFUSED_FILE)? {
         old.push(REFUSED_FILE.to_string());
     }
-    quarantine(disk, identity.start, &old)
+    quarantine(disk, identity.generation, &old)
 }
 
 /// A synchronous writer for the new log, used before the peer serves requests.
@@ -267,7 +267,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
 
         let partners = ReplicaCompleteness::lost().encoded();
         for partition in 0..*partitions {
-            let record = Record::Standing { partition, epoch: 0, incomplete: true, compared: &partners };
+            let record = Record::Completeness { partition, epoch: 0, incomplete: true, partners: &partners };
             Batch::push(&mut batch, &record);
         }
 

@@ -1,4 +1,4 @@
-//! Repair records (`Record::Healed`), which let recovery skip a corrupt range whose live data has been rewritten.
+//! Repair records (`Record::Repaired`), which let recovery skip a corrupt range whose live data has been rewritten.
 //!
 //! A repair record follows the rewritten data in the log, so replay that reaches it has applied all of that data. If it is torn,
 //! corrupt or beyond a torn tail, replay never reaches it and rejects the range as usual. It also carries a digest of the store's
@@ -68,7 +68,7 @@ fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<CorruptRange> {
     let bytes = bytes.get(..padded)?;
     frame::verify(bytes, salt, offset).ok()?;
     match Record::read(bytes).ok()? {
-        (_, Record::Healed { gap: range, .. }) if range.is_plausible() => Some(range),
+        (_, Record::Repaired { range, .. }) if range.is_plausible() => Some(range),
         _ => None,
     }
 }

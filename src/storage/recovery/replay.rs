@@ -196,7 +196,7 @@ pub(in crate::storage) struct Replay {
 
 /// True if the checkpoint does not include all of the record's effects.
 fn is_needed(reflects: &[Lsn], position: Lsn, record: &Record<'_>) -> bool {
-    let mut is_needed = matches!(record, Record::Healed { .. });
+    let mut is_needed = matches!(record, Record::Repaired { .. });
     parts_of(record, &mut |part| is_needed |= lacks(reflects, part, position));
     is_needed
 }
@@ -292,8 +292,8 @@ impl Replay {
             | Record::Delta { partition, .. }
             | Record::Clock { partition, .. }
             | Record::Hint { partition, .. }
-            | Record::HintPaid { partition, .. }
-            | Record::Standing { partition, .. } => *partition,
+            | Record::HintDelivered { partition, .. }
+            | Record::Completeness { partition, .. } => *partition,
             _ => return None,
         };
         self.lost.get_mut(&PartitionId(partition))
@@ -308,8 +308,8 @@ impl Replay {
         match record {
             Record::Clock { partition, .. }
             | Record::Hint { partition, .. }
-            | Record::HintPaid { partition, .. }
-            | Record::Standing { partition, .. } => !lacks(&self.reflects, usize::from(*partition) + 1, position),
+            | Record::HintDelivered { partition, .. }
+            | Record::Completeness { partition, .. } => !lacks(&self.reflects, usize::from(*partition) + 1, position),
             Record::Formation(_) | Record::RingState(_) | Record::Register { .. } | Record::Fence { .. } | Record::Member(_) => {
                 !self.global_lacks(position)
             }
@@ -364,12 +364,12 @@ impl Replay {
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock_mut().union_with(&clock);
                 Ok(())
             }
-            Record::Hint { partition, epoch, since_ms, owed: targets, key, entry } => {
+            Record::Hint { partition, epoch, since_ms, hint_targets: targets, key, entry } => {
                 let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
                 let logged = LoggedHint { since_ms: *since_ms, targets, packed: entry, is_delta: *epoch == HINT_DELTA_EPOCH };
                 self.index(hint_key.0)?.replay_hint(hint_key, logged, location, position)
             }
-            Record::HintPaid { partition, member, position, key, .. } => {
+            Record::HintDelivered { partition, member, position, key, .. } => {
                 let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
                 self.index(hint_key.0)?.replay_hint_delivered(&hint_key, *member, *position);
                 Ok(())
@@ -392,7 +392,7 @@ impl Replay {
                 self.fences.insert(*actor, *member, *below, Lsn(0));
                 Ok(())
             }
-            Record::Standing { partition, incomplete, compared: partners, .. } => {
+            Record::Completeness { partition, incomplete, partners, .. } => {
                 mutant!(StandingUnreplayed, return Ok(()));
                 let completeness = ReplicaCompleteness::decode(*incomplete, partners);
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).set_completeness(completeness);
@@ -402,7 +402,7 @@ impl Replay {
                 self.members.replay_or_warn(logged);
                 Ok(())
             }
-            Record::Healed { gap: range, hints, digest: expected } => {
+            Record::Repaired { range, hints, digest: expected } => {
                 let index = self.index.as_mut().ok_or(BadRecord::BeforeMembership)?;
                 let reflects = &self.reflects;
                 if *hints == 0 {

@@ -211,7 +211,7 @@ impl Salvaged {
                     let _ = self.deltas.entry(key).or_default().push(entry, gone);
                 }
             }
-            Record::Hint { partition, epoch, owed: targets, key, entry, .. } => {
+            Record::Hint { partition, epoch, hint_targets: targets, key, entry, .. } => {
                 let hint_key = (*partition, key.to_vec());
                 let targets = decode_targets(targets).unwrap_or_default();
                 if let Some(hint) = self.hints.get_mut(&hint_key).filter(|_| *epoch == HINT_DELTA_EPOCH) {
@@ -222,7 +222,7 @@ impl Salvaged {
                     self.hints.insert(hint_key, SalvagedHint { location, deltas: HintDeltas::default(), position, targets });
                 }
             }
-            Record::HintPaid { partition, member, position: delivered, key, .. } => {
+            Record::HintDelivered { partition, member, position: delivered, key, .. } => {
                 if let Some(hint) = self.hints.get_mut(&(*partition, key.to_vec())).filter(|hint| hint.position == *delivered) {
                     hint.targets.retain(|target| target.0 != *member);
                 }
@@ -245,7 +245,11 @@ impl Salvaged {
                 mutant!(HoleClock, self.remember_clock(*partition, &[], clock));
                 mutant!(HoleFill, self.remember_clock(*partition, &[], clock));
             }
-            Record::Standing { .. } | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. } | Record::Moved { .. } => {}
+            Record::Completeness { .. }
+            | Record::Mark { .. }
+            | Record::Seal { .. }
+            | Record::Repaired { .. }
+            | Record::Moved { .. } => {}
         }
     }
 

@@ -330,7 +330,7 @@ impl<D: Disk> Scanner<'_, D> {
 
         self.found.clean = None;
         match record {
-            Record::Mark { durable, start: generation, clean } => {
+            Record::Mark { durable, generation, clean } => {
                 marks.add(position, at, durable);
                 self.found.last_start = self.found.last_start.max(Some(generation));
                 self.found.clean = clean.then_some(generation);
@@ -343,7 +343,7 @@ impl<D: Disk> Scanner<'_, D> {
                 }
             }
             _ => {
-                if let Record::Healed { gap: range, .. } = record {
+                if let Record::Repaired { range, .. } = record {
                     self.repaired.insert(range);
                 }
                 (self.visit)(ScannedRecord { location: Location::new(info.id, at, bytes.len()), position, record, bytes });

@@ -198,7 +198,7 @@ impl Store {
 
         if is_delivered {
             let (appended, _) =
-                self.append(&Record::HintPaid { partition: partition.0, epoch: 0, member: member.0, position, key });
+                self.append(&Record::HintDelivered { partition: partition.0, epoch: 0, member: member.0, position, key });
             self.want_sync(appended);
         }
         is_delivered
@@ -286,7 +286,7 @@ impl Store {
     fn write_hint_delta(&mut self, hint_key: &HintKey, entry: &[u8], targets: &[MemberId], since_ms: u64) -> Lsn {
         let (partition, key) = hint_key;
         let encoded = encode_targets(targets);
-        let record = Record::Hint { partition: partition.0, epoch: HINT_DELTA_EPOCH, since_ms, owed: &encoded, key, entry };
+        let record = Record::Hint { partition: partition.0, epoch: HINT_DELTA_EPOCH, since_ms, hint_targets: &encoded, key, entry };
         let (position, _) = self.append(&record);
         self.index.hints_mut().add_delta(hint_key, entry, targets, position);
         position
@@ -298,7 +298,7 @@ impl Store {
         let hint = Hint::new(key, entry, &packed, targets, since_ms);
         let targets = encode_targets(&hint.targets);
         let (position, location) =
-            self.append(&Record::Hint { partition: partition.0, epoch: 0, since_ms, owed: &targets, key, entry: &packed });
+            self.append(&Record::Hint { partition: partition.0, epoch: 0, since_ms, hint_targets: &targets, key, entry: &packed });
 
         let old = self.index.hints_mut().set(hint_key, Hint { location, position, ..hint }, entry.dots());
         self.evict(old);

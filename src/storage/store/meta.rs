@@ -80,7 +80,7 @@ impl Store {
     pub(super) fn append_completeness(&mut self, partition: PartitionId, completeness: &ReplicaCompleteness) -> Lsn {
         let partners = completeness.encoded();
         let incomplete = *completeness != ReplicaCompleteness::Complete;
-        let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &partners };
+        let record = Record::Completeness { partition: partition.0, epoch: 0, incomplete, partners: &partners };
         let (position, _) = self.append(&record);
         self.want_sync(position);
         position
@@ -93,7 +93,7 @@ impl Store {
         let mut batch = BytesMut::new();
         let partners = ReplicaCompleteness::lost().encoded();
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
-        Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &partners });
+        Batch::push(&mut batch, &Record::Completeness { partition: partition.0, epoch: 0, incomplete: true, partners: &partners });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
 
         let dropped_bytes = self.index.partition(partition).record_bytes();

@@ -227,7 +227,7 @@ impl Store {
     /// The current generation.
     #[inline]
     pub fn generation(&self) -> Generation {
-        self.identity.current().start
+        self.identity.current().generation
     }
 
     /// The previous generations recorded in the data directory, newest first.

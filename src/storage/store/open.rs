@@ -110,7 +110,7 @@ pub enum StoreOpenError {
         "{0}; it may have been written by a newer version of henge: use that version, or move the data directory aside and start \
          the peer empty"
     )]
-    Senseless(String),
+    Invalid(String),
     /// The identity has a cluster ID, but the log has no membership record.
     #[error(
         "NODE.0 and NODE.1 name a cluster that is not recorded in the log: the log is not this peer's, or has lost its \
@@ -128,14 +128,14 @@ impl Store {
             replay_log(disk, &startup.identity).map_err(OpenError::from)?;
         let mut opened = complete(disk, &options.log, startup, recovered)?;
         if let Some(reason) = replay.invalid {
-            return Err(StoreOpenError::Senseless(reason));
+            return Err(StoreOpenError::Invalid(reason));
         }
         if opened.identity.cluster.is_some() && replay.index.is_none() {
             return Err(StoreOpenError::ForeignLog(opened.identity.member));
         }
 
         let identity = opened.identity;
-        quarantine(disk, identity.start, &corruption.files).map_err(OpenError::from)?;
+        quarantine(disk, identity.generation, &corruption.files).map_err(OpenError::from)?;
         let next = remove_obsolete(disk, manifest.as_ref(), !corruption.manifest).map_err(OpenError::from)?;
 
         let index = replay.index.unwrap_or_default();
@@ -174,7 +174,7 @@ impl Store {
         mutant!(
             NoStart,
             for partition in store.index.partitions_mut() {
-                partition.resume_counter(identity.actor, identity.start);
+                partition.resume_counter(identity.actor, identity.generation);
             }
         );
 

@@ -132,7 +132,7 @@ impl Store {
         for range in closed {
             let hints = self.index.hints().len() as u64;
             let digest = self.digest();
-            let (position, _) = self.append(&Record::Healed { gap: range, hints, digest });
+            let (position, _) = self.append(&Record::Repaired { range, hints, digest });
             self.want_sync(position);
             self.repair.mark_repaired(range, position);
             tracing::info!(

@@ -31,7 +31,7 @@ impl Store {
         Batch::push(&mut batch, &Record::Formation(&encode_change(formed)));
         Batch::push(&mut batch, &Record::RingState(&state.encode()));
         for partition in 0..incomplete {
-            Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
+            Batch::push(&mut batch, &Record::Completeness { partition, epoch: 0, incomplete: true, partners: &[] });
         }
         let position = self.form(formed, &Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
 

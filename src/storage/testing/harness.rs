@@ -5,7 +5,7 @@ use crate::consensus::{Batch, Delta, Register};
 use crate::membership::paxos::Ballot;
 use crate::membership::{RingConfig, RingState};
 use crate::message::{MemberRecord, SyncMode};
-use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies};
 use crate::storage::{
     DedupEntry, DiskDone, DiskJob, Location, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
@@ -75,7 +75,7 @@ pub fn accepted(round: u64, bytes: usize) -> Register {
 impl Harness {
     pub fn new(seed: u64) -> Harness {
         let (mut harness, _) = Harness::open(MemoryDisk::default(), seed);
-        let founder = |member, name: &str| Founder {
+        let founder = |member, name: &str| MemberInfo {
             member,
             name: name.into(),
             address: format!("{name}:1"),
@@ -327,8 +327,8 @@ impl Harness {
                 let record = MemberRecord {
                     member: if number.is_multiple_of(2) { OTHER } else { THIRD },
                     actor: Actor(9),
-                    ended: Vec::new(),
-                    start: Generation(u32::from(number)),
+                    retired_actors: Vec::new(),
+                    generation: Generation(u32::from(number)),
                     nonce: 5,
                     incarnation: 1,
                     name: "other".into(),

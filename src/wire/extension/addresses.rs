@@ -48,7 +48,6 @@ mod tests {
         let addresses = FrontendAddresses { http: "h:1".into(), redis: None, has_referred: false, serial: None, serial_rank: None };
         assert_golden(ExtensionKind::HttpAddress, &[addresses], encode_frontend_addresses, decode_frontend_addresses);
     }
-    use crate::wire::{decode_http_address, encode_http_address};
 
     #[test]
     fn a_peer_without_a_serial_port_sends_three_fields() {

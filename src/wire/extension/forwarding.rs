@@ -103,22 +103,20 @@ pub(super) fn write_body(message: &ForwardMessage, out: &mut BytesMut) {
 
 /// `body` and `payload` are slices of the frame.
 pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) -> Result<ForwardMessage, WireError> {
-    use ForwardBody::{Reply, Request};
-
     let contents = &Contents::of_extension(ExtensionKind::Forwarding, frame, body, payload_bytes);
     let message = contents.read(4, |body| {
         let clock = body.option(|body| body.number("clock"))?.map(Timestamp);
         let lock = body.option(|body| read_field(body, "lock"))?;
 
         let body = match body.number("tag")? {
-            READ => Request(Request::Read(body.array("contents", 7, decode_read)?), lock),
-            WRITE => Request(Request::Write(body.array("contents", 10, |body| decode_write(body, contents))?), lock),
-            WRITTEN => Reply(Reply::Written(body.array("contents", 6, reply::read_written)?)),
-            FOUND => Reply(Reply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
-            MISSING => Reply(Reply::Missing(body.array("contents", 2, reply::read_missing)?)),
-            MEMBERS => Reply(Reply::Members(read_field(body, "members")?)),
-            DIVERGED => Reply(Reply::Diverged { answered: body.number("answered")? }),
-            FAILED => Reply(Reply::Failed(read_field(body, "failure")?)),
+            READ => ForwardBody::Request(Request::Read(body.array("contents", 7, decode_read)?), lock),
+            WRITE => ForwardBody::Request(Request::Write(body.array("contents", 10, |body| decode_write(body, contents))?), lock),
+            WRITTEN => ForwardBody::Reply(Reply::Written(body.array("contents", 6, reply::read_written)?)),
+            FOUND => ForwardBody::Reply(Reply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
+            MISSING => ForwardBody::Reply(Reply::Missing(body.array("contents", 2, reply::read_missing)?)),
+            MEMBERS => ForwardBody::Reply(Reply::Members(read_field(body, "members")?)),
+            DIVERGED => ForwardBody::Reply(Reply::Diverged { answered: body.number("answered")? }),
+            FAILED => ForwardBody::Reply(Reply::Failed(read_field(body, "failure")?)),
             DRAIN => body.skip(1).map(|()| ForwardBody::Drain)?,
             DRAINED => body.skip(1).map(|()| ForwardBody::Drained)?,
             _ => return Err(body.malformed("tag", "expected 0 to 9")),

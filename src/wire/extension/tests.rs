@@ -15,7 +15,7 @@ use crate::message::key_group::Retirements;
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, ObjectId, OperationId, PartialFetch, ScanAsk};
-use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 use crate::vclock::{Actor, Path, Selection, Timestamp};
 use crate::wire::{
     Kind, decode_channels, decode_folders, decode_lock, decode_partial_fetch, decode_retired, decode_values, encode_channels,
@@ -23,8 +23,8 @@ use crate::wire::{
 };
 use std::fmt::Debug;
 
-fn founder(id: u128) -> Founder {
-    Founder { member: MemberId(id), name: format!("p{id}"), address: format!("h:{id}"), zone: "z".into(), weight: 1 }
+fn founder(id: u128) -> MemberInfo {
+    MemberInfo { member: MemberId(id), name: format!("p{id}"), address: format!("h:{id}"), zone: "z".into(), weight: 1 }
 }
 
 fn snapshot() -> Snapshot {

@@ -97,15 +97,15 @@ pub fn decode_refusal(frame: &Frame) -> Result<WriteRefusal, ExtensionError> {
 
 #[inline]
 fn write_write(ReplicatedWrite { apply, merged }: &ReplicatedWrite, last: OperationId, out: &mut BodyWriter<'_>) {
-    let is_short = apply.naming == DotReport::Rest && !apply.needs_sync() && merged.is_none();
+    let is_short = apply.report == DotReport::Rest && !apply.needs_sync && merged.is_none();
     out.array(if is_short { FIELDS_MIN } else { FIELDS } as usize);
     out.number(apply.operation.0.wrapping_sub(last.0));
     out.bytes(&apply.key);
     out.bytes(&apply.entry);
 
     if !is_short {
-        write_dot_report(&apply.naming, out);
-        out.flag(apply.needs_sync());
+        write_dot_report(&apply.report, out);
+        out.flag(apply.needs_sync);
         out.option(merged.as_deref(), write_result);
     }
 }
@@ -117,11 +117,11 @@ fn read_write(body: &mut BodyReader<'_>, last: &mut OperationId) -> Result<Repli
     let key = body.bytes("write's key")?;
     let entry = body.bytes("write's entry")?;
 
-    let mut write = ReplicatedWrite::from(Apply { naming: DotReport::Rest, ..Apply::new(*last, key, entry) });
+    let mut write = ReplicatedWrite::from(Apply { report: DotReport::Rest, ..Apply::new(*last, key, entry) });
     if extra > 0 {
         extra = extra.checked_sub(FIELDS - FIELDS_MIN).ok_or_else(|| body.malformed("write", "has too few fields"))?;
-        write.apply.naming = read_dot_report(body)?;
-        write.apply.relief = body.flag("write's sync")?;
+        write.apply.report = read_dot_report(body)?;
+        write.apply.needs_sync = body.flag("write's sync")?;
         write.merged = body.option(|body| body.array("merge result", 7, read_result))?.map(Box::new);
     }
     body.skip(extra)?;
@@ -172,8 +172,8 @@ mod tests {
             newest: Timestamp(6),
         };
         vec![
-            Apply { naming: DotReport::Rest, ..apply(7) }.into(),
-            Apply { relief: true, ..apply(9) }.into(),
+            Apply { report: DotReport::Rest, ..apply(7) }.into(),
+            Apply { needs_sync: true, ..apply(9) }.into(),
             ReplicatedWrite { apply: apply(8), merged: Some(Box::new(merged)) },
         ]
     }

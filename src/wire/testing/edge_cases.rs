@@ -33,7 +33,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         cluster: None,
         member: MemberId(u128::MAX),
         actor: Actor(u64::MAX),
-        start: Generation(u32::MAX),
+        generation: Generation(u32::MAX),
         previous: Generation(u32::MAX),
         earlier: vec![Generation(u32::MAX); 11],
         address: String::new(),
@@ -46,7 +46,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         role: Role::Peer(identity),
     }));
     all.push(Sample::Refused(Refused { code: RefusalCode::Other(200), message: "later".into() }));
-    let first = Some(Attempt { member: MemberId(u128::MAX), start: Generation(u32::MAX) });
+    let first = Some(Attempt { member: MemberId(u128::MAX), generation: Generation(u32::MAX) });
     for retry in [None, Some(Retry { session: 0, number: 0, first: None }), Some(Retry { session: u64::MAX, number: 1, first })] {
         let (key, context) = (Bytes::from(vec![0xc0; 4_096]), Bytes::from(vec![7; 300]));
         let body = Body::Bytes(Bytes::from(vec![1; 70_000]));
@@ -123,16 +123,16 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     all.push(Sample::Message(PeerMessage::Applied(Applied {
         operations: smallvec![operation, OperationId(7), OperationId(6)],
         sync: SyncMode::Interval(u32::MAX),
-        uncovered: Default::default(),
+        unsuperseded: Default::default(),
         complete: false,
     })));
     all.push(Sample::Message(PeerMessage::Apply(Apply {
         operation,
         key: empty.clone(),
         entry: empty,
-        naming: DotReport::Nothing,
-        owed: vec![],
-        relief: false,
+        report: DotReport::Nothing,
+        hint_targets: vec![],
+        needs_sync: false,
     })));
     let pull = OperationId(u64::MAX);
     let none = Compared { pull, page: 9, count: 0, sum: 0, digest: 0, clock: None, contexts: vec![], snapshot: 0, complete: false };
@@ -161,8 +161,8 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     let longest = MemberRecord {
         member: MemberId(u128::MAX),
         actor: Actor(u64::MAX),
-        ended: vec![RetiredActor { actor: Actor(u64::MAX), last: Generation(u32::MAX) }; crate::limits::ENDED_ACTORS_MAX],
-        start: Generation(u32::MAX),
+        retired_actors: vec![RetiredActor { actor: Actor(u64::MAX), last: Generation(u32::MAX) }; crate::limits::ENDED_ACTORS_MAX],
+        generation: Generation(u32::MAX),
         nonce: u64::MAX,
         incarnation: u32::MAX,
         name: "n".repeat(crate::limits::MEMBER_NAME_BYTES_MAX),

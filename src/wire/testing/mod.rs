@@ -8,7 +8,7 @@ pub(super) use edge_cases::{all, typed};
 use super::*;
 use crate::message::*;
 use crate::peer_message::PeerMessage;
-use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use crate::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Path, Timestamp};
 use bytes::{Bytes, BytesMut};
 use peers::{exchange, fences, gossip, probe, pull, rank, record};
@@ -64,8 +64,8 @@ fn member(last: u8) -> MemberId {
     MemberId(0x0011_2233_4455_6677_8899_aabb_ccdd_ee00 + u128::from(last))
 }
 
-fn founder(last: u8) -> Founder {
-    Founder {
+fn founder(last: u8) -> MemberInfo {
+    MemberInfo {
         member: member(last),
         name: format!("stone-{last}"),
         address: format!("10.0.0.{last}:7400"),
@@ -79,7 +79,7 @@ fn dot(n: u64) -> Dot {
 }
 
 fn attempt() -> Attempt {
-    Attempt { member: member(1), start: Generation(0x6553_f100) }
+    Attempt { member: member(1), generation: Generation(0x6553_f100) }
 }
 
 fn formed() -> Change {
@@ -139,7 +139,7 @@ fn found() -> Found {
 }
 
 fn failure() -> Failure {
-    Failure { kind: FailureKind::Overloaded, message: "too much to do; try again soon".into(), retry_after_ms: 50 }
+    Failure { kind: FailureKind::Overloaded, message: "too much to do; try again soon".into(), retry_after_ms: 50, reason: None }
 }
 
 fn explained() -> Explained {
@@ -150,9 +150,9 @@ fn explained() -> Explained {
         zone: "west".into(),
         is_owner: true,
         is_live: true,
-        held: Some(Held { is_readable: true, complete: true, versions: 2, context_intervals: 1, owed: vec![member(2)] }),
+        held: Some(Held { is_readable: true, complete: true, versions: 2, context_intervals: 1, hint_targets: vec![member(2)] }),
     };
-    let version = Judged {
+    let version = VersionReport {
         dot: dot(1),
         author: Some(member(1)),
         path: "address.city".into(),
@@ -161,11 +161,11 @@ fn explained() -> Explained {
         wall_ms: 1_700_000_000_000,
         expiry_ms: 0,
         held_by: vec![member(1)],
-        fate: Fate::Replaced,
-        gone_at: vec![member(2)],
-        beside: vec![dot(2)],
+        status: VersionStatus::Replaced,
+        superseded_at: vec![member(2)],
+        concurrent: vec![dot(2)],
     };
-    let choice = Choice { members: vec![member(1)], says: Says::Found, same: true };
+    let choice = Choice { members: vec![member(1)], outcome: ReadOutcome::Found, same: true };
     Explained {
         key: Bytes::from_static(b"user7"),
         path: "address.city".into(),
@@ -176,7 +176,7 @@ fn explained() -> Explained {
         replicas: vec![replica],
         versions: vec![version],
         more: 0,
-        quorums: vec![Would { r: 1, choices: vec![choice] }],
+        quorums: vec![QuorumOutcomes { r: 1, choices: vec![choice] }],
     }
 }
 
@@ -195,7 +195,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         cluster: Some(CLUSTER),
         member: member(1),
         actor: Actor(0xa1a2_a3a4_a5a6_a7a8),
-        start: Generation(0x6553_f100),
+        generation: Generation(0x6553_f100),
         previous: Generation(0x6553_f0ff),
         earlier: vec![Generation(0x6553_f0fe), Generation(7)],
         address: "10.0.0.1:7400".into(),
@@ -260,7 +260,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             dots: vec![dot(4)].into(),
             covered: vec![dot(1), dot(3)].into(),
             context: context.clone(),
-            stood_in: vec![StoodIn { member: member(2), owed: vec![member(3)] }],
+            stood_in: vec![FallbackAck { member: member(2), hint_targets: vec![member(3)] }],
         })),
         reply(Reply::Found(found())),
         reply(Reply::Missing(Missing { context: context.clone(), answered: 3 })),
@@ -281,7 +281,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 name: "stone-1".into(),
                 address: "10.0.0.1:7400".into(),
                 cluster: Some(CLUSTER),
-                start: Generation(0x6553_f100),
+                generation: Generation(0x6553_f100),
                 version: "0.1.0".into(),
                 sync: SyncMode::Never,
                 uptime_ms: 3_600_000,
@@ -296,13 +296,13 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 in_flight: 2,
                 requests: RequestCounts { puts: 1, removes: 2, updates: 3, gets: 4, lists: 5, failed: 6 },
                 repairs: 9,
-                debts: vec![DebtStatus {
+                hints: vec![HintStatus {
                     member: member(3),
                     name: "stone-3".into(),
                     hints: 12,
                     bytes: 4_000,
                     oldest_ms: 90_000,
-                    paid: 5,
+                    delivered: 5,
                     in_flight: 1,
                 }],
                 hints_full: false,
@@ -311,8 +311,8 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 hedges: 10,
                 stood_in: 11,
                 incomplete_partitions: 12,
-                comparisons_done: 7,
-                comparisons_needed: 24,
+                exchanges_done: 7,
+                exchanges_needed: 24,
                 open_gaps: 1,
                 alarms: vec!["something is missing".into()],
                 scrub_rounds: 2,
@@ -320,7 +320,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 scrub_damage: 1,
             },
             links: vec![LinkStatus { member: member(2), name: "stone-2".into(), address: "10.0.0.2:7400".into(), up: true }],
-            comparisons: vec![ComparisonStatus {
+            exchanges: vec![ExchangeStatus {
                 member: member(2),
                 partitions: 153,
                 in_step: 152,
@@ -338,7 +338,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                     member: member(2),
                     state: ViewState::Suspect,
                     since_ms: 1_500,
-                    start: Generation(0x6553_f100),
+                    generation: Generation(0x6553_f100),
                     incarnation: 3,
                     incomplete: 0,
                     wall_offset_ms: Some(-61_000),
@@ -346,9 +346,9 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             },
         }))),
         reply(Reply::Description(Description {
-            founder: founder(1),
+            info: founder(1),
             changes: vec![formed()],
-            starts: vec![(member(1), Generation(0x6553_f100))],
+            generations: vec![(member(1), Generation(0x6553_f100))],
         })),
         reply(Reply::Formed),
         reply(Reply::Failed(failure())),
@@ -357,7 +357,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             operation,
             key: key.clone(),
             entry: Bytes::from_static(b"packed"),
-            naming: DotReport::Of(Arc::new(DotFilter {
+            report: DotReport::Of(Arc::new(DotFilter {
                 scope: Scope {
                     set: vec![Path::ROOT, path(b"a\0b\x01\x01\0")].into(),
                     removed: vec![path(b"c\0")],
@@ -366,13 +366,13 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 dots: vec![dot(4)].into(),
                 before: Timestamp(1_700_000_000_000 << 16),
             })),
-            owed: vec![member(3)],
-            relief: true,
+            hint_targets: vec![member(3)],
+            needs_sync: true,
         })),
         Sample::Message(PeerMessage::Applied(Applied {
             operations: smallvec![operation],
             sync: SyncMode::Always,
-            uncovered: vec![dot(1)].into(),
+            unsuperseded: vec![dot(1)].into(),
             complete: true,
         })),
         Sample::Message(PeerMessage::Fetch(Fetch { operation, key, mode: FetchMode::Dots, hash: 0x0123_4567_89ab_cdef })),
@@ -381,7 +381,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             entry: Bytes::from_static(b"packed"),
             mode: FetchMode::Explain,
             complete: true,
-            holding: Some(Box::new(ReplicaDiagnostics { context_intervals: 2, owed: vec![member(3)] })),
+            holding: Some(Box::new(ReplicaDiagnostics { context_intervals: 2, hint_targets: vec![member(3)] })),
         })),
         Sample::Message(PeerMessage::ScanAsk(ScanAsk {
             operation,

@@ -8,12 +8,12 @@ pub(super) fn fences(operation: OperationId) -> Vec<Sample> {
             operation,
             actor: dot(1).actor,
             member: member(2),
-            below: attempt().start,
+            below: attempt().generation,
         })),
         Sample::Message(PeerMessage::FencePromise(FencePromise {
             operation,
             actor: dot(1).actor,
-            below: attempt().start,
+            below: attempt().generation,
             hinted: vec![7, 255],
         })),
         Sample::Message(PeerMessage::ActorAsk(ActorAsk { actor: dot(1).actor })),
@@ -25,7 +25,7 @@ pub(super) fn fences(operation: OperationId) -> Vec<Sample> {
 }
 
 pub(super) fn exchange(exchange: ExchangeMessage) -> Sample {
-    Sample::Message(PeerMessage::Comparing(Box::new(exchange)))
+    Sample::Message(PeerMessage::Exchange(Box::new(exchange)))
 }
 
 /// The messages of a pull, in the order of their kinds.
@@ -87,15 +87,15 @@ pub(super) fn probe(news: Vec<MemberUpdate>) -> Probe {
 }
 
 pub(super) fn rank() -> Rank {
-    Rank { actors: 1, start: Generation(0x6553_f100), incarnation: 2 }
+    Rank { actors: 1, generation: Generation(0x6553_f100), incarnation: 2 }
 }
 
 pub(super) fn record() -> MemberRecord {
     MemberRecord {
         member: member(1),
         actor: Actor(0xa1a2_a3a4_a5a6_a7a8),
-        ended: vec![RetiredActor { actor: Actor(7), last: Generation(0x6553_f000) }],
-        start: Generation(0x6553_f100),
+        retired_actors: vec![RetiredActor { actor: Actor(7), last: Generation(0x6553_f000) }],
+        generation: Generation(0x6553_f100),
         nonce: 0x1112_1314_1516_1718,
         incarnation: 2,
         name: "stone-1".into(),

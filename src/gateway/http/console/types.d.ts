@@ -144,7 +144,7 @@ interface Replica {
   name: string;
   member: string;
   owner: boolean;
-  held: { readable: boolean; versions: number; owed_to: string[] } | null;
+  held: { readable: boolean; versions: number; hint_targets: string[] } | null;
 }
 
 interface Version {
@@ -154,7 +154,7 @@ interface Version {
   wall_ms: number;
   expiry_ms: number;
   held_by: string[];
-  fate: "shown" | "sibling_newest" | "sibling_older" | "expired" | "replaced";
+  status: "shown" | "sibling_newest" | "sibling_older" | "expired" | "replaced";
 }
 
 /** A key, or the data of a value. */

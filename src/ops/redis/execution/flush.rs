@@ -151,7 +151,7 @@ mod tests {
 
         let Err(Response::Error(error)) = run(database(&backend).flush(FlushScope::OutsideBuckets)) else { panic!("no error") };
         assert!(error.code == ErrorCode::Unavailable && error.message.contains("files/"), "{error}");
-        assert!(matches!(&backend.requests.borrow()[..], [Request::List(_)]));
+        assert!(matches!(&backend.requests.borrow()[..], [Request::Scan { .. }]));
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
             let backend = backend([Reply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
             let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
             assert!(run(Database::with_policy(backend.clone(), policy).flush(FlushScope::OutsideBuckets)).is_err());
-            assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));
+            assert!(matches!(&backend.requests.borrow()[..], [Request::Scan { list, .. }] if list.r == w));
         }
     }
 }

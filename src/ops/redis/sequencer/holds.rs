@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(super) const RETURNED_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Fate {
+pub(super) enum VersionStatus {
     Delivered,
     Undelivered,
 }
@@ -19,7 +19,7 @@ pub(super) enum Fate {
 /// One peer's knowledge of the holds of a database.
 #[derive(Default)]
 pub(super) struct Holds {
-    fates: BTreeMap<HoldId, Fate>,
+    fates: BTreeMap<HoldId, VersionStatus>,
     /// In monotonic time.
     first_seen: BTreeMap<HoldId, Duration>,
     /// Until this monotonic time, a worker of this peer may still have to record a job whose pop is no longer held.
@@ -27,7 +27,7 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    pub fn record(&mut self, ids: &[HoldId], fate: Fate) {
+    pub fn record(&mut self, ids: &[HoldId], fate: VersionStatus) {
         self.fates.extend(ids.iter().map(|id| (*id, fate)));
     }
 
@@ -35,7 +35,7 @@ impl Holds {
     pub fn renew(&mut self, ids: impl IntoIterator<Item = HoldId>) {
         for id in ids {
             self.first_seen.remove(&id);
-            if self.fates.get(&id) == Some(&Fate::Undelivered) {
+            if self.fates.get(&id) == Some(&VersionStatus::Undelivered) {
                 self.fates.remove(&id);
             }
         }
@@ -53,7 +53,7 @@ impl Holds {
         self.first_seen = dataset.holds().keys().map(|id| (id, earlier.get(&id).copied().unwrap_or(now))).collect();
 
         for (id, _) in self.first_seen.iter().filter(|(_, since)| now >= **since + timeout) {
-            self.fates.entry(*id).or_insert(Fate::Undelivered);
+            self.fates.entry(*id).or_insert(VersionStatus::Undelivered);
         }
         self.first_seen.iter().any(|(id, since)| now > *since + delay && self.fates.contains_key(id))
     }
@@ -81,7 +81,7 @@ impl Holds {
             if !workspace.dataset().holds().contains(id) {
                 continue;
             }
-            if *fate == Fate::Undelivered {
+            if *fate == VersionStatus::Undelivered {
                 if workspace.effect_bytes() >= RETURNED_BYTES_MAX {
                     continue;
                 }
@@ -105,6 +105,6 @@ impl Holds {
 
 /// Undoes as many of these pops as fit in the batch, and returns their number.
 pub(super) fn undo(workspace: &mut Workspace, ids: &[HoldId]) -> u64 {
-    let fates = ids.iter().map(|id| (*id, Fate::Undelivered)).collect();
+    let fates = ids.iter().map(|id| (*id, VersionStatus::Undelivered)).collect();
     Holds { fates, ..Holds::default() }.settle(workspace)
 }

@@ -1,6 +1,6 @@
 //! Commands that wait together, on a scripted backend.
 
-use crate::message::{Attempt, Failure, FailureKind, Found, Members, Missing, PatchBody, Receipt, Reply, Request, Value};
+use crate::message::{Attempt, Change, Failure, FailureKind, Found, Members, Missing, Receipt, Reply, Request, Value};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::table::command::{Command, Handler};
@@ -18,7 +18,7 @@ fn missing() -> Reply {
 
 fn written() -> Reply {
     let (coordinator, (acks, dots, covered, context, stood_in)) =
-        (Attempt { member: MemberId(1), start: Generation(1) }, Default::default());
+        (Attempt { member: MemberId(1), generation: Generation(1) }, Default::default());
     Reply::Written(Receipt { coordinator, acks, dots, covered, context, stood_in })
 }
 
@@ -59,8 +59,8 @@ fn replies(mut commands: Vec<CommandFuture>) -> Vec<Response> {
 fn increments_are_one_write_with_a_reply_for_each_step() {
     let backend = backend([holding(Value::Counter("10".into())), written()], []);
     assert_eq!(replies(group(&backend, &["INCR k", "INCRBY k 5", "INCR k"])), [11, 16, 17].map(Response::Integer));
-    let Request::Update(update) = &backend.requests.borrow()[1] else { panic!("no update") };
-    assert!(matches!(update.patch, PatchBody::Increment { amount: 7, .. }));
+    let Request::Write(update) = &backend.requests.borrow()[1] else { panic!("no update") };
+    assert!(matches!(update.change, Change::Increment { amount: 7, .. }));
     assert_eq!(backend.unlocks.take(), [3]);
 }
 

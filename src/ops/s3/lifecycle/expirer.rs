@@ -87,7 +87,7 @@ impl<B: S3Backend> Expirer<B> {
         mutant!(LifecycleRunsOnce, return Ok(()));
         let Reply::Status(status) = self.backend.call(Request::Status).await else { return Ok(()) };
         let running = status.gossip.others.iter().filter(|view| view.state != ViewState::Dead);
-        let mut members = Vec::from_iter(running.map(|view| (view.member, view.start)));
+        let mut members = Vec::from_iter(running.map(|view| (view.member, view.generation)));
         mutant!(LifecycleIgnoresDeaths, members.clear());
 
         let survey = Some(Survey { day: day_of(self.backend.runtime().wall_ms()), members });

@@ -8,14 +8,14 @@ use crate::vclock::{Actor, Generation};
 /// Brings the link of two peers up, and no other.
 fn link(cluster: &mut TestCluster, a: usize, b: usize) {
     for (node, other) in [(a, b), (b, a)] {
-        let NodeIdentity { member, actor, start, .. } = cluster.peer(other).identity();
+        let NodeIdentity { member, actor, generation: start, .. } = cluster.peer(other).identity();
         cluster.step(node, Event::LinkUp { member, actor, generation: start, protocol: crate::membership::PROTOCOL });
     }
     cluster.run();
 }
 
 fn send_record(cluster: &mut TestCluster, node: usize, from: usize, record: MemberRecord) {
-    let NodeIdentity { member, start, .. } = cluster.peer(from).identity();
+    let NodeIdentity { member, generation: start, .. } = cluster.peer(from).identity();
     let message = PeerMessage::Gossip(Box::new(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(record))] }));
     cluster.step(node, received(member, start, message));
 }
@@ -25,8 +25,8 @@ fn later_record(peer: &NodeIdentity, incarnation: u32) -> MemberRecord {
     MemberRecord {
         member: peer.member,
         actor: peer.actor,
-        ended: Vec::new(),
-        start: peer.start,
+        retired_actors: Vec::new(),
+        generation: peer.generation,
         nonce: peer.nonce,
         incarnation,
         name: peer.name.clone(),
@@ -61,17 +61,18 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
     let cluster = TestCluster::new(3);
     let known = cluster.peer(1).identity();
     let validate_handshake = |other: NodeIdentity| cluster.peer(0).validate_handshake(&other);
-    let Generation(start) = known.start;
-    assert_eq!(validate_handshake(known.clone()), HandshakeVerdict::Welcome, "the same generation reconnects");
-    let older = validate_handshake(NodeIdentity { start: Generation(start - 1), previous: Generation(start - 2), ..known.clone() });
+    let Generation(start) = known.generation;
+    assert_eq!(validate_handshake(known.clone()), HandshakeVerdict::Accepted, "the same generation reconnects");
+    let older =
+        validate_handshake(NodeIdentity { generation: Generation(start - 1), previous: Generation(start - 2), ..known.clone() });
     assert!(is_copy(&older, &["p1 at 127.0.0.1:7402", "p0 at 127.0.0.1:7401", "old or second copy"]), "{older:?}");
     assert!(is_copy(&validate_handshake(NodeIdentity { nonce: !known.nonce, ..known.clone() }), &["with a different nonce"]));
     let later =
-        |previous, start| NodeIdentity { previous: Generation(previous), start: Generation(start), nonce: 7, ..known.clone() };
-    assert_eq!(validate_handshake(later(start, start + 1)), HandshakeVerdict::Welcome);
+        |previous, start| NodeIdentity { previous: Generation(previous), generation: Generation(start), nonce: 7, ..known.clone() };
+    assert_eq!(validate_handshake(later(start, start + 1)), HandshakeVerdict::Accepted);
     assert_eq!(
         validate_handshake(later(start + 2, start + 4)),
-        HandshakeVerdict::Welcome,
+        HandshakeVerdict::Accepted,
         "an unobserved generation lies in between"
     );
     assert!(
@@ -82,14 +83,14 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
         earlier: past.iter().map(|offset| Generation(start - 5 + offset)).collect(),
         ..later(start + 2, start + 4)
     };
-    assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Welcome, "its history includes the observed generation");
+    assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Accepted, "its history includes the observed generation");
     assert!(
         is_copy(&validate_handshake(past(&[6, 2])), &["old copy", "has no record of its generation"]),
         "it was started twice since it was copied"
     );
-    assert_eq!(validate_handshake(past(&[7, 6])), HandshakeVerdict::Welcome, "its history does not go back that far");
+    assert_eq!(validate_handshake(past(&[7, 6])), HandshakeVerdict::Accepted, "its history does not go back that far");
     let fresh = NodeIdentity { actor: Actor(!known.actor.0), ..later(0, 1) };
-    assert_eq!(validate_handshake(fresh.clone()), HandshakeVerdict::Welcome, "a different store has independent generations");
+    assert_eq!(validate_handshake(fresh.clone()), HandshakeVerdict::Accepted, "a different store has independent generations");
     assert!(matches!(validate_handshake(NodeIdentity { member: MemberId(1), ..fresh }), HandshakeVerdict::Refused(_)));
 }
 
@@ -101,20 +102,20 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    let older = NodeIdentity { start: Generation(other.start.0 - 1), ..other.clone() };
+    let older = NodeIdentity { generation: Generation(other.generation.0 - 1), ..other.clone() };
     assert!(is_copy(&cluster.peer(0).validate_handshake(&older), &["old or second copy"]), "generations are persisted");
-    let newer = MemberRecord { start: Generation(other.start.0 + 9), nonce: 5, ..later_record(&other, 0) };
+    let newer = MemberRecord { generation: Generation(other.generation.0 + 9), nonce: 5, ..later_record(&other, 0) };
     link(&mut cluster, 0, 2);
-    assert_eq!(cluster.peer(0).validate_handshake(&other), HandshakeVerdict::Welcome);
+    assert_eq!(cluster.peer(0).validate_handshake(&other), HandshakeVerdict::Accepted);
     send_record(&mut cluster, 0, 2, newer);
     assert!(
         is_copy(&cluster.peer(0).validate_handshake(&other), &["old or second copy"]),
         "it was never linked to that generation"
     );
 
-    let ended = vec![RetiredActor { actor: other.actor, last: other.start }];
-    let replaced = MemberRecord { actor: Actor(99), ended, ..later_record(&other, 0) };
-    let other = NodeIdentity { start: Generation(other.start.0 + 9), ..other };
+    let ended = vec![RetiredActor { actor: other.actor, last: other.generation }];
+    let replaced = MemberRecord { actor: Actor(99), retired_actors: ended, ..later_record(&other, 0) };
+    let other = NodeIdentity { generation: Generation(other.generation.0 + 9), ..other };
     send_record(&mut cluster, 0, 2, replaced);
     let verdict = cluster.peer(0).validate_handshake(&other);
     assert!(is_copy(&verdict, &["p1 at", "p0 at", "which was retired at generation"]), "{verdict:?}");
@@ -157,7 +158,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
         "its own address is excluded"
     );
     let restored = cluster.peer(0).env.cluster.gossip().record(other.member).expect("the entry is retained");
-    assert_eq!((restored.start, restored.nonce, restored.incarnation), (other.start, other.nonce, 5));
+    assert_eq!((restored.generation, restored.nonce, restored.incarnation), (other.generation, other.nonce, 5));
     // An older record does not replace the persisted one.
     link(&mut cluster, 0, 2);
     send_record(&mut cluster, 0, 2, later_record(&other, 4));
@@ -169,14 +170,14 @@ fn former_actors_survive_a_restart() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
     let me = cluster.peer(0).identity();
-    send_record(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), start: Generation(7), ..later_record(&me, 0) });
+    send_record(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), generation: Generation(7), ..later_record(&me, 0) });
     cluster.wait(3_000);
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
     let record = cluster.peer(0).env.cluster.gossip().own_record();
-    assert_eq!((&record.ended, record.incarnation), (&vec![RetiredActor { actor: Actor(99), last: Generation(7) }], 0));
-    assert!(record.start > me.start);
+    assert_eq!((&record.retired_actors, record.incarnation), (&vec![RetiredActor { actor: Actor(99), last: Generation(7) }], 0));
+    assert!(record.generation > me.generation);
 }
 
 #[test]
@@ -201,7 +202,7 @@ fn clock_skew_is_reported() {
     cluster.wait(5_000);
     assert_eq!(cluster.peer(0).clock_skew_warning(), None);
     cluster.now.wall_ms = before.wall_ms + 7_000;
-    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().generation);
     let empty = PeerMessage::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
     cluster.step(0, received(from, start, empty));
     assert!(

@@ -73,7 +73,7 @@ fn is_sealed(cluster: &TestCluster, node: usize) -> bool {
 
 /// Queries a peer about the orphaned actor and returns its immediate denial, if any.
 fn denial_from(cluster: &mut TestCluster, node: usize) -> Option<PeerMessage> {
-    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().generation);
     let query = PeerMessage::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
@@ -96,10 +96,10 @@ fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
     }
     for (node, other) in [(0, 1), (1, 2), (2, 0)] {
         let identity = cluster.peer(other).identity();
-        assert!(!is_fenced(cluster.peer(node), identity.member, identity.start));
+        assert!(!is_fenced(cluster.peer(node), identity.member, identity.generation));
         assert_eq!(cluster.peer(node).check_identity(&identity), Ok(()));
         // A message from a generation without a link could come from the orphan.
-        assert!(is_fenced(cluster.peer(node), identity.member, Generation(identity.start.0 - 1)));
+        assert!(is_fenced(cluster.peer(node), identity.member, Generation(identity.generation.0 - 1)));
     }
 }
 
@@ -149,7 +149,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     let mut cluster = TestCluster::new(3);
     assert!(denial_from(&mut cluster, 0).is_some(), "no member has seen it");
     // Peer 2 restarts as this actor and links to peer 0.
-    let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
+    let (third, start) = (cluster.id(2), cluster.peer(2).identity().generation);
     let restarted = Generation(start.0 + 5);
     cluster.step(0, Event::LinkDown { member: third });
     cluster.step(0, Event::LinkUp { member: third, actor: ORPHAN, generation: restarted, protocol: crate::membership::PROTOCOL });
@@ -158,9 +158,9 @@ fn actor_known_to_be_in_use_is_never_denied() {
     cluster.step(0, Event::LinkDown { member: third });
     assert!(denial_from(&mut cluster, 0).is_some());
     let mut record = cluster.peer(2).env.cluster.gossip().own_record().clone();
-    (record.actor, record.start) = (ORPHAN, restarted);
+    (record.actor, record.generation) = (ORPHAN, restarted);
     let gossip = crate::message::Gossip::Tell { news: vec![crate::message::MemberUpdate::Record(Box::new(record))] };
-    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().generation);
     cluster.step(0, received(from, start, PeerMessage::Gossip(Box::new(gossip))));
     assert_eq!(denial_from(&mut cluster, 0), None);
     // A peer never denies its own actor.

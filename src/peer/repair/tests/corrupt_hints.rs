@@ -18,7 +18,7 @@ fn with_fallback(value: &str) -> (TestCluster, Vec<usize>, usize) {
 
 /// Blocks anti-entropy, which would mask the effect of hint delivery.
 fn block_anti_entropy(cluster: &mut TestCluster) {
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
 }
 
 fn start_later(cluster: &mut TestCluster, node: usize) {
@@ -94,8 +94,8 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     let fallback = owners[3];
     owners[..3].iter().for_each(|owner| cluster.kill(*owner));
     cluster.filter = Box::new(move |to, message| to == fallback || !message.is_write());
-    let Request::Put(base) = put("key", "\"needle\"", &NONE) else { unreachable!() };
-    written(cluster.request(fallback, Request::from(Put { w: Quorum::Exactly(1), ..base })));
+    let Request::Write(base) = put("key", "\"needle\"", &NONE) else { unreachable!() };
+    written(cluster.request(fallback, Request::Write(PlainWrite { w: Quorum::Exactly(1), ..base })));
     block_anti_entropy(&mut cluster);
     corrupt_value(&mut cluster, fallback, "needle");
     let target_count = |cluster: &TestCluster| {

@@ -67,10 +67,10 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     assert_eq!(moved.len(), intact.len(), "nothing is deleted");
 
     // The peer reports its partitions as incomplete, and reads stay correct. Block anti-entropy so that it does not recover.
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     cluster.connect(0);
     let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("expected a status") };
-    assert_eq!((status.member.incomplete_partitions, status.member.comparisons_needed), (8, 16));
+    assert_eq!((status.member.incomplete_partitions, status.member.exchanges_needed), (8, 16));
     for key in &keys {
         assert_eq!(cluster.found(0, key).value, json("1"), "{key}");
     }
@@ -170,7 +170,7 @@ fn quarantine_empties_a_data_directory_rejected_as_a_stale_copy() {
     assert_eq!((store.keys(), store.is_complete(PartitionId(3))), (0, false));
     assert_ne!(store.member(), member);
     let fenced: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).map(|(actor, _)| actor).collect();
-    let ended: Vec<_> = cluster.peer(0).env.cluster.gossip().own_record().ended.iter().map(|ended| ended.actor).collect();
+    let ended: Vec<_> = cluster.peer(0).env.cluster.gossip().own_record().retired_actors.iter().map(|ended| ended.actor).collect();
     assert_eq!((fenced.len(), &ended), (1, &fenced), "the retired actor is known without gossip");
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), before + 1, "the WAL and the rejection marker");
@@ -222,7 +222,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     let (path, offset) = record_in_mid_wal(&cluster, 0);
     cluster.machines[0].disk.flip(&path, offset);
     start_with_quarantine(&mut cluster, 0);
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     cluster.connect(0);
     let (one, two, now) = (cluster.id(1), cluster.id(2), cluster.now);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
@@ -245,7 +245,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("expected a status") };
     assert_eq!(status.member.alarms.len(), 1, "one of the two partners was incomplete");
     assert!(status.member.alarms[0].contains("may be missing in 1 of"), "{:?}", status.member.alarms);
-    assert_eq!((status.member.incomplete_partitions, status.member.comparisons_done), (6, 1));
+    assert_eq!((status.member.incomplete_partitions, status.member.exchanges_done), (6, 1));
     cluster.wait(100);
     cluster.kill(0);
     cluster.start(0);
@@ -257,11 +257,11 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
     let mut cluster = TestCluster::new(3);
     let (actor, start, member) = {
         let identity = cluster.peer(0).identity();
-        (identity.actor, identity.start, identity.member)
+        (identity.actor, identity.generation, identity.member)
     };
     let request =
         |below| PeerMessage::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
-    let from = (cluster.id(1), cluster.peer(1).identity().start);
+    let from = (cluster.id(1), cluster.peer(1).identity().generation);
     cluster.step(0, received(from.0, from.1, request(Generation(start.0 + 1))));
     cluster.run();
     assert_eq!(cluster.peer(0).store().fence(actor), None, "a peer never fences its running generation");
@@ -289,8 +289,8 @@ pub(super) fn corrupt_value(cluster: &mut TestCluster, node: usize, value: &str)
 }
 
 pub(super) fn read_with_r1(cluster: &mut TestCluster, node: usize, key: &str) -> Reply {
-    let Request::Get(base) = get(key, "") else { unreachable!() };
-    cluster.request(node, Request::from(crate::message::Get { r: Quorum::Exactly(1), ..base }))
+    let Request::Read(base) = get(key, "") else { unreachable!() };
+    cluster.request(node, Request::Read(PlainRead { r: Quorum::Exactly(1), ..base }))
 }
 
 pub(super) fn alarms(cluster: &mut TestCluster, node: usize) -> Vec<String> {
@@ -451,7 +451,7 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
     cluster.put(1, "key", "\"needle-old\"", &NONE);
     cluster.filter = Box::new(|to, _| to != 0);
     cluster.put(1, "key", "\"new\"", &NONE);
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     corrupt_value(&mut cluster, 0, "needle-old");
     let Reply::Found(found) = read_with_r1(&mut cluster, 0, "key") else { panic!("expected a value") };
     assert_eq!((found.value, found.conflicts), (json("\"new\""), vec![]));
@@ -462,9 +462,9 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
 fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, _| to == 0);
-    let Request::Put(base) = put("key", "\"needle-alone\"", &NONE) else { unreachable!() };
-    cluster.request(0, Request::from(Put { w: Quorum::Exactly(1), ..base }));
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    let Request::Write(base) = put("key", "\"needle-alone\"", &NONE) else { unreachable!() };
+    cluster.request(0, Request::Write(PlainWrite { w: Quorum::Exactly(1), ..base }));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.kill(2);
     read_with_r1(&mut cluster, 0, "key");
@@ -486,13 +486,14 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
 /// has an unreplicated leaf.
 fn with_corrupt_document(change: &str, has_unreplicated_leaf: bool) -> TestCluster {
     let mut cluster = TestCluster::new(3);
-    let Request::Put(base) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { unreachable!() };
+    let Request::Write(base) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { unreachable!() };
     let ttl_ms = if change == "expire" { 2_000 } else { 0 };
-    let receipt = written(cluster.request(1, Request::from(Put { ttl_ms, w: Quorum::All, ..base })));
+    let receipt =
+        written(cluster.request(1, Request::Write(PlainWrite { expiry: WriteExpiry::decode(ttl_ms), w: Quorum::All, ..base })));
     if has_unreplicated_leaf {
         cluster.filter = Box::new(|to, _| to == 0);
-        let Request::Update(base) = set("key", "c", "\"alone\"", &NONE) else { unreachable!() };
-        written(cluster.request(0, Request::from(Update { w: Quorum::Exactly(1), ..base })));
+        let Request::Write(base) = set("key", "c", "\"alone\"", &NONE) else { unreachable!() };
+        written(cluster.request(0, Request::Write(PlainWrite { w: Quorum::Exactly(1), ..base })));
         cluster.filter = Box::new(|_, _| true);
     }
     cluster.wait(300);
@@ -503,7 +504,7 @@ fn with_corrupt_document(change: &str, has_unreplicated_leaf: bool) -> TestClust
         _ => drop(written(cluster.request(1, set("key", "d", "2", &receipt.context)))),
     }
     cluster.kill(2);
-    cluster.filter = Box::new(|to, message| !matches!(message, PeerMessage::Comparing(_)) && (to != 0 || !message.is_write()));
+    cluster.filter = Box::new(|to, message| !matches!(message, PeerMessage::Exchange(_)) && (to != 0 || !message.is_write()));
     cluster.start(0);
     // Reads use the last copy in the WAL.
     flip_last(&cluster, b"needle");

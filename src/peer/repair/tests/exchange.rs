@@ -46,7 +46,7 @@ impl TestCluster {
     /// A peer's entry for a key, without values and with the context filled from the partition clock.
     fn entry_at(&mut self, node: usize, key: &str) -> Entry {
         let other = self.id((node + 1) % self.machines.len());
-        let start = self.peer((node + 1) % self.machines.len()).identity().start;
+        let start = self.peer((node + 1) % self.machines.len()).identity().generation;
         let operation = OperationId(u64::MAX);
         let fetch = Fetch { operation, key: bytes(key), mode: FetchMode::Dots, hash: 0 };
         self.step(node, received(other, start, PeerMessage::Fetch(fetch)));
@@ -168,10 +168,10 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     written(cluster.request(b, remove("{g}k", "", &context)));
     cluster.put(b, "{g}different", "1", &NONE);
     let partition = cluster.peer(a).env.cluster.partition_of(b"{g}k");
-    let (from, start) = (cluster.id(b), cluster.peer(b).identity().start);
+    let (from, start) = (cluster.id(b), cluster.peer(b).identity().generation);
     // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter = Box::new(move |to, message| {
-        !(to == a && matches!(message, PeerMessage::Comparing(c) if matches!(**c, ExchangeMessage::Walked(_))))
+        !(to == a && matches!(message, PeerMessage::Exchange(c) if matches!(**c, ExchangeMessage::Walked(_))))
     });
     let peer = cluster.machines[a].peer.as_mut().expect("the peer is up");
     let ticket = peer.repair.anti_entropy.scheduler.request(partition, from);
@@ -204,7 +204,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     cluster.put(b, "{g}different", "1", &NONE);
     // The pulls from both partners find the difference, but do not receive the entries.
     cluster.filter = Box::new(move |to, message| {
-        !(to == a && matches!(message, PeerMessage::Comparing(c) if matches!(**c, ExchangeMessage::Entries(_))))
+        !(to == a && matches!(message, PeerMessage::Exchange(c) if matches!(**c, ExchangeMessage::Entries(_))))
     });
     for partner in [b, 2] {
         let partner = cluster.id(partner);
@@ -227,7 +227,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
     let partition = cluster.peer(b).env.cluster.partition_of(b"{g}");
-    let (from, start) = (cluster.id(2), cluster.peer(2).identity().start);
+    let (from, start) = (cluster.id(2), cluster.peer(2).identity().generation);
     let foreign_dot = |n: u64| Dot { actor: Actor(77), counter: Generation(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
         let entry = Entry::new(Vec::new(), [foreign_dot(n)].into_iter().collect());
@@ -236,9 +236,9 @@ fn contexts_that_exceed_one_response_are_paged() {
             operation: OperationId(0),
             key,
             entry: pack(&entry),
-            naming: DotReport::Nothing,
-            owed: Vec::new(),
-            relief: false,
+            report: DotReport::Nothing,
+            hint_targets: Vec::new(),
+            needs_sync: false,
         };
         cluster.step(b, received(from, start, PeerMessage::Apply(apply)));
     }
@@ -246,7 +246,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     let tapped = Tapped::default();
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {
-        if to == a && matches!(message, PeerMessage::Comparing(_)) {
+        if to == a && matches!(message, PeerMessage::Exchange(_)) {
             tap.record(to, message);
         }
         true
@@ -257,7 +257,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     assert!(cluster.peer(a).repair.anti_entropy.scheduler.finished(partition, from) >= ticket);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
     let pages = tapped.take().into_iter().filter(|(_, message)| {
-        matches!(message, PeerMessage::Comparing(c) if matches!(&**c, ExchangeMessage::Compared(compared) if !compared.contexts.is_empty()))
+        matches!(message, PeerMessage::Exchange(c) if matches!(&**c, ExchangeMessage::Compared(compared) if !compared.contexts.is_empty()))
     });
     let pages = pages.count();
     assert!(pages >= 2, "{pages} pages");
@@ -363,8 +363,9 @@ fn nemesis_run(seed: u64) {
     assert_eq!(cluster.differences(), [""; 0], "seed {seed}");
     let mut merged: BTreeMap<Bytes, Entry> = BTreeMap::new();
     for (_, message) in tapped.take() {
-        let [apply] = message.applies()[..] else { continue };
-        merged.entry(apply.key).or_default().merge(unpack(&apply.entry).expect("a packed entry"));
+        for apply in message.applies() {
+            merged.entry(apply.key.clone()).or_default().merge(unpack(&apply.entry).expect("a packed entry"));
+        }
     }
     let dots = |entry: &Entry| entry.dots().collect::<DotSet>();
     for (key, entry) in &merged {
@@ -409,7 +410,7 @@ fn a_pull_holds_few_of_the_keys_that_a_short_response_stands_for() {
     // The keys that are fetched between two walk requests were all pending at once.
     let mut runs = vec![0];
     for (_, message) in cluster.take_sent().into_iter().filter(|(to, _)| *to == 0) {
-        let PeerMessage::Comparing(exchange) = message else { continue };
+        let PeerMessage::Exchange(exchange) = message else { continue };
         match *exchange {
             ExchangeMessage::Walk(_) => runs.push(0),
             ExchangeMessage::FetchEntries(fetch) => *runs.last_mut().unwrap() += fetch.keys.len(),

@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::FailureKind;
-use crate::message::{Apply, DebtStatus, DotReport, OperationId};
+use crate::message::{Apply, DotReport, HintStatus, OperationId};
 use crate::storage::StoreBounds;
 use crate::vclock::ExpiresAt;
 use crate::vclock::version::Life;
@@ -8,7 +8,7 @@ use crate::vclock::version::Life;
 impl TestCluster {
     /// A peer's pending hints, as (target, count) pairs.
     fn pending_hints(&mut self, node: usize) -> Vec<(usize, u64)> {
-        let backlogs: Vec<DebtStatus> = self.status(node).member.debts;
+        let backlogs: Vec<HintStatus> = self.status(node).member.hints;
         backlogs.iter().map(|backlog| (backlog.name[1..].parse().expect("a number"), backlog.hints)).collect()
     }
 
@@ -47,8 +47,8 @@ impl TestCluster {
 
 fn strict(request: Request) -> Request {
     match request {
-        Request::Put(put) => Request::from(Put { strict: true, ..put }),
-        Request::Update(update) => Request::from(Update { strict: true, ..update }),
+        Request::Write(put) => Request::Write(PlainWrite { strict: true, ..put }),
+        Request::Write(update) => Request::Write(PlainWrite { strict: true, ..update }),
         other => other,
     }
 }
@@ -99,7 +99,8 @@ fn owner_that_fails_during_a_write_gets_a_fallback_immediately() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let first = owners[0];
-    cluster.filter = Box::new(move |to, message| to == first || message.applies().iter().all(|apply| !apply.owed.is_empty()));
+    cluster.filter =
+        Box::new(move |to, message| to == first || message.applies().iter().all(|apply| !apply.hint_targets.is_empty()));
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
     cluster.kill(owners[1]);
@@ -120,9 +121,9 @@ fn fallback_for_two_owners_counts_once() {
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
     let receipt = cluster.put(owners[0], "k", "1", &NONE);
-    assert_eq!((receipt.acks.len(), receipt.stood_in[0].owed.len()), (2, 2));
-    let Request::Put(all) = put("k", "2", &NONE) else { unreachable!() };
-    let failure = failed(cluster.request(owners[0], Request::from(Put { w: Quorum::All, ..all })));
+    assert_eq!((receipt.acks.len(), receipt.stood_in[0].hint_targets.len()), (2, 2));
+    let Request::Write(all) = put("k", "2", &NONE) else { unreachable!() };
+    let failure = failed(cluster.request(owners[0], Request::Write(PlainWrite { w: Quorum::All, ..all })));
     assert_eq!(failure.kind, FailureKind::Unavailable, "two replicas are available, and three are required");
     cluster.restart(owners[1]);
     cluster.restart(owners[2]);
@@ -137,8 +138,8 @@ fn fallback_and_its_hint_target_count_once() {
     let (first, unresponsive, down) = (owners[0], owners[1], owners[2]);
     cluster.kill(down);
     cluster.filter = Box::new(move |to, message| to != unresponsive || !message.is_write());
-    let Request::Put(all) = put("k", "1", &NONE) else { unreachable!() };
-    let id = cluster.begin(first, Request::from(Put { w: Quorum::All, ..all }));
+    let Request::Write(all) = put("k", "1", &NONE) else { unreachable!() };
+    let id = cluster.begin(first, Request::Write(PlainWrite { w: Quorum::All, ..all }));
     // The owner returns mid-write and receives both the write and the hint. That makes three acks, but only two copies.
     cluster.restart(down);
     cluster.wait(600);
@@ -173,8 +174,8 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
     for refused in [remove("k", "", &NONE), remove("k", "a", &NONE), {
-        let Request::Update(update) = set("k", "a", "1", &NONE) else { unreachable!() };
-        Request::from(Update { patch: PatchBody::Merge { json: bytes(r#"{"a":null,"c":3}"#) }, ..update })
+        let Request::Write(update) = set("k", "a", "1", &NONE) else { unreachable!() };
+        Request::Write(PlainWrite { change: crate::message::Change::Merge(bytes(r#"{"a":null,"c":3}"#)), ..update })
     }] {
         let failure = failed(cluster.request(owners[0], refused));
         assert_eq!(failure.kind, FailureKind::Unavailable);
@@ -216,8 +217,8 @@ fn hint_updated_during_delivery_is_not_lost() {
             crate::vclock::version::Version { dot, path, kind, value, time, expires_at: ExpiresAt::NEVER, life: Life::OWN };
         crate::vclock::pack(&crate::vclock::Entry::new(vec![version], Default::default()))
     };
-    let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };
-    let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
+    let apply = Apply { operation: OperationId(0), key, entry, report: DotReport::Nothing, hint_targets, needs_sync: false };
+    let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().generation);
     cluster.step(fallback, received(from, start, PeerMessage::Apply(apply)));
     cluster.filter = Box::new(|_, _| true);
     cluster.wait_for_hint_delivery();
@@ -245,8 +246,8 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     limit_hints(&mut cluster, first, 0);
     assert!(cluster.status(first).member.hints_full);
     let all = |request| {
-        let Request::Put(put) = request else { unreachable!() };
-        Request::from(Put { w: Quorum::All, ..put })
+        let Request::Write(put) = request else { unreachable!() };
+        Request::Write(PlainWrite { w: Quorum::All, ..put })
     };
     written(cluster.request(owners[0], all(put("k", "1", &NONE))));
     assert_eq!((cluster.pending_hints(first), cluster.pending_hints(second)), (vec![], vec![(owners[1], 1)]));
@@ -289,10 +290,10 @@ fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
     let mut cluster = TestCluster::new(6);
     let owners = cluster.owners("k");
     (0..3).for_each(|node| cluster.kill(owners[node]));
-    let Request::Put(base) = put("k", "1", &NONE) else { unreachable!() };
+    let Request::Write(base) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Retry { session: 5, number: 1, first: None };
-    let receipt = written(cluster.request(owners[3], Request::from(Put { retry: Some(retry), ..base.clone() })));
-    let again = Request::from(Put { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..base });
+    let receipt = written(cluster.request(owners[3], Request::Write(PlainWrite { retry: Some(retry), ..base.clone() })));
+    let again = Request::Write(PlainWrite { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..base });
     let node = (0..6)
         .find(|node| owners[3..].contains(node) && cluster.id(*node) == receipt.coordinator.member)
         .expect("a fallback node coordinated");

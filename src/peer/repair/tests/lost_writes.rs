@@ -7,15 +7,15 @@ use crate::storage::store_refusal;
 
 /// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
 fn unreplicated_first_attempt(cluster: &mut TestCluster, key: &str, json: &str, number: u64) -> Request {
-    let Request::Put(base) = put(key, json, &NONE) else { unreachable!() };
+    let Request::Write(base) = put(key, json, &NONE) else { unreachable!() };
     let retry = Retry { session: 5, number, first: None };
     let identity = cluster.peer(0).identity();
-    let first = Attempt { member: identity.member, start: identity.start };
+    let first = Attempt { member: identity.member, generation: identity.generation };
     cluster.filter = Box::new(|to, _| to == 0);
-    let base = Put { deadline_ms: 500, ..base };
-    let reply = cluster.request(0, Request::from(Put { retry: Some(retry), ..base.clone() }));
+    let base = PlainWrite { deadline_ms: 500, ..base };
+    let reply = cluster.request(0, Request::Write(PlainWrite { retry: Some(retry), ..base.clone() }));
     assert_eq!(failed(reply).kind, FailureKind::Unknown);
-    Request::from(Put { retry: Some(Retry { first: Some(first), ..retry }), ..base })
+    Request::Write(PlainWrite { retry: Some(Retry { first: Some(first), ..retry }), ..base })
 }
 
 #[test]
@@ -23,9 +23,9 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     let mut cluster = TestCluster::new(3);
     let lost = unreplicated_first_attempt(&mut cluster, "key", "\"needle-alone\"", 1);
     let kept = unreplicated_first_attempt(&mut cluster, "other", "\"sound\"", 2);
-    cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, PeerMessage::Exchange(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     read_with_r1(&mut cluster, 0, "key");
     cluster.wait(7_000);
     assert_eq!(alarms(&mut cluster, 0).len(), 1, "the data was declared lost");
@@ -40,8 +40,8 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
 fn retry_applies_a_delete_of_a_corrupt_record_at_the_other_replicas() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "key", "\"needle\"", &NONE);
-    let Request::Remove(delete) = remove("key", "", &cluster.found(0, "key").context) else { unreachable!() };
-    let attempt_with = |first| Request::from(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
+    let Request::Write(delete) = remove("key", "", &cluster.found(0, "key").context) else { unreachable!() };
+    let attempt_with = |first| Request::Write(PlainWrite { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
     // The record to delete is corrupt, and no other replica can be reached to repair it.
     cluster.filter = Box::new(|to, _| to == 0);
     corrupt_value(&mut cluster, 0, "needle");
@@ -49,7 +49,7 @@ fn retry_applies_a_delete_of_a_corrupt_record_at_the_other_replicas() {
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(2_000);
     let identity = cluster.peer(0).identity();
-    let first = Attempt { member: identity.member, start: identity.start };
+    let first = Attempt { member: identity.member, generation: identity.generation };
     let receipt = written(cluster.request(0, attempt_with(Some(first))));
     assert_eq!(receipt.covered.len(), 1);
     (0..3).for_each(|node| assert!(matches!(cluster.get(node, "key"), Reply::Missing(_)), "at {node}"));
@@ -62,8 +62,8 @@ fn retry_applies_a_rejected_delete_of_a_sibling_that_its_coordinator_had_missed(
     cluster.put(0, "key", "\"needle\"", &stale);
     cluster.filter = Box::new(|to, _| to != 0);
     let sibling = cluster.put(1, "key", "2", &stale).context;
-    let Request::Remove(delete) = remove("key", "", &sibling) else { unreachable!() };
-    let attempt_with = |first| Request::from(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
+    let Request::Write(delete) = remove("key", "", &sibling) else { unreachable!() };
+    let attempt_with = |first| Request::Write(PlainWrite { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
 
     // The delete supersedes nothing here, so the local state does not show that it was rejected.
     cluster.filter = Box::new(|_, _| false);
@@ -73,7 +73,7 @@ fn retry_applies_a_rejected_delete_of_a_sibling_that_its_coordinator_had_missed(
     cluster.wait(2_000);
     assert_eq!(cluster.found(0, "key").dots.len(), 2);
 
-    let first = Attempt { member: cluster.id(0), start: cluster.peer(0).identity().start };
+    let first = Attempt { member: cluster.id(0), generation: cluster.peer(0).identity().generation };
     written(cluster.request(0, attempt_with(Some(first))));
     assert_eq!(cluster.found(1, "key").value, json("\"needle\""));
 }
@@ -120,8 +120,9 @@ fn retry_of_a_put_that_no_replica_has_applied_is_not_acknowledged() {
     let mut cluster = TestCluster::new(3);
     let stale = cluster.put(0, "key", "1", &NONE).context;
     cluster.put(0, "key", "\"needle\"", &stale);
-    let Request::Put(sibling) = put("key", "2", &stale) else { unreachable!() };
-    let attempt_with = |first| Request::from(Put { retry: Some(Retry { session: 5, number: 1, first }), ..sibling.clone() });
+    let Request::Write(sibling) = put("key", "2", &stale) else { unreachable!() };
+    let attempt_with =
+        |first| Request::Write(PlainWrite { retry: Some(Retry { session: 5, number: 1, first }), ..sibling.clone() });
 
     // The put gets its dot from the index, but cannot be merged with the corrupt record.
     cluster.filter = Box::new(|to, _| to == 0);
@@ -130,7 +131,7 @@ fn retry_of_a_put_that_no_replica_has_applied_is_not_acknowledged() {
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(2_000);
 
-    let first = Attempt { member: cluster.id(0), start: cluster.peer(0).identity().start };
+    let first = Attempt { member: cluster.id(0), generation: cluster.peer(0).identity().generation };
     let reply = cluster.request(0, attempt_with(Some(first)));
     assert_eq!(cluster.found(1, "key").value, json("\"needle\""));
     assert_eq!(failed(reply).kind, FailureKind::Unknown);

@@ -22,8 +22,10 @@ fn restart(cluster: &mut TestCluster, node: usize) {
 
 /// The value of `k` at one owner alone.
 fn local_value(cluster: &mut TestCluster, node: usize) -> Value {
-    let Request::Get(get) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(node, Request::from(Get { r: Quorum::Exactly(1), ..get })) else { panic!("missing") };
+    let Request::Read(get) = get("k", "") else { unreachable!() };
+    let Reply::Found(found) = cluster.request(node, Request::Read(PlainRead { r: Quorum::Exactly(1), ..get })) else {
+        panic!("missing")
+    };
     found.value.unwrap()
 }
 
@@ -67,13 +69,13 @@ fn a_hint_that_is_needed_for_w_costs_what_its_change_costs() {
 
     let before = cluster.peer(fallback).store().work().log_bytes;
     for number in 3_000..4_000 {
-        let Request::Update(update) = add(number..number + 1) else { unreachable!() };
-        written(cluster.request(owner, Request::from(Update { w: Quorum::All, ..update })));
+        let Request::Write(update) = add(number..number + 1) else { unreachable!() };
+        written(cluster.request(owner, Request::Write(PlainWrite { w: Quorum::All, ..update })));
     }
     let bytes = (cluster.peer(fallback).store().work().log_bytes - before) / 1_000;
     assert!(bytes < 400, "{bytes}");
 
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     cluster.kill(fallback);
     [fallback, down].into_iter().for_each(|node| restart(&mut cluster, node));
     cluster.wait(1_000);
@@ -101,7 +103,7 @@ fn a_costly_hint_is_stored_if_the_write_needs_it() {
         let receipt = written(cluster.replies.remove(&id).expect("the hint completes the write"));
         assert_eq!(receipt.stood_in[0].member, cluster.id(fallback));
         cluster.kill(owner);
-        cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+        cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
         restart(&mut cluster, down);
         cluster.wait(1_000);
         assert!(matches!(local_value(&mut cluster, down), Value::Set(members) if members.len() == 2_001));

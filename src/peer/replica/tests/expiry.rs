@@ -8,7 +8,7 @@ const NONE: Bytes = Bytes::new();
 
 fn set_with_ttl(key: &str, path: &str, json: &str, ttl_ms: u64) -> Request {
     match set(key, path, json, &NONE) {
-        Request::Update(update) => Request::from(Update { ttl_ms, ..update }),
+        Request::Write(update) => Request::Write(PlainWrite { expiry: WriteExpiry::decode(ttl_ms), ..update }),
         other => other,
     }
 }
@@ -225,9 +225,12 @@ fn an_expired_value_stays_to_hide_an_older_sibling_unless_it_is_typed() {
         let mut cluster = TestCluster::new(1);
         let stale = cluster.put(0, "k", "1", &NONE).context;
         cluster.put(0, "k", "2", &stale);
-        let Request::Put(sibling) = put("k", "3", &stale) else { unreachable!() };
+        let Request::Write(sibling) = put("k", "3", &stale) else { unreachable!() };
         let body = Body::of_type(content_type, bytes("3")).unwrap();
-        written(cluster.request(0, Request::from(Put { body, ttl_ms: 1_000, ..sibling })));
+        written(cluster.request(
+            0,
+            Request::Write(PlainWrite { change: crate::message::Change::Put(body), expiry: WriteExpiry::After(1_000), ..sibling }),
+        ));
 
         cluster.wait(EXPIRY_GRACE_MS + 5_000);
         let partition = cluster.peer(0).env.cluster.partition_of(b"k");

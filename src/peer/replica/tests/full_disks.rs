@@ -23,13 +23,13 @@ fn free_space(cluster: &mut TestCluster, node: usize) {
 }
 
 fn attempt(cluster: &TestCluster, node: usize) -> Attempt {
-    Attempt { member: cluster.id(node), start: cluster.peer(node).identity().start }
+    Attempt { member: cluster.id(node), generation: cluster.peer(node).identity().generation }
 }
 
 /// Write 1 of session 1. For a retry, `first` is the peer that received the first attempt.
 fn write_one(first: Option<Attempt>) -> Request {
-    let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
-    Request::from(Put { retry: Some(Retry { session: 1, number: 1, first }), ..write })
+    let Request::Write(write) = put("k", "1", &NONE) else { unreachable!() };
+    Request::Write(PlainWrite { retry: Some(Retry { session: 1, number: 1, first }), ..write })
 }
 
 #[test]
@@ -165,8 +165,8 @@ fn fallback_node_with_a_full_disk_still_delivers_hints() {
     let owners = cluster.owners("k");
     let (down, fallback) = (owners[2], owners[3]);
     cluster.kill(down);
-    let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
-    written(cluster.request(owners[0], Request::from(Put { w: Quorum::All, ..write })));
+    let Request::Write(write) = put("k", "1", &NONE) else { unreachable!() };
+    written(cluster.request(owners[0], Request::Write(PlainWrite { w: Quorum::All, ..write })));
     fill(&mut cluster, fallback);
     assert!(cluster.peer(fallback).store().hints() > 0);
     cluster.start(down);

@@ -48,8 +48,8 @@ fn long_key(prefix: &str, number: usize) -> String {
 }
 
 fn expiring_put(key: &str) -> Request {
-    let Request::Put(put) = put(key, "1", &NONE) else { unreachable!() };
-    Request::from(Put { ttl_ms: 60_000, ..put })
+    let Request::Write(put) = put(key, "1", &NONE) else { unreachable!() };
+    Request::Write(PlainWrite { expiry: WriteExpiry::decode(60_000), ..put })
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_peer_that_returns_to_a_cache_that_has_turned_over_stays_in_its_budget_and_f
     cluster.fill_cache(300..600, &[0, 1], |_| ());
 
     // The writes outrun its pulls.
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     cluster.start(2);
     cluster.make_cache(2);
     cluster.connect(2);

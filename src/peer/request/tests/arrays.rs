@@ -65,17 +65,17 @@ fn write_concurrently<const N: usize>(cluster: &mut TestCluster, requests: [(usi
     }
 }
 
-fn changed(request: Request, change: impl FnOnce(&mut Update)) -> Request {
-    let Request::Update(mut update) = request else { unreachable!() };
+fn changed(request: Request, change: impl FnOnce(&mut PlainWrite)) -> Request {
+    let Request::Write(mut update) = request else { unreachable!() };
     change(&mut update);
-    Request::from(update)
+    Request::Write(update)
 }
 
 #[test]
 fn a_refused_write_leaves_the_array_unchanged() {
     let mut cluster = with_tags();
     let mut requests = vec![
-        changed(set("k", "tags.0", "1", &NONE), |update| update.ttl_ms = 1_000),
+        changed(set("k", "tags.0", "1", &NONE), |update| update.expiry = WriteExpiry::After(1_000)),
         set("k", "tags.0", &format!("\"{}\"", "x".repeat(DOCUMENT_BYTES_MAX - 4)), &NONE),
         Request::from(Update::increment(bytes("k"), "tags.0", 1)),
         Request::from(Update::elements(bytes("k"), "tags", vec![bytes("x")], Vec::new())),
@@ -163,8 +163,8 @@ fn a_context_selects_the_version_that_is_edited() {
     written(cluster.request(0, remove("k", "tags.0", &element)));
     assert_siblings(&mut cluster, "tags", ["[3]", "[8,9]"]);
     for (path, expected) in [("tags.0", json("3")), ("tags.1", None)] {
-        let Request::Get(get) = get("k", path) else { unreachable!() };
-        let reply = cluster.request(0, Request::from(Get { last_writer_wins: true, ..get }));
+        let Request::Read(get) = get("k", path) else { unreachable!() };
+        let reply = cluster.request(0, Request::Read(PlainRead { last_writer_wins: true, ..get }));
         assert_eq!(if let Reply::Found(found) = reply { found.value } else { None }, expected);
     }
 }
@@ -174,8 +174,8 @@ fn a_retried_delete_removes_one_element() {
     for has_context in [false, true] {
         let mut cluster = with_tags();
         let context = if has_context { cluster.found(0, "k").context } else { NONE };
-        let Request::Remove(remove) = remove("k", "tags.0", &context) else { unreachable!() };
-        let attempt = |first| Request::from(Remove { retry: Some(Retry { session: 9, number: 1, first }), ..remove.clone() });
+        let Request::Write(remove) = remove("k", "tags.0", &context) else { unreachable!() };
+        let attempt = |first| Request::Write(PlainWrite { retry: Some(Retry { session: 9, number: 1, first }), ..remove.clone() });
         // A duplicate during the first attempt's read, a retry after it, and one after a restart.
         for request in [100, 101] {
             cluster.step(0, requested(Origin { client: 1, request }, attempt(None)));
@@ -196,7 +196,7 @@ fn a_retried_delete_removes_one_element() {
 fn edits_and_removals_keep_the_expiry() {
     let mut cluster = TestCluster::new(3);
     let document = r#"{"early":{"x":1},"late":{"x":1},"tags":[1,2]}"#;
-    written(cluster.request(0, changed(set("k", "", document, &NONE), |update| update.ttl_ms = 500)));
+    written(cluster.request(0, changed(set("k", "", document, &NONE), |update| update.expiry = WriteExpiry::After(500))));
     for request in [set("k", "tags.1", "3", &NONE), remove("k", "tags.0", &NONE), remove("k", "early.x", &NONE)] {
         written(cluster.request(1, request));
     }

@@ -3,18 +3,18 @@
 use super::collections::{add, cost, filled, found};
 use super::*;
 use crate::limits::{COLLECTION_REHASH_MS, EXPIRY_GRACE_MS};
-use crate::message::{Expire, Reply};
-use crate::vclock::{Cardinality, MemberReport, PageRequest, Selection};
+use crate::message::{Expire, Part, Reply};
+use crate::vclock::{Cardinality, MemberQuery, MemberReport, PageRequest, Selection};
 
-fn cardinality(cluster: &mut TestCluster, node: usize, key: &str, page: PageRequest) -> Found {
-    found(cluster.request(node, get(key, &page.to_path())))
+fn count(key: &str, page: PageRequest) -> Request {
+    let Request::Read(read) = get(key, "") else { unreachable!() };
+    Request::Read(PlainRead { part: Part::Members(MemberQuery::Page(page)), ..read })
 }
 
-impl Found {
-    fn cardinality(&self) -> Option<Cardinality> {
-        let Reply::Members(found) = Reply::Found(self.clone()).into() else { return None };
-        if let MemberReport::Page(cardinality) = found.report { Some(cardinality) } else { None }
-    }
+fn cardinality(reply: Reply) -> Cardinality {
+    let Reply::Members(found) = reply else { panic!("{reply:?}") };
+    let MemberReport::Page(cardinality) = found.report else { panic!("{found:?}") };
+    cardinality
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn a_count_and_a_page_cost_the_same_in_any_collection() {
                 written(cluster.request(0, add([7])));
                 written(cluster.request(0, set("doc", "7", "7", &NONE)));
                 let (before, page) = (cost(&cluster), PageRequest { from: round << 47, members: page_members });
-                let counted = cardinality(&mut cluster, round as usize % 3, key, page).cardinality().unwrap();
+                let counted = cardinality(cluster.request(round as usize % 3, count(key, page)));
                 assert_eq!((u64::from(counted.members), counted.has_only_strings), (members, false));
                 costs.push([1, 2].map(|at| cost(&cluster)[at] - before[at]));
             }
@@ -45,10 +45,10 @@ fn replicas_that_differ_are_merged_and_repaired_before_they_are_counted() {
     let mut cluster = filled(100);
     cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, add([100, 101])));
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
-    let whole = cardinality(&mut cluster, 2, "set", PageRequest::default());
-    assert!(whole.cardinality().is_none() && matches!(whole.value, Some(Value::Set(members)) if members.len() == 102));
-    assert_eq!(cardinality(&mut cluster, 2, "set", PageRequest::default()).cardinality().unwrap().members, 102);
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
+    let whole = found(cluster.request(2, count("set", PageRequest::default())));
+    assert!(matches!(whole.value, Some(Value::Set(members)) if members.len() == 102));
+    assert_eq!(cardinality(cluster.request(2, count("set", PageRequest::default()))).members, 102);
 }
 
 #[test]
@@ -82,14 +82,14 @@ fn replacement(key: &str, fields: u64) -> Request {
 #[test]
 fn a_replacement_goes_in_steps_at_every_replica_while_writes_and_counts_wait() {
     let mut cluster = filled(20_000);
-    (0..3).for_each(|node| drop(cardinality(&mut cluster, node, "doc", PageRequest::default())));
+    (0..3).for_each(|node| drop(cluster.request(node, count("doc", PageRequest::default()))));
     let decoded = |cluster: &TestCluster| [1, 2].map(|node| cluster.peer(node).store().work().decoded_versions);
     let mut before = decoded(&cluster);
     let requests = [replacement("doc", 20_000), set("doc", "last", "1", &NONE)].map(|request| cluster.begin(0, request));
 
     let mut counts = Vec::new();
     for step in 0..50 {
-        counts.push(cluster.begin(step % 3, get("doc", &PageRequest::default().to_path())));
+        counts.push(cluster.begin(step % 3, count("doc", PageRequest::default())));
         let after = decoded(&cluster);
         assert!((0..2).all(|node| after[node] - before[node] < 8_000), "from {before:?} to {after:?}");
         before = after;
@@ -98,7 +98,7 @@ fn a_replacement_goes_in_steps_at_every_replica_while_writes_and_counts_wait() {
 
     let receipts = requests.map(|request| written(cluster.replies.remove(&request).unwrap()));
     assert_eq!(receipts.map(|receipt| (receipt.dots.len(), receipt.covered.len())), [(20_000, 20_000), (1, 0)]);
-    assert!(counts.iter().all(|count| found(cluster.replies.remove(count).unwrap()).cardinality().unwrap().members >= 20_000));
+    assert!(counts.iter().all(|id| cardinality(cluster.replies.remove(id).unwrap()).members >= 20_000));
     let partition = cluster.peer(0).env.cluster.partition_of(b"doc");
     for node in 0..3 {
         assert_eq!(cluster.peer_mut(node).replica.store_mut().read(partition, b"doc").unwrap().0.live().len(), 20_001);
@@ -127,7 +127,7 @@ fn a_count_waits_for_a_collection_that_is_only_on_disk() {
     cluster.start(0);
     cluster.connect(0);
     cluster.wait(3_000);
-    assert_eq!(cardinality(&mut cluster, 0, "set", PageRequest::default()).cardinality().unwrap().members, 2_000);
+    assert_eq!(cardinality(cluster.request(0, count("set", PageRequest::default()))).members, 2_000);
 }
 
 #[test]
@@ -160,11 +160,11 @@ fn repairs_of_collections_that_evict_each_other_end() {
     cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, add([2_000])));
     written(cluster.request(0, set("doc", "new", "1", &NONE)));
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     cluster.peer_mut(2).replica.store_mut().set_step_budget(100);
     for key in ["set", "doc"] {
-        let Request::Get(get) = get(key, "") else { unreachable!() };
-        found(cluster.request(0, Request::from(Get { r: Quorum::All, ..get })));
+        let Request::Read(get) = get(key, "") else { unreachable!() };
+        found(cluster.request(0, Request::Read(PlainRead { r: Quorum::All, ..get })));
     }
     assert!(cluster.peer(2).replica.has_waiting());
     for _ in 0..10 {

@@ -210,14 +210,14 @@ fn a_sample_has_the_expiry_of_the_whole_set_and_no_context() {
     let uniform = found(cluster.request(0, sample("set", "m50")));
     assert!(matches!(&uniform.value, Some(Value::Set(members)) if members.iter().eq(["m0", "m50"])), "{uniform:?}");
     assert_eq!((uniform.expiry_ms, uniform.context), (0, NONE));
-    let Request::Update(update) = add([77]) else { unreachable!() };
-    written(cluster.request(0, Request::from(Update { ttl_ms: 9_000, ..update })));
+    let Request::Write(update) = add([77]) else { unreachable!() };
+    written(cluster.request(0, Request::Write(PlainWrite { expiry: WriteExpiry::decode(9_000), ..update })));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, 0, "the other members never expire");
     let end_ms = cluster.now.wall_ms + 5_000;
     written(cluster.request(0, Request::from(crate::message::Expire::of(bytes("set"), end_ms))));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, end_ms);
-    let Request::Update(update) = add([77]) else { unreachable!() };
-    written(cluster.request(0, Request::from(Update { ttl_ms: 9_000, ..update })));
+    let Request::Write(update) = add([77]) else { unreachable!() };
+    written(cluster.request(0, Request::Write(PlainWrite { expiry: WriteExpiry::decode(9_000), ..update })));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, cluster.now.wall_ms + 9_000);
 }
 
@@ -226,7 +226,7 @@ fn a_partial_read_repairs_the_whole_key_and_equal_replicas_end_with_equal_hashes
     let mut cluster = filled(100);
     cluster.filter = Box::new(|to, message| to != 2 || !message.is_write());
     written(cluster.request(0, merge(r#"{"7":null,"8":"new","9":"new"}"#.into())));
-    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Comparing(_)));
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Exchange(_)));
     assert_eq!(found(cluster.request(2, get("doc", "8"))).value, json("\"new\""));
     let partition = cluster.peer(0).env.cluster.partition_of(b"doc");
     let mut versions = |node| cluster.peer_mut(node).replica.store_mut().read(partition, b"doc").unwrap().0.split().0;
@@ -291,9 +291,9 @@ fn a_replica_that_misses_an_increment_of_a_field_counts_none_twice() {
         assert_eq!(outcome, Outcome::Number(sum));
     }
 
-    let Request::Get(mut read) = get("doc", "n") else { unreachable!() };
+    let Request::Read(mut read) = get("doc", "n") else { unreachable!() };
     read.r = Quorum::Exactly(1);
-    let Reply::Found(found) = cluster.request(lagging, Request::from(read)) else { panic!("the field is missing") };
+    let Reply::Found(found) = cluster.request(lagging, Request::Read(read)) else { panic!("the field is missing") };
     assert_eq!(found.value, Some(Value::Counter(bytes("1111"))));
 }
 
@@ -303,7 +303,7 @@ fn a_member_is_added_to_an_object_that_has_won_against_a_scalar() {
     let context = cluster.found(0, "doc").context;
     for (path, json) in [("a.x", "1"), ("a", "2"), ("a.y", "3")] {
         let update = Update::of(bytes("doc"), PatchBody::Set { path: path.into(), json: json.into() });
-        written(cluster.request(0, Request::from(Update { context: context.clone(), ..update })));
+        written(cluster.request(0, Request::Write(PlainWrite { context: context.clone(), ..update })));
     }
 
     let write =

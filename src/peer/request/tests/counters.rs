@@ -17,8 +17,8 @@ fn compacting(key: &str, path: &str, amount: i64) -> Request {
 
 fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request {
     match request {
-        Request::Update(update) => {
-            Request::from(Update { retry: Some(Retry { session: 9, number, first }), deadline_ms: 600, ..update })
+        Request::Write(update) => {
+            Request::Write(PlainWrite { retry: Some(Retry { session: 9, number, first }), deadline_ms: 600, ..update })
         }
         other => other,
     }
@@ -26,7 +26,7 @@ fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request 
 
 fn with_w(request: Request, w: Quorum) -> Request {
     match request {
-        Request::Update(update) => Request::from(Update { w, ..update }),
+        Request::Write(update) => Request::Write(PlainWrite { w, ..update }),
         other => other,
     }
 }
@@ -39,9 +39,9 @@ fn counter(text: &str) -> Option<Value> {
 fn value_at_each_owner(cluster: &mut TestCluster, key: &str) -> Vec<Option<Value>> {
     let owners = cluster.owners(key);
     let get = |node: usize, cluster: &mut TestCluster| {
-        let Request::Get(mut get) = get(key, "") else { unreachable!() };
+        let Request::Read(mut get) = get(key, "") else { unreachable!() };
         get.r = Quorum::Exactly(1);
-        match cluster.request(node, Request::from(get)) {
+        match cluster.request(node, Request::Read(get)) {
             Reply::Found(found) => found.value,
             _ => None,
         }
@@ -90,7 +90,7 @@ fn retried_increment_counts_once() {
     let owners = cluster.owners("k");
     let first = Some({
         let identity = cluster.peer(owners[0]).identity();
-        Attempt { member: identity.member, start: identity.start }
+        Attempt { member: identity.member, generation: identity.generation }
     });
     written(cluster.request(owners[0], compacting("k", "", 100)));
     // The increment reaches no other replica.
@@ -116,9 +116,9 @@ fn session_reads_its_increments_after_compaction() {
     let receipts: Vec<Receipt> = (1..=3).map(|n| written(cluster.request(owners[0], compacting("k", "", n)))).collect();
     cluster.filter = Box::new(|_, _| true);
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
-        let Request::Get(mut get) = get("k", "") else { unreachable!() };
+        let Request::Read(mut get) = get("k", "") else { unreachable!() };
         (get.r, get.session) = (Quorum::Exactly(r), receipt.context.clone());
-        let Reply::Found(found) = cluster.request(lagging, Request::from(get)) else { panic!("expected a value") };
+        let Reply::Found(found) = cluster.request(lagging, Request::Read(get)) else { panic!("expected a value") };
         assert_eq!(found.value, counter("6"));
     }
 }
@@ -130,13 +130,14 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !message.is_write() || to != lagging);
     let context = written(cluster.request(owners[0], compacting("k", "", 1))).context;
-    let Request::Update(update) = compacting("k", "", 10) else { unreachable!() };
-    let attempt = |first| with_retry(Request::from(Update { context: context.clone(), ..update.clone() }), 1, first);
+    let Request::Write(update) = compacting("k", "", 10) else { unreachable!() };
+    let attempt = |first| with_retry(Request::Write(PlainWrite { context: context.clone(), ..update.clone() }), 1, first);
     let first = written(cluster.request(lagging, attempt(None)));
     let again = written(cluster.request(lagging, attempt(Some(first.coordinator))));
     assert_eq!((&again.dots, &again.context), (&first.dots, &first.context));
-    let Request::Get(get) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(lagging, Request::from(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
+    let Request::Read(get) = get("k", "") else { unreachable!() };
+    let Reply::Found(found) =
+        cluster.request(lagging, Request::Read(PlainRead { r: Quorum::Exactly(1), session: again.context, ..get }))
     else {
         panic!("expected a value")
     };
@@ -226,8 +227,8 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
         let author = cluster.id(owners[0]);
         let down = owners[0];
         cluster.filter = Box::new(move |to, _| to != down);
-        let Request::Get(get) = get("k", "") else { unreachable!() };
-        let totals = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::from(get.clone())) {
+        let Request::Read(get) = get("k", "") else { unreachable!() };
+        let totals = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::Read(get.clone())) {
             Reply::Found(found) => found.value,
             other => panic!("{author:?}: {other:?}"),
         });
@@ -411,8 +412,8 @@ fn increment_with_a_ttl_sets_the_counter_ttl() {
     let node = cluster.owners("k")[0];
     written(cluster.request(node, increment("k", "n", 1)));
     for _ in 0..3 {
-        let Request::Update(update) = increment("k", "n", 1) else { unreachable!() };
-        written(cluster.request(node, Request::from(Update { ttl_ms: 5_000, ..update })));
+        let Request::Write(update) = increment("k", "n", 1) else { unreachable!() };
+        written(cluster.request(node, Request::Write(PlainWrite { expiry: WriteExpiry::decode(5_000), ..update })));
         cluster.wait(1_000);
     }
     let found = cluster.found(node, "k");
@@ -444,7 +445,7 @@ fn an_owner_that_missed_a_change_of_the_ttl_does_not_reclaim_the_counter() {
         for key in ["k", "text"] {
             written(cluster.request(0, Request::from(Expire::of(bytes(key), expiry_ms))));
         }
-        cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, PeerMessage::Comparing(_)) && !message.is_write());
+        cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, PeerMessage::Exchange(_)) && !message.is_write());
         written(cluster.request(0, Request::from(Expire::of(bytes("k"), 0))));
         cluster.wait(EXPIRY_GRACE_MS + 10_000);
         assert_eq!(cluster.peer(2).store().keys(), 2, "nothing is reclaimed without a pull");
@@ -459,8 +460,8 @@ fn expired_counters_are_reclaimed_on_time_while_an_owner_is_down() {
     let mut cluster = TestCluster::new(3);
     cluster.kill(2);
     for number in 0..20 {
-        let Request::Update(update) = increment(&format!("k{number}"), "", 1) else { unreachable!() };
-        written(cluster.request(0, Request::from(Update { ttl_ms: 5_000, ..update })));
+        let Request::Write(update) = increment(&format!("k{number}"), "", 1) else { unreachable!() };
+        written(cluster.request(0, Request::Write(PlainWrite { expiry: WriteExpiry::decode(5_000), ..update })));
     }
     cluster.wait(EXPIRY_GRACE_MS + 6_000);
     assert_eq!([0, 1].map(|node| cluster.peer(node).store().keys()), [0, 0]);

@@ -35,8 +35,8 @@ fn reads_of_a_batch_share_one_digest_request() {
     }
     let requests = digest_requests(&mut cluster);
     assert!(matches!(requests[..], [(1 | 2, 5)]), "{requests:?}");
-    let Request::Get(base) = get("a", "") else { unreachable!() };
-    let all = Request::from(Get { r: Quorum::All, ..base });
+    let Request::Read(base) = get("a", "") else { unreachable!() };
+    let all = Request::Read(PlainRead { r: Quorum::All, ..base });
     assert!(matches!(cluster.request(0, all), Reply::Found(Found { answered: 3, agreed: 3, .. })));
     let mut requests = digest_requests(&mut cluster);
     requests.sort_unstable();
@@ -107,7 +107,7 @@ fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
 fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    let (from, start) = (cluster.id(0), cluster.peer(0).identity().start);
+    let (from, start) = (cluster.id(0), cluster.peer(0).identity().generation);
     let partition = cluster.peer(1).env.cluster.partition_of(b"k");
     let hash = cluster.peer(1).store().summary(partition).1;
     let hashes = vec![(partition, hash), (partition, hash ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
@@ -117,7 +117,7 @@ fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let response = PeerMessage::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
     assert_eq!(cluster.take_sent(), [(0, response)]);
     // Responses with an unknown id and an out-of-range index are ignored.
-    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().generation);
     for operation in [OperationId(0), OperationId(u64::MAX)] {
         let message = PeerMessage::Confirmed(Confirmed { operation, others: vec![u32::MAX] });
         cluster.step(0, received(from, start, message));

@@ -109,8 +109,8 @@ fn a_set_that_has_merged_beyond_the_limit_can_shrink_but_not_grow() {
 fn expired_siblings_leave_room_for_new_ones() {
     let mut cluster = settled_cluster();
     let context = cluster.put(0, "k", "0", &NONE).context;
-    let Request::Put(first) = put_with_ttl("k", "1", 1_000) else { unreachable!() };
-    let sibling = Request::from(Put { context, ..first });
+    let Request::Write(first) = put_with_ttl("k", "1", 1_000) else { unreachable!() };
+    let sibling = Request::Write(PlainWrite { context, ..first });
     for _ in 0..SIBLINGS_MAX {
         written(cluster.request(0, sibling.clone()));
     }

@@ -46,7 +46,7 @@ fn request_with_hints(cluster: &mut TestCluster, node: usize, request: Request, 
             let identity = cluster.peer(fallback).identity();
             let fetched =
                 Fetched { operation: fetch.operation, entry: pack(hint), mode: fetch.mode, complete: false, holding: None };
-            let (from, start) = (identity.member, identity.start);
+            let (from, start) = (identity.member, identity.generation);
             cluster.step(node, received(from, start, PeerMessage::Fetched(fetched)));
         }
         cluster.run();
@@ -150,8 +150,8 @@ fn session_reads_an_undelivered_hint_after_all_owners_return() {
         cluster.connect(*owner);
     }
     let read = |session: &Bytes| {
-        let Request::Get(base) = get("k", "") else { unreachable!() };
-        Request::from(crate::message::Get { session: session.clone(), ..base })
+        let Request::Read(base) = get("k", "") else { unreachable!() };
+        Request::Read(PlainRead { session: session.clone(), ..base })
     };
     assert!(matches!(cluster.request(order[0], read(&NONE)), Reply::Missing(_)), "no owner has it yet");
     let Reply::Found(found) = cluster.request(order[0], read(&receipt.context)) else { panic!("expected a value") };

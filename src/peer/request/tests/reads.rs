@@ -9,8 +9,8 @@ fn read_repairs_stale_replicas() {
     cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
-    let Request::Get(all) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(owners[0], Request::from(Get { r: Quorum::All, ..all })) else {
+    let Request::Read(all) = get("k", "") else { unreachable!() };
+    let Reply::Found(found) = cluster.request(owners[0], Request::Read(PlainRead { r: Quorum::All, ..all })) else {
         panic!("expected a value")
     };
     assert_eq!((found.answered, found.agreed), (3, 2));
@@ -36,14 +36,14 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
     let owners = cluster.owners("k");
     // Through an owner, and through a peer that forwards.
     for node in [owners[0], owners[4]] {
-        let (Request::Put(base), Request::Get(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
+        let (Request::Write(base), Request::Read(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
         let Reply::Missing(missing) =
-            cluster.request(node, Request::from(Get { key: bytes("other"), wants_context: false, ..all.clone() }))
+            cluster.request(node, Request::Read(PlainRead { key: bytes("other"), wants_context: false, ..all.clone() }))
         else {
             panic!("expected a miss")
         };
-        let receipt = written(cluster.request(node, Request::from(Put { wants_context: false, ..base })));
-        let Reply::Found(found) = cluster.request(node, Request::from(Get { wants_context: false, ..all })) else {
+        let receipt = written(cluster.request(node, Request::Write(PlainWrite { wants_context: false, ..base })));
+        let Reply::Found(found) = cluster.request(node, Request::Read(PlainRead { wants_context: false, ..all })) else {
             panic!("expected a value")
         };
         assert_eq!((&missing.context, &receipt.context, &found.context), (&NONE, &NONE, &NONE));
@@ -61,8 +61,8 @@ fn session_reads_its_own_writes() {
     cluster.filter = Box::new(move |to, message| !(to == stale && message.is_write()));
     let receipt = cluster.put(owners[1], "k", "1", &NONE);
     let session = |context: &Bytes| {
-        let Request::Get(base) = get("k", "") else { unreachable!() };
-        Request::from(Get { r: Quorum::Exactly(1), session: context.clone(), ..base })
+        let Request::Read(base) = get("k", "") else { unreachable!() };
+        Request::Read(PlainRead { r: Quorum::Exactly(1), session: context.clone(), ..base })
     };
     assert!(matches!(cluster.request(stale, session(&NONE)), Reply::Missing(_)), "R=1 without a session may be stale");
     let Reply::Found(found) = cluster.request(stale, session(&receipt.context)) else { panic!("expected a value") };
@@ -131,8 +131,8 @@ fn last_writer_wins_affects_only_the_response() {
     cluster.put(0, "k", "2", &context);
     cluster.now.wall_ms += 10;
     cluster.put(1, "k", "3", &context);
-    let Request::Get(lww) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.request(2, Request::from(Get { last_writer_wins: true, ..lww })) else {
+    let Request::Read(lww) = get("k", "") else { unreachable!() };
+    let Reply::Found(found) = cluster.request(2, Request::Read(PlainRead { last_writer_wins: true, ..lww })) else {
         panic!("expected a value")
     };
     assert_eq!((found.value, found.hidden, found.conflicts.len()), (json("3"), 1, 0));

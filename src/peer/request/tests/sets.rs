@@ -11,7 +11,7 @@ fn elements(key: &str, path: &str, add: &[&[u8]], remove: &[&[u8]]) -> Request {
 
 fn with_context(request: Request, context: &Bytes) -> Request {
     match request {
-        Request::Update(update) => Request::from(Update { context: context.clone(), ..update }),
+        Request::Write(update) => Request::Write(PlainWrite { context: context.clone(), ..update }),
         other => other,
     }
 }

@@ -109,7 +109,7 @@ fn answers_that_wait_for_the_disk_hold_up_no_others() {
     step(
         owner,
         now,
-        Event::Message { from: asker.member, generation: asker.start, message: PeerMessage::Values(queries) },
+        Event::Message { from: asker.member, generation: asker.generation, message: PeerMessage::Values(queries) },
         &mut outbox,
     );
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::message::{Explained, FailureKind, Fate, Says, Why};
+use crate::message::{Explained, FailureKind, ReadOutcome, VersionStatus, Why};
 
 fn why(key: &str, path: &str) -> Request {
     Request::Why(Why { key: bytes(key), path: path.into(), deadline_ms: 0 })
@@ -25,9 +25,15 @@ fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
         assert_eq!(owners, order[..3].iter().map(|node| cluster.id(*node)).collect::<Vec<_>>());
         assert_eq!((report.replicas.len(), report.versions.len()), (5, 1));
         let version = &report.versions[0];
-        assert_eq!((version.fate, version.held_by.len()), (Fate::Shown, 3));
+        assert_eq!((version.status, version.held_by.len()), (VersionStatus::Shown, 3));
         assert_eq!(version.author, Some(cluster.id(order[0])));
-        assert!(report.quorums.iter().flat_map(|quorum| &quorum.choices).all(|choice| choice.same && choice.says == Says::Found));
+        assert!(
+            report
+                .quorums
+                .iter()
+                .flat_map(|quorum| &quorum.choices)
+                .all(|choice| choice.same && choice.outcome == ReadOutcome::Found)
+        );
     }
 }
 
@@ -42,7 +48,7 @@ fn down_owner_is_reported_without_waiting() {
     let down = &report.replicas[1];
     assert!(!down.is_live && down.held.is_none());
     assert_eq!(report.quorums[2].choices.len(), 1);
-    assert_eq!(report.quorums[2].choices[0].says, Says::Unreachable);
+    assert_eq!(report.quorums[2].choices[0].outcome, ReadOutcome::Unreachable);
 }
 
 #[test]

@@ -117,9 +117,9 @@ fn requests_are_unavailable_with_too_few_owners() {
     assert!(failure.message.contains("W=2"), "{}", failure.message);
     let failure = failed(cluster.get(owners[0], "k"));
     assert_eq!(failure.kind, FailureKind::Unavailable, "unreachable is not missing");
-    let Request::Get(mut alone) = get("k", "") else { unreachable!() };
+    let Request::Read(mut alone) = get("k", "") else { unreachable!() };
     alone.r = Quorum::Exactly(1);
-    assert!(matches!(cluster.request(owners[0], Request::from(alone)), Reply::Found(_)));
+    assert!(matches!(cluster.request(owners[0], Request::Read(alone)), Reply::Found(_)));
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
     let first = cluster.owners("k")[0];
     let retry = Retry { session: 5, number: 1, first: None };
     let attempt_with = |retry| {
-        let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
-        Request::from(Put { retry: Some(retry), ..put })
+        let Request::Write(put) = put("k", "1", &NONE) else { unreachable!() };
+        Request::Write(PlainWrite { retry: Some(retry), ..put })
     };
     let receipt = written(cluster.request(first, attempt_with(retry)));
     cluster.put(first, "k", "2", &receipt.context);
@@ -188,8 +188,8 @@ fn receipt_of_a_retry_includes_the_client_context() {
     let seen = cluster.found(0, "k").context;
     let retry = Retry { session: 5, number: 1, first: None };
     let attempt_with = |retry| {
-        let Request::Update(update) = set("k", "a", "2", &seen) else { unreachable!() };
-        Request::from(crate::message::Update { retry: Some(retry), ..update })
+        let Request::Write(update) = set("k", "a", "2", &seen) else { unreachable!() };
+        Request::Write(PlainWrite { retry: Some(retry), ..update })
     };
     let first = written(cluster.request(0, attempt_with(retry)));
     let again = written(cluster.request(0, attempt_with(Retry { first: Some(first.coordinator), ..retry })));
@@ -204,8 +204,8 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     let owners = cluster.owners("k");
     let retry = Retry { session: 5, number: 1, first: None };
     let attempt_with = |retry| {
-        let Request::Update(update) = set("k", "b", "2", &NONE) else { unreachable!() };
-        Request::from(crate::message::Update { retry: Some(retry), ..update })
+        let Request::Write(update) = set("k", "b", "2", &NONE) else { unreachable!() };
+        Request::Write(PlainWrite { retry: Some(retry), ..update })
     };
     // An earlier write reaches only its own coordinator at first, and later the coordinator of the retried write.
     cluster.filter = Box::new(|_, message| !message.is_write());
@@ -216,7 +216,7 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     cluster.filter = Box::new(move |to, _| to == coordinator);
     cluster.wait(1_000);
     cluster.filter = Box::new(|_, _| true);
-    let first = Some(Attempt { member: identity.member, start: identity.start });
+    let first = Some(Attempt { member: identity.member, generation: identity.generation });
     let receipt = written(cluster.request(owners[0], attempt_with(Retry { first, ..retry })));
     assert_eq!(receipt.covered.len(), 1);
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"b":2}"#));
@@ -224,14 +224,14 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
 
 /// A delete of `k` without a context, with the given sequence number.
 fn blind_delete(number: u64, first: Option<Attempt>) -> Request {
-    let Request::Remove(remove) = remove("k", "", &NONE) else { unreachable!() };
-    Request::from(Remove { retry: Some(Retry { session: 5, number, first }), ..remove })
+    let Request::Write(remove) = remove("k", "", &NONE) else { unreachable!() };
+    Request::Write(PlainWrite { retry: Some(Retry { session: 5, number, first }), ..remove })
 }
 
 /// The `first` field of a retry whose first attempt went to this peer.
 fn attempt(cluster: &TestCluster, node: usize) -> Option<Attempt> {
     let identity = cluster.peer(node).identity();
-    Some(Attempt { member: identity.member, start: identity.start })
+    Some(Attempt { member: identity.member, generation: identity.generation })
 }
 
 #[test]
@@ -275,8 +275,8 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     cluster.wait(10_000);
     assert_eq!(written(cluster.request(owners[0], again.clone())), receipt, "also much later");
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
-    let Request::Remove(stricter) = again.clone() else { unreachable!() };
-    let stricter = Request::from(Remove { w: Quorum::All, ..stricter });
+    let Request::Write(stricter) = again.clone() else { unreachable!() };
+    let stricter = Request::Write(PlainWrite { w: Quorum::All, ..stricter });
     assert_eq!(failed(cluster.request(owners[0], stricter)).kind, FailureKind::Unknown, "the first attempt met only W=2");
     // The WAL does not record whether the delete was acknowledged.
     cluster.kill(owners[0]);
@@ -349,8 +349,8 @@ fn invalid_requests_fail_with_the_matching_error_kind() {
     assert_eq!(kind(&mut cluster, put("other", "1", &receipt.context)), FailureKind::BadContext);
     assert_eq!(kind(&mut cluster, put("k", "1", &bytes("forged"))), FailureKind::BadContext);
     assert_eq!(kind(&mut cluster, set("k", "a..b", "1", &NONE)), FailureKind::BadRequest);
-    let Request::Put(four) = put("k", "1", &NONE) else { unreachable!() };
-    assert_eq!(kind(&mut cluster, Request::from(Put { w: Quorum::Exactly(4), ..four })), FailureKind::BadRequest);
+    let Request::Write(four) = put("k", "1", &NONE) else { unreachable!() };
+    assert_eq!(kind(&mut cluster, Request::Write(PlainWrite { w: Quorum::Exactly(4), ..four })), FailureKind::BadRequest);
 }
 
 #[test]
@@ -368,9 +368,9 @@ fn retransmitted_write_is_logged_once() {
     let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     cluster.filter = Box::new(move |to, message| to == first || !message.is_write());
-    let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
+    let Request::Write(put) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Some(Retry { session: 5, number: 1, first: None });
-    cluster.begin(first, Request::from(Put { retry, ..put }));
+    cluster.begin(first, Request::Write(PlainWrite { retry, ..put }));
     cluster.wait(100);
     let log = |cluster: &TestCluster| cluster.peer(first).store().appended();
     let before = log(&cluster);

@@ -76,7 +76,12 @@ fn forwarded_writes_and_proposals_are_left_to_other_owners() {
     let proposal = crate::consensus::Proposal { id, transaction: read().into(), ticket: None, lock: None };
     let mut outbox = Vec::new();
     for message in [write.into(), PeerMessage::Consensus(vec![ConsensusMessage::Propose(proposal)])] {
-        step(ring.cluster.peer_mut(0), now, Event::Message { from: sender.member, generation: sender.start, message }, &mut outbox);
+        step(
+            ring.cluster.peer_mut(0),
+            now,
+            Event::Message { from: sender.member, generation: sender.generation, message },
+            &mut outbox,
+        );
     }
 
     let failures = Vec::from_iter(outbox.iter().filter_map(|effect| match effect {

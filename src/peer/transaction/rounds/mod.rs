@@ -519,7 +519,7 @@ impl Rounds {
             time: time.into(),
             clock: cx.clock,
             signing_keys: cx.cluster.signing_keys(),
-            coordinator: Attempt { member: store.member(), start: store.generation() },
+            coordinator: Attempt { member: store.member(), generation: store.generation() },
             answered: (cx.cluster.owners_of(self.partition).len() / 2 + 1) as u8,
             first_dot,
             is_being_deleted: &|key, dot| replica.reported_amounts.last(key, dot.actor, now_ms) >= Some(dot),

@@ -45,8 +45,8 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
     let member = u128::from(number) << 64 | u128::from(wall_ms);
     let targets = [member.to_be_bytes(), (!member).to_be_bytes()].concat();
     let simple = [
-        Record::Hint { partition, epoch, since_ms: wall_ms, owed: &targets, key, entry },
-        Record::HintPaid { partition, epoch, member, position: durable, key },
+        Record::Hint { partition, epoch, since_ms: wall_ms, hint_targets: &targets, key, entry },
+        Record::HintDelivered { partition, epoch, member, position: durable, key },
         Record::Entry { partition, epoch, key, entry, gone, retry: flag.then_some(dedup_entry) },
         Record::Clock { partition, epoch, clock: entry },
         Record::Formation(entry),
@@ -54,24 +54,24 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
         Record::Register { partition: PartitionId(partition), register: entry },
         Record::PartitionDropped { partition, epoch },
         Record::Fence { actor: Actor(number), member: MemberId(wall_ms.into()), below: Generation(epoch) },
-        Record::Standing { partition, epoch, incomplete: *flag, compared: &gone[..gone.len() / PARTNER_BYTES * PARTNER_BYTES] },
+        Record::Completeness { partition, epoch, incomplete: *flag, partners: &gone[..gone.len() / PARTNER_BYTES * PARTNER_BYTES] },
     ];
     let logged = LoggedMember {
         member: MemberId(member),
         actor: Actor(number),
-        start: Generation(epoch),
+        generation: Generation(epoch),
         nonce: wall_ms,
         incarnation: count,
         name: key,
         address: entry,
-        ended: &gone[..gone.len() / ENDED_BYTES * ENDED_BYTES],
+        retired_actors: &gone[..gone.len() / ENDED_BYTES * ENDED_BYTES],
     };
     let simple: Vec<Record<'_>> = simple.into_iter().chain([Record::Member(logged)]).collect();
     let mut batch = BytesMut::new();
     simple.iter().for_each(|record| Batch::push(&mut batch, record));
     simple.iter().for_each(&mut visit);
     visit(&Record::Batch(Batch::new(&batch).expect("the batch is valid")));
-    visit(&Record::Mark { durable, start: Generation(epoch), clean: *flag });
+    visit(&Record::Mark { durable, generation: Generation(epoch), clean: *flag });
     visit(&Record::Seal { durable, next: epoch });
 }
 
@@ -176,7 +176,7 @@ fn records_match_their_golden_bytes() {
     let bytes = encode(&record, Lsn(2), 4_136);
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN_ENTRY);
-    let mark = encode(&Record::Mark { durable: Lsn(7), start: Generation(9), clean: true }, Lsn(8), 4_096);
+    let mark = encode(&Record::Mark { durable: Lsn(7), generation: Generation(9), clean: true }, Lsn(8), 4_096);
     let hex: String = mark.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN_MARK);
 }

@@ -380,7 +380,7 @@ impl Compaction {
             };
             if !is_kept {
                 job.segments.push(id);
-                job.aside = is_corrupt.then_some(cx.identity.current().start);
+                job.aside = is_corrupt.then_some(cx.identity.current().generation);
             }
         }
 

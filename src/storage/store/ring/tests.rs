@@ -4,7 +4,7 @@
 use crate::membership::paxos::Ballot;
 use crate::membership::{Agent, Command, Control, RingConfig, RingState, Snapshot};
 use crate::message::Lsn;
-use crate::ring::{Founder, MemberId, PartitionId};
+use crate::ring::{MemberId, MemberInfo, PartitionId};
 use crate::storage::checkpoint::{Part, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, manifest_of, open, options, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
@@ -23,7 +23,7 @@ fn joining(member: MemberId) -> Snapshot {
     let formed = Harness::new(1).store.membership()[0].clone();
     let initial = RingConfig::initial(&formed);
     let mut target = initial.members.clone();
-    target.push(Founder { member, name: "joiner".into(), address: "joiner:1".into(), zone: String::new(), weight: 1 });
+    target.push(MemberInfo { member, name: "joiner".into(), address: "joiner:1".into(), zone: String::new(), weight: 1 });
     Snapshot { formed, config: initial.after(&Command::Reshape(target)).unwrap() }
 }
 
@@ -85,7 +85,7 @@ fn an_invalid_configuration_or_vote_prevents_startup() {
             harness.checkpoint();
         }
         let error = Store::open(&harness.disk, &options(2)).map(drop).unwrap_err();
-        assert!(matches!(&error, StoreOpenError::Senseless(reason) if reason.contains("ring state is invalid")), "{error}");
+        assert!(matches!(&error, StoreOpenError::Invalid(reason) if reason.contains("ring state is invalid")), "{error}");
         let findings = check(&harness.disk).unwrap().findings;
         assert!(matches!(&findings[..], [finding] if finding.prevents_start), "{findings:?}");
     }

@@ -70,7 +70,7 @@ fn replies() -> Vec<Reply> {
         expiry_ms: 5,
     };
     let receipt = Receipt {
-        coordinator: Attempt { member: MemberId(1), start: Generation(2) },
+        coordinator: Attempt { member: MemberId(1), generation: Generation(2) },
         acks: Default::default(),
         dots: Default::default(),
         covered: Default::default(),

@@ -38,7 +38,7 @@ fn replies_match_the_golden_file() {
     let (value, (conflicts, context, dots)) = (Some(Value::Bytes("v".into())), Default::default());
     let found = Box::new(Found { value, conflicts, hidden: 0, context, answered: 2, agreed: 1, dots, stood_in: 0, expiry_ms: 0 });
     let manifest = Manifest { length: 9, checksum: 8, content_type: "a/b".into(), ..Manifest::empty(object_id(), 4, 2) };
-    let coordinator = Attempt { member: MemberId(1), start: Generation(2) };
+    let coordinator = Attempt { member: MemberId(1), generation: Generation(2) };
     let (acks, dots, covered, context, stood_in) = Default::default();
     let samples = [
         StreamReply::Ready,

@@ -27,7 +27,7 @@ fn etag() -> ETag {
 }
 
 fn failure() -> Failure {
-    Failure { kind: FailureKind::Overloaded, message: "busy".into(), retry_after_ms: 50 }
+    Failure { kind: FailureKind::Overloaded, message: "busy".into(), retry_after_ms: 50, reason: None }
 }
 
 fn outcome() -> TransactionOutcome {
@@ -50,7 +50,7 @@ fn outcome() -> TransactionOutcome {
         expiry_ms: 9,
     };
     let receipt = Receipt {
-        coordinator: Attempt { member, start: Generation(4) },
+        coordinator: Attempt { member, generation: Generation(4) },
         acks: [SyncMode::Always, SyncMode::Interval(5), SyncMode::Never].into_iter().map(|sync| Ack { member, sync }).collect(),
         dots,
         covered: Dots::new(),

@@ -7,7 +7,7 @@ import { isWithin, pathNames, pathText } from "./json.js";
 const SAME_EXPIRY_MS = 5000;
 
 /** @param {Version} version */
-export const isLive = ({ fate }) => fate !== "expired" && fate !== "replaced";
+export const isLive = ({ status }) => status !== "expired" && status !== "replaced";
 
 /** @param {Why | null} why */
 const liveVersions = (why) => (why && why.more === 0 ? why.versions.filter(isLive) : null);

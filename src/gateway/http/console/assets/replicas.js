@@ -9,7 +9,7 @@ import { clock, plural } from "./format.js";
 import { Ring } from "./ring.js";
 
 const ROWS_MAX = 100;
-const FATES = {
+const STATUSES = {
   shown: "current",
   sibling_newest: "newest sibling",
   sibling_older: "sibling",
@@ -39,8 +39,8 @@ export function hideReplicas() {
 function badgeOf({ name, owner, held }, { versions }) {
   if (!held) return { text: "no reply", tone: "bad" };
   if (!held.readable) return { text: "unreadable", tone: "bad" };
-  if (!owner) return { text: held.owed_to.length > 0 ? "hint" : "copy", tone: "warn" };
-  const isStale = versions.some((version) => version.fate !== "expired" && isLive(version) !== version.held_by.includes(name));
+  if (!owner) return { text: held.hint_targets.length > 0 ? "hint" : "copy", tone: "warn" };
+  const isStale = versions.some((version) => version.status !== "expired" && isLive(version) !== version.held_by.includes(name));
   if (isStale) return { text: "stale", tone: "warn" };
   if (held.versions === 0) return { text: "empty", tone: "good" };
   const concurrent = mostSiblings(versions);
@@ -49,7 +49,7 @@ function badgeOf({ name, owner, held }, { versions }) {
 
 /** The largest number of concurrent versions of one value. @param {Version[]} versions */
 function mostSiblings(versions) {
-  const paths = versions.filter(({ fate }) => fate.startsWith("sibling")).map(({ path }) => path);
+  const paths = versions.filter(({ status }) => status.startsWith("sibling")).map(({ path }) => path);
   return Math.max(0, ...paths.map((path) => paths.filter((other) => other === path).length));
 }
 
@@ -66,13 +66,13 @@ export function showReplicas(why) {
     fill(byId("replicas"), html("p", { class: "notice warn" }, why));
     return updateKeyRing(overview);
   }
-  const replicas = why.replicas.filter(({ owner, held }) => owner || held?.versions || held?.owed_to.length);
+  const replicas = why.replicas.filter(({ owner, held }) => owner || held?.versions || held?.hint_targets.length);
   marks = { partition: why.partition, badges: new Map(replicas.map((replica) => [replica.member, badgeOf(replica, why)])) };
   updateKeyRing(overview);
 
   const summaries = replicas.map((replica) => {
     const { text, tone } = badgeOf(replica, why);
-    const role = replica.owner ? "owner" : ["fallback", ...(replica.held?.owed_to ?? [])].join(" for ");
+    const role = replica.owner ? "owner" : ["fallback", ...(replica.held?.hint_targets ?? [])].join(" for ");
     return html(
       "li",
       {},
@@ -99,7 +99,7 @@ function versionTable({ versions }, replicas) {
     ...replicas.map((replica) => replica.name),
   ];
   const rows = versions.slice(0, ROWS_MAX).map((version) => {
-    const tone = version.fate.startsWith("sibling") ? "warn" : "";
+    const tone = version.status.startsWith("sibling") ? "warn" : "";
     const holds = (/** @type {Replica} */ { name, held }) => (version.held_by.includes(name) ? "✓" : held ? "–" : "?");
     return html(
       "tr",
@@ -109,7 +109,7 @@ function versionTable({ versions }, replicas) {
         "td",
         { title: `${version.kind}, written at ${clock(version.wall_ms)}` },
         html("code", {}, version.version),
-        version.fate !== "shown" && html("span", { class: `pill ${tone}` }, FATES[version.fate]),
+        version.status !== "shown" && html("span", { class: `pill ${tone}` }, STATUSES[version.status]),
       ),
       ...replicas.map((replica) => html("td", { class: "holds" }, holds(replica))),
     );

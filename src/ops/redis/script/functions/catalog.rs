@@ -1,6 +1,6 @@
 //! The libraries that the sequencers of a peer know.
 
-use super::Failure;
+use super::LibraryError;
 use super::library::{Function, Library, parse_header};
 use crate::message::{DatabaseId, Failure};
 use crate::ops::libraries::{self, Libraries, LibrariesVersion};
@@ -103,10 +103,10 @@ impl Catalog {
     }
 
     /// Checks and adds a library, and returns its name. After a failure the catalog must be dropped.
-    pub fn load(&mut self, source: &[u8], replace: bool, meter: &Meter) -> Result<String, Failure> {
+    pub fn load(&mut self, source: &[u8], replace: bool, meter: &Meter) -> Result<String, LibraryError> {
         let name = parse_header(source)?;
         if self.0.remove(&name).is_some() && !replace {
-            return Err(Failure::Invalid(format!("Library '{name:.128}' already exists")));
+            return Err(LibraryError::Invalid(format!("Library '{name:.128}' already exists")));
         }
 
         let library = Library::checked(source, Some(meter))?;
@@ -115,20 +115,20 @@ impl Catalog {
     }
 
     /// Adds all libraries of another catalog. After a failure this one must be dropped.
-    pub fn join(&mut self, other: Catalog, replace: bool, meter: &Meter) -> Result<(), Failure> {
+    pub fn join(&mut self, other: Catalog, replace: bool, meter: &Meter) -> Result<(), LibraryError> {
         // A function may have moved between two of the libraries, so all old ones go first.
         for name in other.0.keys() {
             if self.0.remove(name).is_some() && !replace {
-                return Err(Failure::Invalid(format!("Library {name:.128} already exists")));
+                return Err(LibraryError::Invalid(format!("Library {name:.128} already exists")));
             }
         }
         other.0.into_iter().try_for_each(|(name, library)| self.insert(name, library, Some(meter)))
     }
 
     /// Adds or replaces as many libraries as it can, and returns the result of each. A rejected one leaves its old version in place.
-    pub fn merge(&mut self, sources: &[Bytes]) -> Vec<Result<(), Failure>> {
+    pub fn merge(&mut self, sources: &[Bytes]) -> Vec<Result<(), LibraryError>> {
         let check = |source: &Bytes| Ok((parse_header(source)?, Rc::new(Library::checked(source, None)?)));
-        let mut candidates: Vec<Result<_, Failure>> = sources.iter().map(check).collect();
+        let mut candidates: Vec<Result<_, LibraryError>> = sources.iter().map(check).collect();
 
         loop {
             // As in `join`, all old versions go first. One that stays after a rejection may conflict with further new ones.
@@ -153,9 +153,9 @@ impl Catalog {
         }
     }
 
-    fn insert(&mut self, name: String, library: Rc<Library>, meter: Option<&Meter>) -> Result<(), Failure> {
+    fn insert(&mut self, name: String, library: Rc<Library>, meter: Option<&Meter>) -> Result<(), LibraryError> {
         if self.0.len() >= LIBRARIES_MAX {
-            return Err(Failure::Invalid(format!("a cluster can have at most {LIBRARIES_MAX} libraries")));
+            return Err(LibraryError::Invalid(format!("a cluster can have at most {LIBRARIES_MAX} libraries")));
         }
 
         let functions = library.functions(meter)?;
@@ -164,7 +164,7 @@ impl Catalog {
             meter.map_or(Ok(()), Meter::check)?;
             if let Some(taken) = other.functions(meter)?.iter().find(|taken| names.contains(&taken.name.to_ascii_lowercase())) {
                 let new = functions.iter().find(|new| new.name.eq_ignore_ascii_case(&taken.name)).unwrap_or(taken);
-                return Err(Failure::Invalid(format!("Function {:.128} already exists", new.name)));
+                return Err(LibraryError::Invalid(format!("Function {:.128} already exists", new.name)));
             }
         }
 

@@ -1,6 +1,6 @@
 //! One library: its first line, and the functions that its top level registers.
 
-use super::Failure;
+use super::LibraryError;
 use crate::limits::RESP_SCRIPT_BYTES_MAX;
 use crate::ops::libraries::LIBRARIES_BYTES_MAX;
 use crate::ops::redis::allowance::Allowance;
@@ -68,7 +68,7 @@ impl Library {
     }
 
     /// A new library, which is checked at once.
-    pub fn checked(source: &[u8], request: Option<&Meter>) -> Result<Library, Failure> {
+    pub fn checked(source: &[u8], request: Option<&Meter>) -> Result<Library, LibraryError> {
         let library = Library::new(source);
         Ok(Library { functions: library.inspect(request)?.into(), ..library })
     }
@@ -81,20 +81,20 @@ impl Library {
 
         let functions = match self.inspect(request) {
             Ok(functions) => functions,
-            Err(Failure::Invalid(_)) => Vec::new(),
-            Err(Failure::Aborted(abort)) => return Err(abort),
+            Err(LibraryError::Invalid(_)) => Vec::new(),
+            Err(LibraryError::Aborted(abort)) => return Err(abort),
         };
         Ok(self.functions.get_or_init(|| functions))
     }
 
-    fn inspect(&self, request: Option<&Meter>) -> Result<Vec<Function>, Failure> {
+    fn inspect(&self, request: Option<&Meter>) -> Result<Vec<Function>, LibraryError> {
         check_size(&self.source)?;
         request.map_or(Ok(()), Meter::check)?;
 
         let clock = TopLevelClock { steps: CountingClock::default(), request: request.cloned() };
         let allowance = if self.source.len() > RESP_SCRIPT_BYTES_MAX { LARGE_TOP_LEVEL } else { TOP_LEVEL };
         let outcome = self.run_top_level(&Meter::start(Lane::Heavy, allowance, Rc::new(clock)));
-        let Err(Failure::Aborted(abort)) = outcome else { return outcome };
+        let Err(LibraryError::Aborted(abort)) = outcome else { return outcome };
 
         // Only the limits of the top level itself say something about the library.
         request.map_or(Ok(()), Meter::check)?;
@@ -105,11 +105,12 @@ impl Library {
         }))
     }
 
-    fn run_top_level(&self, meter: &Meter) -> Result<Vec<Function>, Failure> {
+    fn run_top_level(&self, meter: &Meter) -> Result<Vec<Function>, LibraryError> {
         // The garbage in a used interpreter would count towards the limit.
         let vm = Vm::new()?;
-        let chunk =
-            vm.compile(&self.script, meter)?.map_err(|reason| Failure::Invalid(format!("Error compiling function: {reason}")))?;
+        let chunk = vm
+            .compile(&self.script, meter)?
+            .map_err(|reason| LibraryError::Invalid(format!("Error compiling function: {reason}")))?;
         let registered = vm.inspect(chunk, &self.script, meter)?.map_err(|message| registration_error(&message))?;
 
         let mut functions = Vec::new();
@@ -118,52 +119,52 @@ impl Library {
         for (position, registration) in (1..).zip(registered.sequence_values::<Table>()) {
             let function = parse_function(&registration?, position)?;
             if !names.insert(function.name.clone()) {
-                return Err(Failure::invalid("Function already exists in the library"));
+                return Err(LibraryError::invalid("Function already exists in the library"));
             }
 
             bytes += size_of::<Function>() + function.name.len() + function.description.as_ref().map_or(0, Bytes::len);
             if bytes > FUNCTIONS_BYTES_MAX {
-                return Err(Failure::Invalid(format!(
+                return Err(LibraryError::Invalid(format!(
                     "the names and descriptions of a library's functions must be at most {FUNCTIONS_BYTES_MAX} bytes"
                 )));
             }
             functions.push(function);
         }
 
-        if functions.is_empty() { Err(Failure::invalid("No functions registered")) } else { Ok(functions) }
+        if functions.is_empty() { Err(LibraryError::invalid("No functions registered")) } else { Ok(functions) }
     }
 }
 
-impl From<mlua::Error> for Failure {
-    fn from(error: mlua::Error) -> Failure {
-        Failure::Aborted(error.into())
+impl From<mlua::Error> for LibraryError {
+    fn from(error: mlua::Error) -> LibraryError {
+        LibraryError::Aborted(error.into())
     }
 }
 
 /// Refuses a source that cannot be stored, or that could occupy the compiler for minutes.
-fn check_size(source: &[u8]) -> Result<(), Failure> {
+fn check_size(source: &[u8]) -> Result<(), LibraryError> {
     if source.len() > LIBRARIES_BYTES_MAX {
-        return Err(Failure::Invalid(format!("a library must be at most {LIBRARIES_BYTES_MAX} bytes")));
+        return Err(LibraryError::Invalid(format!("a library must be at most {LIBRARIES_BYTES_MAX} bytes")));
     }
 
     let words = source.split(|byte| !byte.is_ascii_alphabetic());
     if words.filter(|word| JUMP_WORDS.contains(word)).count() > JUMP_WORDS_MAX {
-        return Err(Failure::Invalid(format!(
+        return Err(LibraryError::Invalid(format!(
             "a library must have at most {JUMP_WORDS_MAX} of the words `or`, `and`, `elseif` and `break`; split it into several"
         )));
     }
     Ok(())
 }
 
-fn registration_error(message: &str) -> Failure {
-    Failure::Invalid(format!("Error registering functions: {message}"))
+fn registration_error(message: &str) -> LibraryError {
+    LibraryError::Invalid(format!("Error registering functions: {message}"))
 }
 
 /// Reads a result of the prelude's `parse_registration`.
-fn parse_function(registration: &Table, position: usize) -> Result<Function, Failure> {
+fn parse_function(registration: &Table, position: usize) -> Result<Function, LibraryError> {
     let name = registration.raw_get::<LuaString>("name")?.to_string_lossy();
     if !is_name(&name) {
-        return Err(Failure::Invalid(format!("Function {NAME_RULE}")));
+        return Err(LibraryError::Invalid(format!("Function {NAME_RULE}")));
     }
 
     let description = registration.raw_get::<Option<LuaString>>("description")?;
@@ -186,28 +187,28 @@ pub fn library_name(source: &[u8]) -> Option<String> {
 }
 
 /// Returns the name in `#!lua name=NAME`.
-pub(super) fn parse_header(source: &[u8]) -> Result<String, Failure> {
-    let rest = source.strip_prefix(b"#!").ok_or_else(|| Failure::invalid("Missing library metadata"))?;
-    let end = memchr::memchr(b'\n', rest).ok_or_else(|| Failure::invalid("Invalid library metadata"))?;
+pub(super) fn parse_header(source: &[u8]) -> Result<String, LibraryError> {
+    let rest = source.strip_prefix(b"#!").ok_or_else(|| LibraryError::invalid("Missing library metadata"))?;
+    let end = memchr::memchr(b'\n', rest).ok_or_else(|| LibraryError::invalid("Invalid library metadata"))?;
     let line = String::from_utf8_lossy(&rest[..end]);
     let (engine, options) = line.split_once(|letter: char| letter.is_ascii_whitespace()).unwrap_or((&line, ""));
 
     let mut name = None;
     for option in options.split_ascii_whitespace() {
         let Some((_, value)) = option.split_once('=').filter(|(key, _)| key.eq_ignore_ascii_case("name")) else {
-            return Err(Failure::Invalid(format!("Invalid metadata value given: {option:.64}")));
+            return Err(LibraryError::Invalid(format!("Invalid metadata value given: {option:.64}")));
         };
         if name.replace(unquote(value)).is_some() {
-            return Err(Failure::invalid("Invalid metadata value, name argument was given multiple times"));
+            return Err(LibraryError::invalid("Invalid metadata value, name argument was given multiple times"));
         }
     }
 
-    let name = name.ok_or_else(|| Failure::invalid("Library name was not given"))?;
+    let name = name.ok_or_else(|| LibraryError::invalid("Library name was not given"))?;
     if !is_name(name) {
-        return Err(Failure::Invalid(format!("Library {NAME_RULE}")));
+        return Err(LibraryError::Invalid(format!("Library {NAME_RULE}")));
     }
     if !engine.eq_ignore_ascii_case("lua") {
-        return Err(Failure::Invalid(format!("Engine '{engine:.64}' not found")));
+        return Err(LibraryError::Invalid(format!("Engine '{engine:.64}' not found")));
     }
     Ok(name.to_string())
 }

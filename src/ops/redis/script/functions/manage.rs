@@ -1,6 +1,6 @@
 //! Parses the subcommands of FUNCTION, and runs a sequencer's part of them.
 
-use super::Failure;
+use super::LibraryError;
 use super::catalog::Catalog;
 use super::library::Function;
 use crate::ops::redis::glob::Pattern;
@@ -34,7 +34,7 @@ pub(in crate::ops::redis) enum Policy {
 
 /// Runs a subcommand that needs the functions of the libraries. For a change, the result has the encoded libraries before and after
 /// it, and then its reply.
-pub(super) fn answer(catalog: &Catalog, meter: &Meter, args: &[Bytes]) -> Result<Response, Failure> {
+pub(super) fn answer(catalog: &Catalog, meter: &Meter, args: &[Bytes]) -> Result<Response, LibraryError> {
     let mut changed = catalog.clone();
     let reply = match parse(args) {
         Ok(Subcommand::List { pattern, with_code }) => return list(catalog, meter, pattern.as_ref(), with_code),
@@ -44,13 +44,13 @@ pub(super) fn answer(catalog: &Catalog, meter: &Meter, args: &[Bytes]) -> Result
         _ => return Ok(unexpected_reply().into()),
     };
 
-    let encode = |catalog: &Catalog| catalog.to_stored().encode().map_err(|refusal| Failure::Invalid(refusal.message));
+    let encode = |catalog: &Catalog| catalog.to_stored().encode().map_err(|refusal| LibraryError::Invalid(refusal.message));
     Ok(Response::Array(vec![Response::Bulk(encode(catalog)?), Response::Bulk(encode(&changed)?), reply]))
 }
 
-fn restore(catalog: &mut Catalog, meter: &Meter, payload: &[u8], policy: Policy) -> Result<Response, Failure> {
+fn restore(catalog: &mut Catalog, meter: &Meter, payload: &[u8], policy: Policy) -> Result<Response, LibraryError> {
     let sources = payload::decode_libraries(payload).map_err(|reason| {
-        Failure::invalid(match reason {
+        LibraryError::invalid(match reason {
             Unsupported::Type(_) => "given type is not a function",
             Unsupported::TooLarge => "the libraries of the payload are too large",
             _ => "DUMP payload version or checksum are wrong",
@@ -68,7 +68,7 @@ fn restore(catalog: &mut Catalog, meter: &Meter, payload: &[u8], policy: Policy)
     Ok(Response::OK)
 }
 
-fn list(catalog: &Catalog, meter: &Meter, pattern: Option<&Pattern>, with_code: bool) -> Result<Response, Failure> {
+fn list(catalog: &Catalog, meter: &Meter, pattern: Option<&Pattern>, with_code: bool) -> Result<Response, LibraryError> {
     let mut described = Vec::new();
     for (name, library) in &catalog.0 {
         meter.check()?;
@@ -98,7 +98,7 @@ fn describe(function: &Function) -> Response {
 }
 
 /// No function is running, since all run on this thread.
-fn stats(catalog: &Catalog, meter: &Meter) -> Result<Response, Failure> {
+fn stats(catalog: &Catalog, meter: &Meter) -> Result<Response, LibraryError> {
     let mut functions = 0;
     for library in catalog.0.values() {
         functions += library.functions(Some(meter))?.len();

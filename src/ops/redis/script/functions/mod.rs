@@ -29,7 +29,7 @@ use std::rc::Rc;
 
 /// Why a command on libraries has no result.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum LibraryError {
     /// The command or its library is invalid, at every peer. The text is that of an `ERR`.
     #[error("{0}")]
     Invalid(String),
@@ -38,9 +38,9 @@ enum Failure {
     Aborted(#[from] Abort),
 }
 
-impl Failure {
-    fn invalid(text: impl Into<String>) -> Failure {
-        Failure::Invalid(text.into())
+impl LibraryError {
+    fn invalid(text: impl Into<String>) -> LibraryError {
+        LibraryError::Invalid(text.into())
     }
 }
 
@@ -70,8 +70,8 @@ pub(super) fn run_staged(
 
     match outcome {
         Ok(reply) => Ok(reply),
-        Err(Failure::Invalid(text)) => Ok(Response::invalid(text)),
-        Err(Failure::Aborted(abort)) => Err(abort),
+        Err(LibraryError::Invalid(text)) => Ok(Response::invalid(text)),
+        Err(LibraryError::Aborted(abort)) => Err(abort),
     }
 }
 
@@ -83,20 +83,20 @@ fn call(
     catalog: &Catalog,
     is_read_only: bool,
     args: &[Bytes],
-) -> Result<Response, Failure> {
-    let (library, function) = catalog.find(&args[1], meter)?.ok_or_else(|| Failure::invalid("Function not found"))?;
+) -> Result<Response, LibraryError> {
+    let (library, function) = catalog.find(&args[1], meter)?.ok_or_else(|| LibraryError::invalid("Function not found"))?;
     if parse_integer(&args[2]).is_err() {
-        return Err(Failure::invalid("Bad number of keys provided"));
+        return Err(LibraryError::invalid("Bad number of keys provided"));
     }
     if let Err(error) = declared_keys(args) {
         return Ok(error);
     }
     if is_read_only && function.may_write() {
-        return Err(Failure::invalid("Can not execute a script with write flag using *_ro command."));
+        return Err(LibraryError::invalid("Can not execute a script with write flag using *_ro command."));
     }
 
     let entry = Entry { script: &library.script, name: &function.name, function: Some(function.position) };
-    super::call(engine, db, meter, &entry, !function.may_write(), args)?.map_err(Failure::Invalid)
+    super::call(engine, db, meter, &entry, !function.may_write(), args)?.map_err(LibraryError::Invalid)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::compaction::{Offers, compact};
 use super::contention::Contention;
 use super::copy::LocalCopy;
 use super::env::Env;
-use super::holds::{Fate, Holds};
+use super::holds::{Holds, VersionStatus};
 use super::inbox::Mail;
 use super::memory::eviction::Evictor;
 use super::notice::{Notice, Outbox, Report};
@@ -280,7 +280,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.waiters.resume_postponed(self.copy.dataset());
 
         self.needs_upkeep |= !undelivered.is_empty();
-        self.holds.record(&undelivered, Fate::Undelivered);
+        self.holds.record(&undelivered, VersionStatus::Undelivered);
         self.holds.renew(renewed);
         self.accept_confirmations();
     }
@@ -293,7 +293,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         let delivered = self.env.inbox().take_confirmations(self.queue.all().chain(self.peeks.reads()));
         if !delivered.is_empty() {
-            self.holds.record(&delivered, Fate::Delivered);
+            self.holds.record(&delivered, VersionStatus::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
             self.announce(None, delivered);
         }
@@ -306,7 +306,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.copy.mark_behind();
         }
 
-        self.holds.record(&delivered, Fate::Delivered);
+        self.holds.record(&delivered, VersionStatus::Delivered);
         if head.position <= self.copy.position() {
             return;
         }
