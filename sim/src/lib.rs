@@ -12,6 +12,8 @@
 //! | [`disk`] | an in-memory disk with power cuts and I/O errors |
 //! | [`network`] | link state and network partitions |
 //! | [`plan`] | the cluster, fault rates and fault schedule that a seed determines |
+//! | [`request`] | the requests of native clients |
+//! | [`replication`] | the replicated writes in a message between peers |
 //! | [`history`] | the record of client operations |
 //! | [`workload`] | request generators |
 //! | [`idioms`] | everyday uses of Redis with TTLs, and their checks |
@@ -48,6 +50,10 @@ pub mod disk;
 pub mod network;
 
 pub mod plan;
+
+pub mod request;
+
+pub mod replication;
 
 pub mod history;
 

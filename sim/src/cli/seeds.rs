@@ -168,9 +168,12 @@ struct ForcedFeatures {
     /// Loses heartbeats in every seed that has faults.
     #[arg(long)]
     heartbeat_loss: bool,
-    /// Links some peers at an earlier protocol in every seed that has faults.
+    /// Starts some peers at the oldest protocol in every seed that has faults.
     #[arg(long)]
-    old_links: bool,
+    old_peers: bool,
+    /// Restarts all members from an old protocol level in every seed that may have crashes.
+    #[arg(long)]
+    old_level: bool,
     /// Restarts the peers gracefully in every seed.
     #[arg(long)]
     restarts: bool,
@@ -197,7 +200,8 @@ impl ForcedFeatures {
             (self.changes, Feature::Changes),
             (self.skew, Feature::Skew),
             (self.heartbeat_loss, Feature::HeartbeatLoss),
-            (self.old_links, Feature::OldLinks),
+            (self.old_peers, Feature::OldPeers),
+            (self.old_level, Feature::OldLevel),
             (self.restarts, Feature::Restarts),
             (self.slow, Feature::Slow),
             (self.web, Feature::Web),

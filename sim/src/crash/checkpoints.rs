@@ -15,7 +15,7 @@ use henge::storage::{
     Call, Disk, DiskEvent, DiskJob, Mode, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
     check, execute,
 };
-use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Selection, Timestamp, Version, pack};
+use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Selection, Timestamp, Version, pack};
 
 /// Number of partitions written to. The others have no checkpoint file.
 const PARTITIONS_USED: u64 = 3;
@@ -196,21 +196,29 @@ impl StoreRun {
         let partition = PartitionId((number % PARTITIONS_USED) as u16);
         let key = Bytes::from(format!("key {}", number % 11));
         let value = Bytes::from(vec![number as u8; 100 + (number % 5) as usize * 40]);
-        let version = |dot| Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(number), expiry_ms: 0 };
+        let version = |dot| Version {
+            dot,
+            path: Path::ROOT,
+            kind: Kind::Bytes,
+            value,
+            time: Timestamp(number),
+            expires_at: ExpiresAt::NEVER,
+            life: Default::default(),
+        };
         match number % 9 {
             7 => drop(self.store.raise_fence(Actor(number % 3), OTHER, Generation(number as u32))),
             8 => {
                 let dot = Dot { actor: Actor(8), counter: Generation(2).base() | number };
-                let entry = pack(&Entry::new(vec![version(dot)], DotSet::new()));
+                let entry = pack(&Entry::of(vec![version(dot)], DotSet::new()));
                 self.with_records(|store| store.store_hint(partition, &key, &entry, &[OTHER], 5));
             }
             6 => {
-                let removal = pack(&Entry::new(Vec::new(), self.store.clock(partition).clone()));
+                let removal = pack(&Entry::of(Vec::new(), self.store.clock(partition).clone()));
                 self.with_records(|store| store.apply(partition, &key, &removal, None));
             }
             _ => {
                 let dot = self.store.issue_dots(partition, 1);
-                let entry = pack(&Entry::new(vec![version(dot)], self.store.clock(partition).clone()));
+                let entry = pack(&Entry::of(vec![version(dot)], self.store.clock(partition).clone()));
                 if let Some(applied) = self.with_records(|store| store.apply(partition, &key, &entry, None)) {
                     self.pending.push((applied.position, partition, dot));
                 }
@@ -227,9 +235,17 @@ impl StoreRun {
         let added: Vec<Dot> = (0..if live.is_empty() { 8 } else { 1 }).map(|_| self.store.issue_dots(partition, 1)).collect();
         let member = |dot: &Dot| {
             let path = Path::ROOT.push(&dot.counter.to_string()).expect("a short name");
-            Version { dot: *dot, path, kind: Kind::Element, value: Bytes::new(), time: Timestamp(number), expiry_ms: 0 }
+            Version {
+                dot: *dot,
+                path,
+                kind: Kind::Element,
+                value: Bytes::new(),
+                time: Timestamp(number),
+                expires_at: ExpiresAt::NEVER,
+                life: Default::default(),
+            }
         };
-        let patch = pack(&Entry::new(added.iter().map(member).collect::<Vec<_>>(), removed));
+        let patch = pack(&Entry::of(added.iter().map(member).collect::<Vec<_>>(), removed));
         let reported = Selection::default();
         if let Some(applied) = self.with_records(|store| store.apply_patch(partition, (&key, &reported), &patch, None, 0)) {
             self.collection.push((applied.position, [live, added].concat()));

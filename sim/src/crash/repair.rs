@@ -11,7 +11,7 @@ use bytes::Bytes;
 use henge::message::SyncMode;
 use henge::ring::PartitionId;
 use henge::storage::{DiskEvent, OpenFiles, OpenOptions, Store, StoreOptions, execute};
-use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
+use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
 use std::collections::BTreeMap;
 
 const PARTITION: PartitionId = PartitionId(1);
@@ -21,7 +21,18 @@ const HINTED: &str = "for another";
 fn hinted() -> Entry {
     let dot = Dot { actor: Actor(8), counter: Generation(2).base() | 1 };
     let value = Bytes::from("hinted");
-    Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(3), expiry_ms: 0 }], DotSet::new())
+    Entry::of(
+        vec![Version {
+            dot,
+            path: Path::ROOT,
+            kind: Kind::Bytes,
+            value,
+            time: Timestamp(3),
+            expires_at: ExpiresAt::NEVER,
+            life: Default::default(),
+        }],
+        DotSet::new(),
+    )
 }
 
 /// Contents of the corrupt range.
@@ -133,7 +144,7 @@ impl CorruptStore {
             }
             Corruption::Delete => {
                 let context = fixture.store.clock(PARTITION).clone();
-                let removal = pack(&Entry::new(Vec::new(), context));
+                let removal = pack(&Entry::of(Vec::new(), context));
                 fixture.store.apply(PARTITION, &Bytes::from("removed"), &removal, None).expect("the record is cached");
                 fixture.entries.remove("removed".as_bytes());
             }
@@ -159,8 +170,18 @@ impl CorruptStore {
     fn put(&mut self, key: &str) {
         let dot = self.store.issue_dots(PARTITION, 1);
         let (value, time) = (Bytes::from(format!("value of {key}")), Timestamp(self.entries.len() as u64));
-        let entry =
-            Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expiry_ms: 0 }], DotSet::new());
+        let entry = Entry::of(
+            vec![Version {
+                dot,
+                path: Path::ROOT,
+                kind: Kind::Bytes,
+                value,
+                time,
+                expires_at: ExpiresAt::NEVER,
+                life: Default::default(),
+            }],
+            DotSet::new(),
+        );
         self.store.apply(PARTITION, &Bytes::from(key.to_string()), &pack(&entry), None).expect("no disk read is needed");
         self.entries.insert(Bytes::from(key.to_string()), entry);
     }
@@ -224,7 +245,7 @@ impl CorruptStore {
             let differs = |(key, entry): &(&Bytes, &Entry)| {
                 let is_new = **key == "afterwards".as_bytes();
                 let hash = store.state_hash(PARTITION, key);
-                !(is_new && hash == 0) && hash != self.store.state_hash(PARTITION, key) || entry.versions().is_empty()
+                !(is_new && hash == 0) && hash != self.store.state_hash(PARTITION, key) || entry.live().is_empty()
             };
             if let Some((key, _)) = self.entries.iter().find(differs) {
                 return violation(format!("{key:?} changed in recovery"));

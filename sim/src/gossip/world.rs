@@ -3,8 +3,9 @@
 use crate::rng::SimRng;
 use bytes::BytesMut;
 use henge::gossip::{ClockReading, Event as SwimEvent, GossipConfig, GossipOutput, Swim};
-use henge::message::{Gossip, MemberRecord, Message};
+use henge::message::{Gossip, MemberRecord};
 use henge::ring::MemberId;
+use henge::unstable::PeerMessage;
 use henge::vclock::{Actor, Generation};
 use henge::wire::encode_message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -268,7 +269,8 @@ impl World {
     fn count(&mut self, message: &Gossip) {
         if self.counts_bytes {
             self.frame.clear();
-            encode_message(&Message::Gossip(Box::new(message.clone())), &mut self.frame).expect("a gossip message fits in a frame");
+            encode_message(&PeerMessage::Gossip(Box::new(message.clone())), &mut self.frame)
+                .expect("a gossip message fits in a frame");
             self.bytes += self.frame.len() as u64;
         }
     }

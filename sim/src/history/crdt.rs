@@ -4,8 +4,9 @@
 //! reveals how many increments it holds per client. Acknowledged increments must be included; unknown ones may be.
 
 use super::{KeyId, WriteId};
+use crate::request::NativeRequest;
 use bytes::Bytes;
-use henge::message::{PatchBody, Request, Value};
+use henge::message::{PatchBody, Value};
 use henge::vclock::Dot;
 use std::collections::BTreeSet;
 
@@ -135,8 +136,8 @@ pub fn may_count_twice(dots: &[Dot]) -> bool {
 }
 
 /// The counter or set operation in a request, if any.
-pub fn op_of(request: &Request) -> Option<CrdtOp> {
-    let Request::Update(update) = request else { return None };
+pub fn op_of(request: &NativeRequest) -> Option<CrdtOp> {
+    let NativeRequest::Update(update) = request else { return None };
     let member = |members: &[Bytes]| std::str::from_utf8(members.first()?).ok()?.parse().ok();
     match &update.patch {
         PatchBody::Increment { .. } => Some(CrdtOp::Increment),

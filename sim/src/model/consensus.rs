@@ -5,7 +5,7 @@
 //! aside, each to arrive at any later time or never. Unless busy, peers finish each phase as early as the agent allows.
 
 use super::{Case, Counts, Failure, Id, PEERS_MAX, Scenario, Set, initial, layout, search, summary};
-use henge::membership::{Agent, Command, Control, PROTOCOL, Phase, RingConfig, RingState};
+use henge::membership::{Agent, Command, Control, Phase, RingConfig, RingState};
 use henge::vclock::Actor;
 use stateright::{Model, Property};
 use std::collections::VecDeque;
@@ -256,7 +256,7 @@ impl State {
                     let actor = self.actor(far);
                     self.retain(|old| (old.from, old.to) != (far, near) || old.actor == actor);
                     self.links[near.index()] = self.links[near.index()].with(far);
-                    self.step(near, |agent| agent.on_link_up(far.member(), actor, PROTOCOL));
+                    self.step(near, |agent| agent.on_link_up(far.member(), actor));
                 }
             }
             Some(_) if self.is_cut(&packet) || !self.links[to.index()].has(from) => {}

@@ -19,7 +19,7 @@ mod tokens;
 mod transfer;
 
 use henge::broken::Rule;
-use henge::membership::RingConfig;
+use henge::membership::{PROTOCOL, RingConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use std::fmt::{self, Debug};
@@ -244,7 +244,8 @@ fn layout(letters: &str) -> Vec<Founder> {
 }
 
 fn initial(letters: &str) -> RingConfig {
-    let (cluster, founders) = (ClusterId(1), layout(letters));
+    let cluster = ClusterId::with_protocol(1, PROTOCOL);
+    let founders = layout(letters);
     RingConfig::initial(&Change::Formed { cluster, secret: [0; 16], partitions: 1, replicas: 3, placement_rule: 1, founders })
 }
 

@@ -19,8 +19,6 @@ pub struct Link {
     pub cut: [bool; 2],
     /// How often [`Network::set_cut`] has restored a direction, or a late duplicate has crossed a cut.
     pub heals: u64,
-    /// The protocol of the latest connection.
-    pub protocol: u16,
     /// Whether a dial is scheduled.
     pub is_dialing: bool,
     /// The order of the current connection's messages: from the lower index, then from the higher.

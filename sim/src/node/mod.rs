@@ -12,6 +12,7 @@ use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
+use henge::membership::{RingConfig, RingState};
 use henge::message::{Lsn, SyncMode};
 use henge::peer::{Now, Peer, PeerConfig};
 use henge::ring::{Founder, MemberId};
@@ -83,7 +84,7 @@ pub struct Node {
     pub start: Generation,
     /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
-    /// The last process of an earlier release, once the upgrade has begun.
+    /// The last process of the previous release, once the upgrade has begun.
     pub old_incarnation: Option<u64>,
     /// Events queued for the next batch.
     pub inbox: Vec<Event>,
@@ -153,6 +154,8 @@ pub struct Node {
     pub(crate) tentative_epoch: Option<(u64, Lsn)>,
     /// Control messages to it are lost. Used only by directed runs.
     pub(crate) drops_control: bool,
+    /// The heartbeats that it sends are lost. Used only by directed runs.
+    pub(crate) drops_heartbeats: bool,
     /// The peer's heartbeats report no faults. Used only by directed runs.
     pub(crate) hides_faults: bool,
     /// Added to each disk job (microseconds). Used only by directed runs.
@@ -227,6 +230,7 @@ impl Node {
             epoch: None,
             tentative_epoch: None,
             drops_control: false,
+            drops_heartbeats: false,
             hides_faults: false,
             disk_delay: 0,
             read_delay: 0,
@@ -361,6 +365,27 @@ impl Node {
         peer.set_eviction_policy(self.eviction.clone());
         self.peer = Some(peer);
         Ok(Started::Up)
+    }
+
+    /// Whether its disk is free of damage, failures and a limit.
+    pub(crate) fn has_intact_disk(&self) -> bool {
+        self.disk_damage.is_none() && !self.was_corrupted && !self.has_failed && self.capacity.is_none()
+    }
+
+    /// Durably replaces the ring configuration in the directory of a stopped peer, which forgets its votes on the next one.
+    pub(crate) fn store_config(&mut self, time: u64, config: &RingConfig, rng: &mut SimRng) -> Result<(), String> {
+        self.reset_disk_faults();
+        let options =
+            StoreOptions { sync: SyncMode::Always, cache_bytes: self.tuning.cache_bytes, log: self.open_options(time, rng) };
+        let (mut store, _) = Store::open(&self.disk, &options).map_err(|error| error.to_string())?;
+        let position = store.set_ring_state(&RingState::new(config.clone(), Some(store.actor())));
+
+        let mut files = OpenFiles::default();
+        while store.durable() < position {
+            let job = store.take_log_write(0).or_else(|| store.take_background_job(0, 0));
+            store.on_disk(execute(&self.disk, &mut files, job.ok_or("its store does not sync the configuration")?));
+        }
+        Ok(())
     }
 
     /// Leaves the disk with this many free bytes.

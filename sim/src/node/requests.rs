@@ -1,8 +1,11 @@
 //! Tracks a peer's unanswered requests, so that the oracles can determine what each response guarantees.
 
+use crate::replication::applies;
+use crate::request::read_key;
 use bytes::Bytes;
-use henge::message::{Apply, Message, OperationId, Request};
+use henge::message::{Apply, OperationId};
 use henge::ring::MemberId;
+use henge::unstable::{ForwardBody, PeerMessage};
 use henge::vclock::{Entry, unpack};
 use std::collections::{BTreeMap, VecDeque};
 use std::slice;
@@ -42,20 +45,21 @@ pub struct PendingRequests(BTreeMap<(MemberId, OperationId), VecDeque<PeerReques
 
 impl PendingRequests {
     /// Records the requests in an incoming message.
-    pub fn record(&mut self, from: MemberId, message: &Message) {
-        let applies = message.applies().iter().filter_map(apply_request);
+    pub fn record(&mut self, from: MemberId, message: &PeerMessage) {
+        let writes = applies(message).into_iter().filter_map(apply_request);
         // Fire-and-forget requests all use id 0, so their responses cannot be matched.
-        for (operation, request) in applies.chain(read_request(message)).filter(|(operation, _)| *operation != OperationId(0)) {
+        for (operation, request) in writes.chain(read_request(message)).filter(|(operation, _)| *operation != OperationId(0)) {
             self.0.entry((from, operation)).or_default().push_back(request);
         }
     }
 
     /// Removes and returns the requests that an outgoing message responds to.
-    pub fn resolve(&mut self, to: MemberId, message: &Message) -> Vec<PeerRequest> {
+    pub fn resolve(&mut self, to: MemberId, message: &PeerMessage) -> Vec<PeerRequest> {
         let operations = match message {
-            Message::Applied(applied) => &applied.operations[..],
-            Message::Fetched(fetched) => slice::from_ref(&fetched.operation),
-            Message::Forwarded(forwarded) => slice::from_ref(&forwarded.operation),
+            PeerMessage::Applied(applied) => &applied.operations[..],
+            PeerMessage::Fetched(fetched) => slice::from_ref(&fetched.operation),
+            PeerMessage::Refusal(refusal) => slice::from_ref(&refusal.operation),
+            PeerMessage::Forwarding(forward) if let ForwardBody::Reply(_) = &forward.body => slice::from_ref(&forward.id),
             _ => &[],
         };
         operations.iter().filter_map(|operation| self.resolve_one(to, *operation)).collect()
@@ -86,13 +90,12 @@ fn apply_request(apply: &Apply) -> Option<(OperationId, PeerRequest)> {
 }
 
 /// The request in a message other than an apply, if the oracles check its response.
-fn read_request(message: &Message) -> Option<(OperationId, PeerRequest)> {
+fn read_request(message: &PeerMessage) -> Option<(OperationId, PeerRequest)> {
     match message {
-        Message::Fetch(fetch) => Some((fetch.operation, PeerRequest::Fetch(fetch.key.clone()))),
-        Message::Forward(forward) => match &forward.request {
-            Request::Get(get) => Some((forward.operation, PeerRequest::Get(get.key.clone()))),
-            _ => None,
-        },
+        PeerMessage::Fetch(fetch) => Some((fetch.operation, PeerRequest::Fetch(fetch.key.clone()))),
+        PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
+            Some((forward.id, PeerRequest::Get(read_key(request)?)))
+        }
         _ => None,
     }
 }
@@ -109,14 +112,14 @@ mod tests {
         ids.iter().map(|id| MemberId(*id)).collect()
     }
 
-    fn hint(operation: u64, targets: &[u128]) -> Message {
+    fn hint(operation: u64, targets: &[u128]) -> PeerMessage {
         let (operation, entry) = (OperationId(operation), pack(&Entry::default()));
-        Message::Apply(Apply { operation, key: KEY, entry, naming: DotReport::Nothing, owed: members(targets), relief: false })
+        PeerMessage::Apply(Apply { operation, key: KEY, entry, naming: DotReport::Nothing, owed: members(targets), relief: false })
     }
 
-    fn ack(operation: u64) -> Message {
+    fn ack(operation: u64) -> PeerMessage {
         let operations = [OperationId(operation)].into();
-        Message::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: false })
+        PeerMessage::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: false })
     }
 
     fn hint_targets(request: Vec<PeerRequest>) -> Option<Vec<u128>> {

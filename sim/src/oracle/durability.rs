@@ -7,7 +7,7 @@ use super::Violation;
 use super::promises::Promises;
 use bytes::Bytes;
 use henge::ring::MemberId;
-use henge::vclock::{Dot, DotSet, Entry};
+use henge::vclock::{Dot, DotSet, Entry, ExpiresAt};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The data that one peer must recover.
@@ -174,9 +174,10 @@ mod tests {
             kind: Kind::Bytes,
             value: Bytes::new(),
             time: Timestamp(0),
-            expiry_ms: 0,
+            expires_at: ExpiresAt::NEVER,
+            life: Default::default(),
         };
-        Entry::new(live.iter().map(version).collect::<Vec<_>>(), superseded.iter().map(|n| dot(*n)).collect())
+        Entry::of(live.iter().map(version).collect::<Vec<_>>(), superseded.iter().map(|n| dot(*n)).collect())
     }
 
     #[test]

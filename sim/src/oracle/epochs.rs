@@ -42,6 +42,16 @@ impl Epochs {
         (previous.advanced().as_ref() == Some(config)).then_some(previous)
     }
 
+    /// Replaces the topology of an epoch, after it has been changed in every member's directory.
+    pub fn replace(&mut self, topology: Topology) {
+        self.topologies.insert(topology.config().epoch, topology);
+    }
+
+    /// The last topology before `epoch`. A forced recovery skips epochs.
+    pub fn before(&self, epoch: u64) -> Option<&Topology> {
+        self.topologies.range(..epoch).next_back().map(|(_, topology)| topology)
+    }
+
     /// The topology of an epoch.
     pub fn get(&self, epoch: u64) -> Option<&Topology> {
         self.topologies.get(&epoch)

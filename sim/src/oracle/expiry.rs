@@ -22,17 +22,17 @@ pub fn check_response(history: &History, (peer, wall_ms): (&str, u64), key: KeyI
 /// Checks that an owner's entry has no version that expired at or before `due_ms` (Unix milliseconds). A plain value
 /// stays as long as an older sibling, which it hides from last-writer-wins reads.
 pub fn check_purged(peer: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<Violation> {
-    let is_due = |version: &Version| (1..=due_ms).contains(&version.expiry_ms);
-    let plain = || entry.versions().iter().filter(|version| version.path.is_root() && version.kind != Kind::EmptyMap);
+    let is_due = |version: &Version| (1..=due_ms).contains(&version.expires_at.to_stored());
+    let plain = || entry.live().iter().filter(|version| version.path.is_root() && version.kind != Kind::EmptyMap);
     let hides_sibling = |version: &Version| {
         version.path.is_root()
             && version.kind != Kind::Typed
             && plain().any(|other| (other.time, other.dot) < (version.time, version.dot) && !is_due(other))
     };
 
-    let kept = entry.versions().iter().filter(|version| is_due(version) && !hides_sibling(version));
+    let kept = entry.live().iter().filter(|version| is_due(version) && !hides_sibling(version));
     let what = |version: &Version| {
-        let since = (due_ms - version.expiry_ms) / 1_000;
+        let since = (due_ms - version.expires_at.to_stored()) / 1_000;
         format!("{peer} keeps {} of key {}, due for purging {since} s ago", version.dot, key.0)
     };
     kept.map(|version| Violation::new("expiry", what(version))).collect()

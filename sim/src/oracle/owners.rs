@@ -35,7 +35,7 @@ pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerSt
         }
         let (other, theirs) = *first.get_or_insert((owner, entry));
         if unpurged(theirs, wall_ms) != unpurged(entry, wall_ms) {
-            let (ours, theirs) = (entry.versions(), theirs.versions());
+            let (ours, theirs) = (entry.live(), theirs.live());
             report(format!("{owner} and {other} differ in key {}: {ours:?} and {theirs:?}", key.0));
         }
     }
@@ -44,5 +44,5 @@ pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerSt
 
 /// The versions not yet due for purging.
 fn unpurged(entry: &Entry, wall_ms: u64) -> Vec<&Version> {
-    entry.versions().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRY_GRACE_MS))).collect()
+    entry.live().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRY_GRACE_MS))).collect()
 }

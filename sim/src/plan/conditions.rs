@@ -1,20 +1,19 @@
 //! Conditions that any workload may run under: skewed clocks, lost heartbeats, slow machines and mixed protocols.
 
 use super::Plan;
-use super::features::{Feature, Features};
 use crate::rng::SimRng;
+use henge::membership::PROTOCOL_MIN;
+use henge::message::SyncMode;
 
 const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;
 const OLD_PEER_STREAM: u64 = SKEW_STREAM + 2;
+const OLD_LEVEL_STREAM: u64 = SKEW_STREAM + 3;
 
 /// The longest delay of a message in a run with slow machines, excluding the tail (microseconds).
 const SLOWDOWN_DELAY_MAX: u64 = 5_000;
 
-/// The protocols of releases 0.4.0, 0.5.0 and 0.6.0.
-const RELEASED_PROTOCOLS: [u16; 3] = [6, 7, 8];
-
-/// A peer that runs the current code, but links at the protocol of an earlier release.
+/// A peer that runs the current code, but offers only the oldest protocol, as the previous release would.
 #[derive(Clone, Copy, Debug)]
 pub struct OldPeer {
     /// The peer's machine.
@@ -43,28 +42,24 @@ impl Plan {
         self.network.delay_max = self.network.delay_max.min(SLOWDOWN_DELAY_MAX);
     }
 
-    pub(super) fn add_old_peers(&mut self, features: Features) {
+    /// Whether the oracles allow all peers to crash at once.
+    pub(super) fn allows_blackout(&self) -> bool {
+        self.sync == SyncMode::Always && !self.is_healthy_or_calm() && self.serial.lone_fault.is_none()
+    }
+
+    pub(crate) fn add_old_level(&mut self) {
+        self.old_level = Some(SimRng::new(self.seed, OLD_LEVEL_STREAM).between(1, u64::from(PROTOCOL_MIN) - 1) as u16);
+    }
+
+    pub(super) fn add_old_peers(&mut self) {
         let rng = &mut SimRng::new(self.seed, OLD_PEER_STREAM);
-        self.is_upgraded = false;
-
-        // Buckets and changes of N are refused until every member is upgraded.
-        let is_upgraded = rng.chance(0.5) || features.has(Feature::S3) || features.has(Feature::Replicas);
-        if let Some(s3) = &mut self.s3 {
-            s3.starts_with_bucket = false;
-        }
-
+        let has_upgrade = rng.chance(0.5);
         let first = rng.below(self.founders() as u64) as usize;
         for node in 0..self.founders() {
             if node == first || rng.chance(0.4) {
-                let upgrade_after = is_upgraded.then(|| rng.below(self.fault_phase / 2));
+                let upgrade_after = has_upgrade.then(|| rng.below(self.fault_phase / 2));
                 self.old_peers.push(OldPeer { node, upgrade_after });
             }
-        }
-
-        if rng.chance(0.5) {
-            // Otherwise the peers raise the protocol to 6 themselves.
-            self.is_upgraded = rng.chance(0.7);
-            self.old_protocol = if self.is_upgraded { *rng.pick(&RELEASED_PROTOCOLS) } else { RELEASED_PROTOCOLS[0] };
         }
     }
 }

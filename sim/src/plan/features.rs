@@ -28,17 +28,17 @@ pub enum Feature {
     Skew,
     /// Single heartbeats are lost, unless the run is healthy or calm.
     HeartbeatLoss,
-    /// Some peers link at the previous protocol, unless the run is healthy or calm.
-    OldLinks,
+    /// Some peers offer only the oldest protocol until a restart upgrades them, unless the run is healthy or calm.
+    OldPeers,
     /// The peers restart gracefully, one after the other. A healthy run stays one.
     Restarts,
     /// Redis clients also use channels and numbered databases, and S3 clients tags and lifecycle rules.
     Web,
-    /// Clients use a serial database, unless some peers link at the previous protocol.
+    /// Clients use a serial database.
     Serial,
     /// Some clients of a serial database cache their reads.
     Tracking,
-    /// Some clients of a serial database give TTLs to hash fields, unless some peers link at an earlier protocol.
+    /// Some clients of a serial database give TTLs to hash fields.
     FieldTtls,
     /// Racing Redis clients also send the geo commands and MSETEX.
     Geo,
@@ -48,10 +48,13 @@ pub enum Feature {
     Slow,
     /// Consumers follow the change feed.
     Changes,
+    /// The cluster is formed below the oldest protocol, and all its members later restart from there. Only in a run that may have
+    /// crashes.
+    OldLevel,
 }
 
 /// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
-const TABLE: [(Feature, &str, f64); 19] = [
+const TABLE: [(Feature, &str, f64); 20] = [
     (Feature::Ring, "ring", 0.11),
     (Feature::Replicas, "replicas", 0.06),
     (Feature::Transactions, "transactions", 0.15),
@@ -61,7 +64,7 @@ const TABLE: [(Feature, &str, f64); 19] = [
     (Feature::Zones, "zones", 0.07),
     (Feature::Skew, "skew", 0.15),
     (Feature::HeartbeatLoss, "heartbeat-loss", 0.4),
-    (Feature::OldLinks, "old-links", 0.15),
+    (Feature::OldPeers, "old-peers", 0.15),
     (Feature::Restarts, "restarts", 0.25),
     (Feature::Web, "web", 0.5),
     (Feature::Serial, "serial", 0.07),
@@ -71,14 +74,15 @@ const TABLE: [(Feature, &str, f64); 19] = [
     (Feature::Values, "values", 0.5),
     (Feature::Slow, "slow", 0.25),
     (Feature::Changes, "changes", 0.2),
+    (Feature::OldLevel, "old-level", 0.1),
 ];
 
 /// The gate searches this many of the first seeds for each mutant that has no directed run.
 pub const MUTANT_SEEDS: u64 = 200;
 /// Features that those seeds never draw. No such mutant needs them, and their commands would change which seeds detect the
 /// others.
-const LATE_FEATURES: [Feature; 6] =
-    [Feature::Tracking, Feature::FieldTtls, Feature::Geo, Feature::Values, Feature::Slow, Feature::Changes];
+const LATE_FEATURES: [Feature; 7] =
+    [Feature::Tracking, Feature::FieldTtls, Feature::Geo, Feature::Values, Feature::Slow, Feature::Changes, Feature::OldLevel];
 
 /// A ring change is short, so few appends would meet one if these seeds had only the usual share of serial databases.
 const SERIAL_SHARE_OF_RING: f64 = 0.2;

@@ -132,10 +132,10 @@ pub struct Plan {
     pub sites: Option<SitePlan>,
     /// The most by which a wall clock is off without a clock fault (milliseconds).
     pub skew_ms_max: u64,
-    /// The peers that still link at an earlier protocol.
+    /// The peers that still offer only the oldest protocol.
     pub old_peers: Vec<OldPeer>,
-    /// The protocol at which the old peers link.
-    pub old_protocol: u16,
+    /// The protocol level of [`Feature::OldLevel`].
+    pub old_level: Option<u16>,
     /// See [`Feature::Restarts`].
     pub has_rolling_restarts: bool,
     /// See [`Feature::Slow`].
@@ -148,8 +148,6 @@ pub struct Plan {
     pub has_native_values: bool,
     /// See [`Feature::Changes`].
     pub has_consumers: bool,
-    /// Whether the cluster starts at the newest protocol of all its founders, which is at least 6. Otherwise it starts at 1.
-    pub is_upgraded: bool,
     /// See [`Feature::Serial`].
     pub has_serial_clients: bool,
     /// The conditions of the serial database.
@@ -410,14 +408,13 @@ impl Plan {
         if features.has(Feature::HeartbeatLoss) && !plan.is_healthy_or_calm() {
             plan.add_heartbeat_loss();
         }
-        if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
-            plan.add_old_peers(features);
+        if features.has(Feature::OldPeers) && !plan.is_healthy_or_calm() {
+            plan.add_old_peers();
         }
         if features.has(Feature::Slow) && !plan.sites.is_some_and(|sites| sites.is_calm) {
             plan.add_slowdowns();
         }
-        let allows_serial = plan.old_peers.is_empty() || (plan.is_upgraded && plan.old_protocol >= 7);
-        plan.has_serial_clients = features.has(Feature::Serial) && allows_serial;
+        plan.has_serial_clients = features.has(Feature::Serial);
         plan.has_web_clients = features.has(Feature::Web);
         plan.has_geo_commands = features.has(Feature::Geo);
         plan.has_native_values = features.has(Feature::Values);
@@ -427,7 +424,10 @@ impl Plan {
         if plan.has_serial_clients {
             plan.add_serial_conditions();
             plan.serial.has_tracking = features.has(Feature::Tracking);
-            plan.serial.has_field_ttls = features.has(Feature::FieldTtls) && plan.old_peers.is_empty();
+            plan.serial.has_field_ttls = features.has(Feature::FieldTtls);
+        }
+        if features.has(Feature::OldLevel) && plan.allows_blackout() {
+            plan.add_old_level();
         }
         plan
     }
@@ -515,14 +515,13 @@ impl Plan {
             sites: None,
             skew_ms_max: 0,
             old_peers: Vec::new(),
-            old_protocol: if seed.is_multiple_of(2) { 4 } else { 5 },
+            old_level: None,
             has_rolling_restarts: false,
             has_slowdowns: false,
             has_web_clients: false,
             has_geo_commands: false,
             has_native_values: false,
             has_consumers: false,
-            is_upgraded: true,
             has_serial_clients: false,
             serial: SerialPlan::default(),
         }

@@ -16,7 +16,7 @@ pub struct S3Plan {
     pub keys: u64,
     /// The mean time between two operations of one client (microseconds).
     pub think_time: u64,
-    /// Whether the bucket is created before the faults begin. Otherwise the cluster's upgrade races with them, and may never end.
+    /// Whether the bucket is created before the faults begin. Otherwise its creation races with them.
     pub starts_with_bucket: bool,
     /// The sizes of every peer.
     pub sizes: Sizes,

@@ -73,11 +73,13 @@ pub enum Kind {
     LoneFault,
     /// A machine is slow for seconds.
     Slowdown,
+    /// All members stop, and start again from an old protocol level.
+    OldLevel,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 31] = [
+    pub const ALL: [(&'static str, Kind); 32] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -109,6 +111,7 @@ impl Kind {
         ("heartbeat-loss", Kind::HeartbeatLoss),
         ("lone-fault", Kind::LoneFault),
         ("slowdown", Kind::Slowdown),
+        ("old-level", Kind::OldLevel),
     ];
 
     /// The command-line name.

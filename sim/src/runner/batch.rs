@@ -261,6 +261,7 @@ impl Summary {
         row("change feed", format!("{} pages, {} events, {} resets", stats.feed_pages, stats.feed_events, stats.feed_resets));
         row("slow peers", format!("{} have stepped back", stats.step_backs));
         row("ring changes ended", stats.ring_changes.to_string());
+        row("restarts from an old level", stats.old_level_restarts.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
             "reads checked",
@@ -289,6 +290,7 @@ impl Stats {
         self.versions_max = self.versions_max.max(other.versions_max);
         self.retries += other.retries;
         self.ring_changes += other.ring_changes;
+        self.old_level_restarts += other.old_level_restarts;
         self.transactions.add(&other.transactions);
         self.collection_reads += other.collection_reads;
         self.expiry_changes += other.expiry_changes;

@@ -160,7 +160,7 @@ pub(super) fn coordinator_is_frozen(seed: u64, print_trace: bool) -> Vec<Violati
 
 /// A write is forwarded to a frozen owner. There is one replica, so the sender has no other owner to turn to.
 pub(super) fn only_owner_is_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(Plan { replicas: 1, is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
+    let mut world = start(Plan { replicas: 1, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
     let owner = world.owners_of(world.partition_of(X.as_bytes()))[0];
     let forwarder = (owner + 1) % 3;
     let send_to_frozen = |world: &mut World, write| {

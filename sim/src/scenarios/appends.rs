@@ -8,13 +8,12 @@ use crate::node::Down;
 use crate::oracle::Violation;
 use crate::oracle::redis::OK;
 use crate::plan::Plan;
-use crate::plan::conditions::OldPeer;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::serial::journal_prefix;
 use crate::world::tasks::{Promise, Task};
 use crate::world::{Action, World};
 use henge::backup::Copies;
-use henge::consensus::ConsensusMessage::{self, Accept, Peek, PeekResult, Read, Survey, Tentative};
+use henge::consensus::ConsensusMessage::{self, Accept, PeekResult, Read, Survey};
 use henge::storage::StoppedStore;
 use henge::unstable::redis::Response::{self, Integer};
 use henge::unstable::{DatabaseId, JournalSettings, saved_serial_keys};
@@ -322,25 +321,6 @@ pub(super) fn owner_has_a_new_disk(seed: u64, print_trace: bool) -> Vec<Violatio
     let reply = increment_without_quorum(&mut world, c, "a second voter");
     drop_held_messages(&mut world);
     expect_reply(&mut world, reply, Integer(3));
-    finish(world)
-}
-
-/// The cluster requires protocol 7, whose proposers would drop the heads, and whose links would close on the newer messages.
-pub(super) fn cluster_is_not_upgraded(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let old_peers = vec![OldPeer { node: 0, upgrade_after: None }];
-    let (mut world, [a, b, c]) = start_empty(Plan { old_peers, old_protocol: 7, ..serial_plan(seed) }, print_trace);
-    watch(&mut world, |_, message| match message {
-        Accept { batch, .. } => serde_json::to_value(batch).expect("a batch has no maps").get("heads").is_some(),
-        _ => matches!(message, Peek(_) | Tentative(_)),
-    });
-
-    for (node, count) in [a, a, b, b, c, c].into_iter().zip(1..) {
-        check(&mut world, node, "INCR count", Integer(count));
-    }
-    check(&mut world, b, "GET count", bulk("6"));
-
-    let is_too_new = has_seen_any(&mut world);
-    expect(&mut world, "serial", !is_too_new, "a message needs protocol 8");
     finish(world)
 }
 

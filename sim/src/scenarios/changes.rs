@@ -9,14 +9,13 @@ use crate::plan::ring::RingPlan;
 use crate::rng::SimRng;
 use crate::world::World;
 use crate::world::redis::Frontend;
-use bytes::Bytes;
 use henge::membership::Command;
-use henge::message::{Body, Expiry, FailureKind};
+use henge::message::{Body, Expiry};
 use henge::unstable::changes::{Follower, Subject};
-use henge::unstable::{Call, Change, DRAIN_TIMEOUT, Write, WriteOptions};
+use henge::unstable::{Change, DRAIN_TIMEOUT, Write, WriteOptions};
 
 fn plan(seed: u64, peers: usize) -> Plan {
-    Plan { is_upgraded: true, idles_after_healing: false, ..quiet_plan(seed, peers, 20) }
+    Plan { idles_after_healing: false, ..quiet_plan(seed, peers, 20) }
 }
 
 /// Two clients write about twenty times a second each.
@@ -243,13 +242,5 @@ pub(super) fn coordinator_has_a_fast_clock(seed: u64, print_trace: bool) -> Vec<
     let c = follow_at(&mut world, outsider, prefix("k"));
     world.consumers[c].contact = Some(owners[0]);
     expect_in_copy(&mut world, c, "k", true, 70 * SECOND);
-    world.violations
-}
-
-pub(super) fn feed_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(Plan { is_upgraded: false, ..plan(seed, 3) }, print_trace);
-    let call = Call::Changes(Box::new(follower(Subject::Prefix(Bytes::new())).request));
-    let result = world.run_task(0, async move |task| task.call_locally(call).await.into_changes().map_err(|failure| failure.kind));
-    expect(&mut world, "feed", result == Some(Err(FailureKind::BadRequest)), &format!("a request has returned {result:?}"));
     world.violations
 }

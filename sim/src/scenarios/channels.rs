@@ -5,7 +5,6 @@ use super::ring_changes::{begin_change, expect, start_ring};
 use super::transactions::{MOMENT, block_applies};
 use crate::node::Down;
 use crate::oracle::Violation;
-use crate::plan::Plan;
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::world::redis::{Connection, Frontend};
@@ -251,7 +250,7 @@ pub(super) fn message_is_lost_with_link(seed: u64, print_trace: bool) -> Vec<Vio
 
 /// A large message arrives whole and in its place. If its first parts are lost with their link, its subscriber is told.
 pub(super) fn large_message_loses_part(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(Plan { is_upgraded: true, ..quiet_plan(seed, 3, 1) }, print_trace);
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
     subscribe(&mut world, 0);
     let large = "0123456789".repeat(150_000);
     let exchange = |world: &mut World| {

@@ -11,15 +11,16 @@ use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
 use crate::oracle::Violation;
-use crate::plan::conditions::OldPeer;
 use crate::plan::{ClientPlan, Plan};
+use crate::replication::applies;
 use crate::runner::case::run_plan;
 use crate::workload::crdt::{compacting_increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
 use crate::world::{Action, World};
 use henge::broken::Rule;
-use henge::message::{ExchangeMessage, Message, Quorum};
+use henge::message::{ExchangeMessage, Quorum};
 use henge::ring::PartitionId;
+use henge::unstable::PeerMessage;
 use henge::vclock::{Dot, Entry, unpack};
 
 /// A scripted run.
@@ -38,11 +39,11 @@ pub(crate) fn start_cluster((seed, print_trace): (u64, bool), peers: usize, keys
     start(quiet_plan(seed, peers, keys), print_trace)
 }
 
-/// A plan without faults or random clients. In every third seed, the cluster does not yet require the current protocol.
+/// A plan without faults or random clients.
 pub(super) fn quiet_plan(seed: u64, peers: usize, keys: u16) -> Plan {
     let clients =
         ClientPlan { count: 0, keys, think_time: 1_000, blind: 0.0, contextless: 0.0, misrouted: 0.0, healed_requests: 0 };
-    Plan { clients, is_upgraded: !seed.is_multiple_of(3), ..Plan::fault_free(seed, peers) }
+    Plan { clients, ..Plan::fault_free(seed, peers) }
 }
 
 pub(super) fn start(plan: Plan, print_trace: bool) -> World {
@@ -72,8 +73,8 @@ fn wipe_and_restore(world: &mut World, n: usize) {
 }
 
 /// The partition of an anti-entropy request.
-pub(super) fn exchange_partition(message: &Message) -> Option<PartitionId> {
-    let Message::Comparing(exchange) = message else { return None };
+pub(super) fn exchange_partition(message: &PeerMessage) -> Option<PartitionId> {
+    let PeerMessage::Comparing(exchange) = message else { return None };
     match &**exchange {
         ExchangeMessage::Compare(compare) => Some(PartitionId(compare.partition)),
         ExchangeMessage::Walk(walk) => Some(PartitionId(walk.partition)),
@@ -82,8 +83,8 @@ pub(super) fn exchange_partition(message: &Message) -> Option<PartitionId> {
     }
 }
 
-pub(super) fn is_apply_of(message: &Message, key: KeyId) -> bool {
-    message.applies().iter().any(|apply| apply.key == key_name(key))
+pub(super) fn is_apply_of(message: &PeerMessage, key: KeyId) -> bool {
+    applies(message).iter().any(|apply| apply.key == key_name(key))
 }
 
 fn is_between(pair: (usize, usize), from: usize, to: usize) -> bool {
@@ -118,7 +119,7 @@ fn late_arrival(seed: u64, print_trace: bool) -> Vec<Violation> {
     let late = world.take_held_messages();
     wait(&mut world, SECOND);
 
-    let is_blocked = move |from: usize, to: usize, message: &Message| {
+    let is_blocked = move |from: usize, to: usize, message: &PeerMessage| {
         (to == c && is_apply_of(message, key)) || ((from == c || to == c) && exchange_partition(message) == Some(partition))
     };
     world.intercept(move |from, to, message| if is_blocked(from, to, message) { Action::Drop } else { Action::Send });
@@ -126,7 +127,9 @@ fn late_arrival(seed: u64, print_trace: bool) -> Vec<Violation> {
     wait(&mut world, SECOND);
 
     world.intercept(move |from, to, message| match message {
-        Message::Comparing(exchange) if (from, to) == (a, b) && matches!(**exchange, ExchangeMessage::Entries(_)) => Action::Hold,
+        PeerMessage::Comparing(exchange) if (from, to) == (a, b) && matches!(**exchange, ExchangeMessage::Entries(_)) => {
+            Action::Hold
+        }
         message if is_blocked(from, to, message) => Action::Drop,
         _ => Action::Send,
     });
@@ -256,9 +259,8 @@ fn source_wiped_during_exchange(seed: u64, print_trace: bool) -> Vec<Violation> 
     let (a, b, c, key) = (0, 1, 2, KeyId(0));
     let partition = world.partition(key);
     let client = world.add_scripted_client();
-    let is_walk =
-        |message: &Message| matches!(message, Message::Comparing(exchange) if matches!(**exchange, ExchangeMessage::Walk(_)));
-    let is_blocked = move |from: usize, to: usize, message: &Message| {
+    let is_walk = |message: &PeerMessage| matches!(message, PeerMessage::Comparing(exchange) if matches!(**exchange, ExchangeMessage::Walk(_)));
+    let is_blocked = move |from: usize, to: usize, message: &PeerMessage| {
         (to == a && is_apply_of(message, key)) || ((from == c || to == c) && exchange_partition(message) == Some(partition))
     };
     world.intercept(move |from, to, message| match message {
@@ -285,13 +287,13 @@ fn seal_with_pending_hint(seed: u64, print_trace: bool) -> Vec<Violation> {
 }
 
 fn seal_without_fence_ack(seed: u64, print_trace: bool) -> Vec<Violation> {
-    write_held_only_by_fallback(seed, print_trace, |message| matches!(message, Message::FencePromise(_)))
+    write_held_only_by_fallback(seed, print_trace, |message| matches!(message, PeerMessage::FencePromise(_)))
 }
 
 /// One of three owners is down. Owner a coordinates a write that only the fallback node acknowledges, and loses power before
 /// syncing. After all reconnect, hint delivery is blocked for a while. `is_lost` selects further messages of the fallback node to
 /// drop.
-fn write_held_only_by_fallback(seed: u64, print_trace: bool, is_lost: fn(&Message) -> bool) -> Vec<Violation> {
+fn write_held_only_by_fallback(seed: u64, print_trace: bool, is_lost: fn(&PeerMessage) -> bool) -> Vec<Violation> {
     let mut world = start_cluster((seed, print_trace), 4, 4);
     let key = KeyId(0);
     let owners = world.owners(key);
@@ -327,10 +329,10 @@ fn unreplicated_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violatio
     let (adder, reader) = (world.add_counter_client(0), world.add_counter_client(1));
     request(&mut world, adder, a, |_| compacting_increment(PLAIN, 0, Quorum::All));
     let first = Dot { actor: world.nodes[a].actor, counter: world.nodes[a].start.base() + 2 };
-    let is_second_compaction = move |entry: Entry| entry.versions().iter().any(|version| version.dot > first);
+    let is_second_compaction = move |entry: Entry| entry.live().iter().any(|version| version.dot > first);
     let carries_second_compaction =
-        move |message: &Message| message.applies().iter().any(|apply| unpack(&apply.entry).is_ok_and(is_second_compaction));
-    let replicates_counter = |message: &Message| is_apply_of(message, PLAIN) || exchange_partition(message).is_some();
+        move |message: &PeerMessage| applies(message).iter().any(|apply| unpack(&apply.entry).is_ok_and(is_second_compaction));
+    let replicates_counter = |message: &PeerMessage| is_apply_of(message, PLAIN) || exchange_partition(message).is_some();
     world.intercept(move |from, _, message| {
         match from == a && replicates_counter(message) && !carries_second_compaction(message) {
             true => Action::Drop,
@@ -374,23 +376,32 @@ fn forgotten_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violation> 
     world.violations
 }
 
-/// Gossip declares a member dead and then alive while its links stay up. They have no heartbeats, which would reveal its return.
-fn older_member_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let old_peers = (0..3).map(|node| OldPeer { node, upgrade_after: None }).collect();
-    let mut world = start(Plan { old_peers, is_upgraded: false, ..quiet_plan(seed, 3, 1) }, print_trace);
+/// Gossip declares c dead while its links stay up. Peer a then learns of its return only from b, since a heartbeat or any other
+/// message of c would reveal it too.
+fn member_returns_without_heartbeats(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster((seed, print_trace), 3, 1);
+    let [a, c] = [0, 2];
 
-    world.intercept(|from, to, _| if from == 2 || to == 2 { Action::Drop } else { Action::Send });
+    world.nodes[c].drops_heartbeats = true;
+    world.intercept(move |from, to, _| if from == c || to == c { Action::Drop } else { Action::Send });
     wait(&mut world, 30 * SECOND);
-    world.stop_intercepting();
+    world.intercept(move |from, to, _| if (from, to) == (c, a) { Action::Drop } else { Action::Send });
     wait(&mut world, 60 * SECOND);
 
+    world.intercept(move |from, to, message| match message {
+        PeerMessage::Applied(_) => Action::Send,
+        _ if (from, to) == (c, a) => Action::Drop,
+        _ => Action::Send,
+    });
     let client = world.add_scripted_client();
-    world.submit(client, 0, |workload| workload.put_plain(KeyId(0), Quorum::All));
+    world.submit(client, a, |workload| workload.put_plain(KeyId(0), Quorum::All));
     world.wait_until("the write is answered", World::clients_are_done);
     if !world.has_all_acknowledged(client) {
         world.violations.push(Violation::new("liveness", "a member that has returned is still treated as down"));
     }
 
+    world.nodes[c].drops_heartbeats = false;
+    world.stop_intercepting();
     world.heal_and_check();
     world.violations
 }
@@ -438,7 +449,7 @@ fn stop_during_forward(seed: u64, print_trace: bool) -> Vec<Violation> {
     let owners = world.owners(key);
     let outsider = (0..5).find(|n| !owners.contains(n)).expect("three of five peers own the key");
     let client = world.add_scripted_client();
-    world.intercept(|_, _, message| if matches!(message, Message::Applied(_)) { Action::Hold } else { Action::Send });
+    world.intercept(|_, _, message| if matches!(message, PeerMessage::Applied(_)) { Action::Hold } else { Action::Send });
     world.submit(client, outsider, |workload| workload.put_plain(key, Quorum::Default));
     world.wait_until("a replica acknowledges", |world| !world.held_messages.is_empty());
     world.drain(owners[0]);

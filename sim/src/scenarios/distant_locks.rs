@@ -31,14 +31,12 @@ fn interrupt_increment(world: &mut World, holder: usize, peer: usize, command: &
     world.join(slow);
 }
 
-/// A transaction waits for a lock that is taken. With a free one, its distance from the proposer costs one round trip, and
-/// before protocol 6 another for the lock.
+/// A transaction waits for a lock that is taken. With a free one, its distance from the proposer costs one round trip.
 pub(super) fn transaction_during_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
     interrupt_increment(&mut world, second, third, "SETNX $ 5");
     measure(&mut world, first, "APPEND % w");
-    let round_trips = if world.plan.is_upgraded { 1 } else { 2 };
-    let limit = measure(&mut world, first, "APPEND % x") + 2 * round_trips * world.plan.distance(first, third) + LOCAL_WORK;
+    let limit = measure(&mut world, first, "APPEND % x") + 2 * world.plan.distance(first, third) + LOCAL_WORK;
     for peer in [third, neighbour(third)] {
         let time = measure(&mut world, peer, "APPEND % y");
         expect(&mut world, "site", time < limit, &format!("a transaction took {time} µs; the limit is {limit}"));

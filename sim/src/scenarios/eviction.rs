@@ -11,12 +11,13 @@ use crate::network::CutShape;
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
+use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use crate::world::objects::{UploadSpec, object_key};
 use crate::world::{Action, World};
 use henge::consensus::ConsensusMessage;
-use henge::message::{Body, Expiry, Put, Reply, Request};
-use henge::unstable::{Call, EvictionPolicy};
+use henge::message::{Body, Expiry, Put};
+use henge::unstable::{Call, EvictionPolicy, PlainReply};
 
 const MEMORY_BYTES: usize = 128 << 20;
 const DAY_MS: u64 = 86_400_000;
@@ -26,7 +27,6 @@ fn start_cache(seed: u64, print_trace: bool, peers: usize) -> World {
 }
 
 fn start_with(mut plan: Plan, print_trace: bool) -> World {
-    plan.is_upgraded = true;
     plan.tuning.bounds.memory_bytes = MEMORY_BYTES;
     let mut world = start(plan, print_trace);
 
@@ -45,7 +45,7 @@ fn fill(world: &mut World, peer: usize) {
     }
 }
 
-fn write(world: &mut World, peer: usize, request: Request) {
+fn write(world: &mut World, peer: usize, request: NativeRequest) {
     let is_acked = is_written(world, peer, request);
     expect(world, "scenario", is_acked, "a scripted write was not acknowledged");
 }
@@ -57,7 +57,7 @@ fn expect_kept(world: &mut World, key: &str, is_kept: bool) {
 
 pub(super) fn slow_peer_is_full(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cache(seed, print_trace, 3);
-    write(&mut world, 0, Request::Put(put("page", DAY_MS)));
+    write(&mut world, 0, NativeRequest::Put(put("page", DAY_MS)));
     await_step_back(&mut world, 1, SLOW_DISK);
 
     fill(&mut world, 1);
@@ -78,7 +78,7 @@ pub(super) fn only_the_cache_goes(seed: u64, print_trace: bool) -> Vec<Violation
         (".uploads/photos/1", DAY_MS, true),
     ];
     for (key, ttl_ms, _) in keys {
-        write(&mut world, 0, Request::Put(put(key, ttl_ms)));
+        write(&mut world, 0, NativeRequest::Put(put(key, ttl_ms)));
     }
 
     fill(&mut world, 1);
@@ -92,7 +92,7 @@ pub(super) fn only_the_cache_goes(seed: u64, print_trace: bool) -> Vec<Violation
 pub(super) fn full_owner_misses_persist(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cache(seed, print_trace, 3);
     let [a, _, c] = owners(&world);
-    write(&mut world, a, Request::Put(put(X, DAY_MS)));
+    write(&mut world, a, NativeRequest::Put(put(X, DAY_MS)));
     wait(&mut world, MOMENT);
     block_applies(&mut world, move |_, to, _| to == c);
     write(&mut world, a, persist(X));
@@ -108,10 +108,10 @@ pub(super) fn key_is_read_elsewhere(seed: u64, print_trace: bool) -> Vec<Violati
     const IDLE_KEY_BYTES: usize = 4_000;
 
     let mut world = start_cache(seed, print_trace, 3);
-    write(&mut world, 0, Request::Put(put("hot", DAY_MS / 4)));
-    write(&mut world, 0, Request::Put(put("idle", DAY_MS / 2)));
+    write(&mut world, 0, NativeRequest::Put(put("hot", DAY_MS / 4)));
+    write(&mut world, 0, NativeRequest::Put(put("idle", DAY_MS / 2)));
     for number in 0..50 {
-        write(&mut world, 0, Request::Put(put(&format!("{number:x<IDLE_KEY_BYTES$}"), DAY_MS)));
+        write(&mut world, 0, NativeRequest::Put(put(&format!("{number:x<IDLE_KEY_BYTES$}"), DAY_MS)));
     }
     expect_kept(&mut world, "hot", true);
     wait(&mut world, SECOND);
@@ -134,7 +134,7 @@ pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
     let [a, b, _] = owners(&world);
     // The first round of a proposer has an `Accept` before its read.
     transactions::run(&mut world, a, [transactions::delete(X)]);
-    write(&mut world, a, Request::Put(put(X, DAY_MS)));
+    write(&mut world, a, NativeRequest::Put(put(X, DAY_MS)));
     hold(&mut world, |_, _, message| matches!(message, ConsensusMessage::Accept { .. }));
     fill(&mut world, a);
     wait(&mut world, 3 * MOMENT);
@@ -146,7 +146,7 @@ pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.intercept_consensus(|_, _, _| Action::Send);
     world.deliver_held(held);
 
-    let is_acked = matches!(world.join(reply), Some(Reply::Written(_)));
+    let is_acked = matches!(world.join(reply), Some(PlainReply::Written(_)));
     wait(&mut world, SECOND);
     expect_kept(&mut world, X, is_acked);
     world.violations
@@ -169,7 +169,7 @@ pub(super) fn one_object_makes_room(seed: u64, print_trace: bool) -> Vec<Violati
         further_writes += u64::from(evicted(&world) > 0);
         if further_writes < 20 {
             let body = Body::Bytes(vec![0; 8 << 10].into());
-            write(&mut world, 0, Request::Put(Put { body, ..put(&format!("small:{number}"), DAY_MS) }));
+            write(&mut world, 0, NativeRequest::Put(Put { body, ..put(&format!("small:{number}"), DAY_MS) }));
         }
     }
 
@@ -190,7 +190,7 @@ pub(super) fn garbage_outgrows_the_disk(seed: u64, print_trace: bool) -> Vec<Vio
         node.limit_free_space(4 << 20);
     }
 
-    write(&mut world, 0, Request::Put(put("page", DAY_MS)));
+    write(&mut world, 0, NativeRequest::Put(put("page", DAY_MS)));
     let uploads = world.spawn(1, async |task| {
         for _ in 0..40 {
             _ = task.upload(UploadSpec::new(object_key(0), 128 << 10)).await;
@@ -227,7 +227,7 @@ pub fn eviction_under_faults(seed: u64) -> Vec<Violation> {
         }
 
         let key = format!("cache:{number}");
-        is_written(&mut world, writer, Request::Put(put(&key, DAY_MS)));
+        is_written(&mut world, writer, NativeRequest::Put(put(&key, DAY_MS)));
         wait(&mut world, rng.below(MOMENT));
         if number % 2 == 0 {
             expected.push((key, false));

@@ -93,7 +93,7 @@ pub(super) fn all_sites_extend_one_expiry(seed: u64, print_trace: bool) -> Vec<V
     }
     // Each site leaves a deadline beside the value.
     let versions_max = owners.len() + 1;
-    let copies = world.fetch_entry(owners[0], &format!("{TAG}t").into(), FetchMode::Full).map_or(0, |entry| entry.versions().len());
+    let copies = world.fetch_entry(owners[0], &format!("{TAG}t").into(), FetchMode::Full).map_or(0, |entry| entry.live().len());
     expect(&mut world, "site", (1..=versions_max).contains(&copies), &format!("the key has {copies} versions"));
     finish(world)
 }

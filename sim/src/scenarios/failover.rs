@@ -6,16 +6,14 @@ use super::transactions::{MOMENT, X, audit, create, delete, hold, let_settle, ow
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
-use crate::plan::conditions::OldPeer;
 use crate::plan::redis::RedisPlan;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use henge::consensus::ConsensusMessage;
-use henge::unstable::redis::Response;
 
 fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
-    let world = start(Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
+    let world = start(Plan { redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);
     let owners = owners(&world);
     (world, owners)
 }
@@ -52,28 +50,6 @@ pub(super) fn retry_finds_no_majority(seed: u64, print_trace: bool) -> Vec<Viola
     sever(&mut world, c, a);
     wait(&mut world, 11 * SECOND);
     audit(world)
-}
-
-/// The proposer of an operation freezes before it replies, and an owner of protocol 6 has returned meanwhile.
-pub(super) fn retry_meets_an_older_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (_, [a, b, c]) = start_owners(seed, false);
-    let old_peers = vec![OldPeer { node: b, upgrade_after: None }];
-    let plan = Plan { is_upgraded: true, old_peers, old_protocol: 6, redis: Some(RedisPlan::default()), ..plan(seed, 3) };
-    let mut world = start(plan, print_trace);
-    let increment = async |task| Connection::new(&Frontend::new(task)).send(format!("HINCRBY {X} n 1")).await;
-
-    world.go_down_for(b, Down::Kill, 2 * SECOND);
-    wait(&mut world, 3 * SECOND / 2);
-    hold(&mut world, move |from, _, message| from == a && matches!(message, ConsensusMessage::Forwarded { .. }));
-    let first = world.spawn(c, increment);
-    wait(&mut world, 2 * SECOND);
-    world.nodes[a].paused_until = world.time + 3 * SECOND;
-
-    // The second runs as a block.
-    let replies = [world.join(first), world.run_task(c, increment)];
-    let expected = [1, 2].map(|sum| Some(Response::Integer(sum)));
-    expect(&mut world, "redis", replies == expected, &format!("two increments have returned {replies:?}"));
-    finish(world)
 }
 
 /// A retry finds its condition false. That has become true when the first proposer wakes, and c may have dropped the receipt.
@@ -119,7 +95,7 @@ pub(super) fn large_reply_is_lost(seed: u64, print_trace: bool) -> Vec<Violation
         (format!("GETDEL {X}text").into(), "was applied"),
     ] {
         hold(&mut world, move |from, _, message| {
-            from == a && matches!(message, ConsensusMessage::Forwarded { reply: Ok(outcome), .. } if outcome.fencing_token != 0)
+            from == a && matches!(message, ConsensusMessage::Forwarded { outcome, .. } if outcome.fencing_token != 0)
         });
         let started = world.spawn(c, async move |task| Connection::new(&Frontend::new(task)).send(command).await);
         wait(&mut world, MOMENT);

@@ -28,7 +28,7 @@ enum Port {
 }
 
 fn start_owners(seed: u64, print_trace: bool, port: Port) -> (World, [usize; 3]) {
-    let mut plan = Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
+    let mut plan = Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
     // On faster links, the busy clients would send thousands of commands.
     plan.network.delay_min = 1_000;
     plan.network.delay_max = 2_000;

@@ -7,13 +7,15 @@ use super::transactions::{self, X, block_applies};
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
+use crate::replication::applies;
+use crate::request::NativeRequest;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
-use henge::message::{Apply, Body, FailureKind, Get, Quorum, Reply};
+use henge::message::{Apply, Body, FailureKind, Get, Quorum};
 use henge::unstable::redis::{Quorums, Response};
-use henge::unstable::{Change, Scan, Write, WriteOptions};
+use henge::unstable::{Change, PlainReply, Scan, Write, WriteOptions};
 use henge::vclock::unpack;
 
 /// Less than the delay between any two sites (microseconds).
@@ -41,7 +43,7 @@ pub(super) fn counter_is_deleted_with_a_context(seed: u64, print_trace: bool) ->
 impl Race {
     /// Begins the delete at each moment around the increment.
     fn run(self, seed: u64, print_trace: bool) -> Vec<Violation> {
-        let mut world = start(Plan { is_upgraded: true, ..sites::plan(seed, RedisPlan::default()) }, print_trace);
+        let mut world = start(sites::plan(seed, RedisPlan::default()), print_trace);
         wait(&mut world, SECOND);
         let owners = world.owners_of(world.partition_of(TAG.as_bytes()));
 
@@ -101,7 +103,7 @@ impl Race {
 }
 
 fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
-    let get = henge::message::Request::Get(Get {
+    let get = NativeRequest::Get(Get {
         key: key.to_string().into(),
         path: String::new(),
         r: Quorum::Default,
@@ -111,7 +113,7 @@ fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
         wants_context: true,
     });
     match world.run_task(peer, async move |task| Frontend::new(task).request(get).await) {
-        Some(Reply::Found(found)) => found.context,
+        Some(PlainReply::Found(found)) => found.context,
         other => {
             expect(world, "scenario", false, &format!("the read of {key} has returned {other:?}"));
             Bytes::new()
@@ -121,10 +123,10 @@ fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
 
 /// A block creates a key and deletes it again, while the replicas receive no deletes.
 pub(super) fn plain_read_meets_a_block(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let plan = Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
+    let plan = Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
     let mut world = start(plan, print_trace);
     let is_delete = |apply: &Apply| unpack(&apply.entry).is_ok_and(|entry| entry.dots().next().is_none());
-    block(&mut world, move |_, _, message| message.applies().iter().any(is_delete));
+    block(&mut world, move |_, _, message| applies(message).into_iter().any(is_delete));
 
     let commands = [format!("INCR {X}"), format!("PEXPIREAT {X} 1")];
     let sent = world.send_pipeline(0, vec![Request::Block(commands.into())]);

@@ -4,7 +4,6 @@ use super::directed::{SECOND, quiet_plan, start, wait};
 use super::ring_changes::expect;
 use super::transactions::MOMENT;
 use crate::oracle::Violation;
-use crate::plan::Plan;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::{Action, World};
 use henge::unstable::ChannelMessage;
@@ -14,7 +13,7 @@ const LOAD: &str = "SCRIPT LOAD return";
 const EXISTS: &str = "SCRIPT EXISTS 63143b6f8007b98c53ca2149822777b3566f9241";
 
 fn start_serving(seed: u64, print_trace: bool) -> World {
-    let mut world = start(Plan { is_upgraded: true, ..quiet_plan(seed, 3, 1) }, print_trace);
+    let mut world = start(quiet_plan(seed, 3, 1), print_trace);
     for peer in 0..3 {
         world.serve_inquiries(peer);
     }

@@ -5,6 +5,7 @@ use super::ordering::{PLAIN, owners, plan, race};
 use super::ring_changes::{expect, finish};
 use super::transactions::MOMENT;
 use crate::oracle::Violation;
+use crate::replication::has_applies;
 use crate::world::{Action, World};
 
 /// Runs a command at the first owner, with this fate for its write to the third. Anti-entropy stays blocked.
@@ -12,7 +13,7 @@ fn write(world: &mut World, command: &str, action: Action) {
     let [first, _, third] = owners(world, PLAIN);
     world.intercept(move |_, to, message| match message {
         _ if exchange_partition(message).is_some() => Action::Drop,
-        _ if to == third && !message.applies().is_empty() => action,
+        _ if to == third && has_applies(message) => action,
         _ => Action::Send,
     });
     race(world, PLAIN, &[(first, command)]);

@@ -7,13 +7,14 @@ use super::ring_changes::expect;
 use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::plan::Plan;
+use crate::request::NativeRequest;
 use crate::world::World;
 use crate::world::calls::{Call, Response};
 use crate::world::objects::{DownloadSpec, UploadEnd, object_key};
 use bytes::Bytes;
-use henge::message::{Body, Expiry, Get, KeyOperation, List, Mutation, Put, Quorum, Remove, Reply, Request, Transaction};
+use henge::message::{Body, Expiry, Get, KeyOperation, List, Mutation, Put, Quorum, Remove, Transaction};
 use henge::ring::PartitionId;
-use henge::unstable::Stage;
+use henge::unstable::{PlainReply, Stage};
 use std::collections::BTreeMap;
 
 const PEERS: usize = 5;
@@ -28,7 +29,7 @@ const FAULT: u64 = 60 * SECOND;
 fn put(key: &Bytes, bytes: usize) -> Call {
     let (key, body, context, w) = (key.clone(), Body::Bytes(vec![0; bytes].into()), Bytes::new(), Quorum::Default);
     let put = Put { key, body, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms: 0, wants_context: false };
-    Call::Request(Request::Put(put))
+    Call::Request(NativeRequest::Put(put).into())
 }
 
 /// One key for each partition. They are outside the workload's key space.
@@ -53,10 +54,10 @@ fn calls(key: &Bytes) -> [Call; 5] {
     let remove = Remove { key: key.clone(), path: path(), context: none(), w: quorum, deadline_ms, retry: None, strict: false };
     [
         put(key, 1),
-        Call::Request(Request::Get(get)),
+        Call::Request(NativeRequest::Get(get).into()),
         Call::Transaction(Transaction::new([write])),
-        Call::Request(Request::List(list)),
-        Call::Request(Request::Remove(remove)),
+        Call::Request(NativeRequest::List(list).into()),
+        Call::Request(NativeRequest::Remove(remove).into()),
     ]
 }
 
@@ -71,7 +72,7 @@ fn expect_prompt(world: &mut World, what: &str, request: impl FnOnce(&mut World)
 fn expect_service(world: &mut World, peer: usize) {
     for request in keys(world).iter().flat_map(calls) {
         expect_prompt(world, &format!("{request:?} at peer {peer}"), |world| match call(world, peer, request.clone()) {
-            Response::Request(reply) => matches!(reply, Reply::Written(_) | Reply::Found(_) | Reply::Listed(_)),
+            Response::Request(reply) => matches!(reply, PlainReply::Written(_) | PlainReply::Found(_) | PlainReply::Listed(_)),
             Response::Transaction(reply) => reply.is_ok(),
             _ => false,
         });
@@ -185,12 +186,12 @@ pub(super) fn await_step_back(world: &mut World, victim: usize, slowdown: Slowdo
 }
 
 pub(super) fn disk_has_stepped_back(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let plan = Plan { is_upgraded: true, ..objects::plan(seed, PEERS) };
+    let plan = objects::plan(seed, PEERS);
     run_plan(plan, print_trace, |world, victim| await_step_back(world, victim, Slowdown::Disk(200_000)))
 }
 
 pub(super) fn stutter_has_stepped_back(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let plan = Plan { is_upgraded: true, ..objects::plan(seed, PEERS) };
+    let plan = objects::plan(seed, PEERS);
     run_plan(plan, print_trace, |world, victim| {
         await_step_back(world, victim, Slowdown::Stutter { stopped: 180_000, period: 230_000 })
     })

@@ -7,20 +7,23 @@ use crate::idioms::splits::{self, Phase, SITE, Step};
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
+use crate::replication::{applies, has_applies};
+use crate::request::NativeRequest;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::LOCAL;
 use crate::world::{Action, World};
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::{Expire, FetchMode, Message, PatchBody, Quorum, Reply, Request, Update};
+use henge::message::{Expire, FetchMode, PatchBody, Quorum, Update};
 use henge::unstable::redis::Quorums;
+use henge::unstable::{PeerMessage, PlainReply};
 
 const KEY: Bytes = Bytes::from_static(b"k");
 /// Long enough for everything that has expired to be reclaimed (microseconds).
 const RECLAIMED: u64 = (EXPIRY_GRACE_MS + 10_000) * 1_000;
 
 fn start_peers(seed: u64, print_trace: bool, peers: usize) -> World {
-    start(Plan { redis: Some(RedisPlan::default()), is_upgraded: true, ..transactions::plan(seed, peers) }, print_trace)
+    start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)
 }
 
 fn run_steps(world: &mut World, steps: impl IntoIterator<Item = Step>) {
@@ -38,7 +41,7 @@ fn add_members(world: &mut World, key: &str, count: usize) {
     run(world, &format!("a SADD {key}{}", String::from_iter((0..count).map(|member| format!(" {member:x<80}")))));
 }
 
-fn call(world: &mut World, peer: usize, request: Request) -> Option<Reply> {
+fn call(world: &mut World, peer: usize, request: NativeRequest) -> Option<PlainReply> {
     world.run_task(peer, async move |task| Frontend::new(task).request(request).await)
 }
 
@@ -88,7 +91,7 @@ fn run_splits(mut world: World, site_offset_ms: i64, is_brief: bool) -> Vec<Viol
     run_phase(&mut world, Phase::Healed);
 
     let left = world.fetch_entry(0, &"split0".into(), FetchMode::Full);
-    let is_clean = !has_alarm(&world) && left.is_some_and(|entry| entry.versions().is_empty());
+    let is_clean = !has_alarm(&world) && left.is_some_and(|entry| entry.live().is_empty());
     expect(&mut world, "expiry", is_clean, "the alarm, or the deadline of a deleted key, remains");
     finish(world)
 }
@@ -138,7 +141,7 @@ pub(super) fn field_expires_between_extensions(seed: u64, print_trace: bool) -> 
     let mut world = start_peers(seed, print_trace, 3);
     run(&mut world, "a HSET k x 1; a EXPIRE k 9000");
     let field = Update::of(KEY, PatchBody::Merge { json: r#"{"y":"1"}"#.into() });
-    call(&mut world, 0, Request::Update(Update { ttl_ms: 1_000, ..field }));
+    call(&mut world, 0, NativeRequest::Update(Update { ttl_ms: 1_000, ..field }));
 
     run(&mut world, "a HLEN k -> 2");
     wait(&mut world, SECOND);
@@ -155,8 +158,8 @@ pub(super) fn later_life_arrives_during_an_addition(seed: u64, print_trace: bool
     wait(&mut world, SECOND / 10);
 
     let extension = Expire::of(KEY, world.true_wall_ms() + 9_000_000);
-    call(&mut world, 0, Request::Expire(extension));
-    call(&mut world, 0, Request::Update(Update::of(KEY, PatchBody::Merge { json: r#"{"y":"1"}"#.into() })));
+    call(&mut world, 0, NativeRequest::Expire(extension));
+    call(&mut world, 0, NativeRequest::Update(Update::of(KEY, PatchBody::Merge { json: r#"{"y":"1"}"#.into() })));
     world.join(addition);
 
     wait(&mut world, 3 * SECOND);
@@ -171,7 +174,7 @@ pub(super) fn stale_replica_deletes_a_deadline<const MEMBERS: usize>(seed: u64, 
     add_members(&mut world, "k", MEMBERS);
 
     // Reads would repair it.
-    block(&mut world, |_, to, message| to == SITE && message.applies().is_empty());
+    block(&mut world, |_, to, message| to == SITE && !has_applies(message));
     run(&mut world, "a EXPIRE k 3 -> 1");
     run(&mut world, "c DEL k");
     world.stop_intercepting();
@@ -186,7 +189,7 @@ pub(super) fn stale_replica_deletes_a_string_deadline(seed: u64, print_trace: bo
     block_applies(&mut world, |_, to, _| to == SITE);
     run(&mut world, &format!("a SET k {}; a EXPIRE k 9000 -> 1", "x".repeat(8_000)));
 
-    block(&mut world, |_, to, message| to == SITE && message.applies().is_empty());
+    block(&mut world, |_, to, message| to == SITE && !has_applies(message));
     run(&mut world, "a EXPIRE k 3 -> 1");
     run(&mut world, "c DEL k");
     world.stop_intercepting();
@@ -201,13 +204,13 @@ pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool)
     block_applies(&mut world, |_, to, _| to == SITE);
     add_members(&mut world, "k", 100);
 
-    let is_missed = |to: usize, message: &Message| match message.applies() {
+    let is_missed = |to: usize, message: &PeerMessage| match &applies(message)[..] {
         [] => to == SITE,
         applies => to != SITE && applies.iter().any(|apply| apply.key == KEY),
     };
     block(&mut world, move |from, to, message| is_missed(to, message) || from == SITE);
     let expire = Expire::of(KEY, world.true_wall_ms() + 9_000_000);
-    let pending = world.spawn(0, async move |task| Frontend::new(task).request(Request::Expire(expire)).await);
+    let pending = world.spawn(0, async move |task| Frontend::new(task).request(NativeRequest::Expire(expire)).await);
     wait(&mut world, SECOND / 2);
 
     // A set enters the cache of collections with its second write.
@@ -218,13 +221,13 @@ pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool)
 
     block(&mut world, move |_, to, message| is_missed(to, message));
     let reply = world.join(pending);
-    expect(&mut world, "liveness", matches!(reply, Some(Reply::Written(_))), &format!("the change of expiry got {reply:?}"));
+    expect(&mut world, "liveness", matches!(reply, Some(PlainReply::Written(_))), &format!("the change of expiry got {reply:?}"));
     finish(world)
 }
 
 /// Also returns a key whose proposer is not [`SITE`]. Every key counts as large, so a round waits as long as it may for all owners.
 fn start_for_rounds(seed: u64, print_trace: bool) -> (World, String) {
-    let mut plan = Plan { redis: Some(RedisPlan::default()), is_upgraded: true, ..transactions::plan(seed, 3) };
+    let mut plan = Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
     plan.tuning.collection_bytes_min = 0;
     let world = start(plan, print_trace);
 
@@ -237,7 +240,7 @@ fn start_for_rounds(seed: u64, print_trace: bool) -> (World, String) {
 fn expect_no_lone_deadline(world: &mut World, key: &str) {
     world.stop_intercepting();
     let entry = world.fetch_entry(SITE, &key.to_string().into(), FetchMode::Full);
-    expect(world, "expiry", entry.is_none_or(|entry| entry.versions().len() != 1), "a replica has a deadline without its values");
+    expect(world, "expiry", entry.is_none_or(|entry| entry.live().len() != 1), "a replica has a deadline without its values");
 }
 
 /// A replica misses a set and the round that gives it a TTL, except for the commit.
@@ -246,7 +249,7 @@ pub(super) fn stale_replica_gets_a_committed_deadline(seed: u64, print_trace: bo
     block_applies(&mut world, |_, to, _| to == SITE);
     add_members(&mut world, &key, 100);
 
-    block(&mut world, |_, to, message| to == SITE && !message.applies().iter().any(|apply| apply.relief));
+    block(&mut world, |_, to, message| to == SITE && !applies(message).iter().any(|apply| apply.relief));
     world.intercept_consensus(|_, to, _| if to == SITE { Action::Drop } else { Action::Send });
     run(&mut world, &format!("a EXPIRE {key} 9000 & EXISTS {key}"));
     expect_no_lone_deadline(&mut world, &key);
@@ -279,13 +282,13 @@ pub(super) fn extension_stays_at_one_owner(seed: u64, print_trace: bool) -> Vec<
     let mut world = start_peers(seed, print_trace, 3);
     run(&mut world, "a SET k v EX 9");
     block_applies(&mut world, |_, _, _| true);
-    let reply = call(&mut world, SITE, Request::Expire(Expire { w: Quorum::Exactly(1), ..Expire::of(KEY, 0) }));
+    let reply = call(&mut world, SITE, NativeRequest::Expire(Expire { w: Quorum::Exactly(1), ..Expire::of(KEY, 0) }));
 
     cut_off(&mut world, &[SITE]);
     world.stop_intercepting();
     wait(&mut world, RECLAIMED + 9 * SECOND);
     heal(&mut world);
-    run(&mut world, if matches!(reply, Some(Reply::Written(_))) { "a EXISTS k -> 1" } else { "a EXISTS k -> 0" });
+    run(&mut world, if matches!(reply, Some(PlainReply::Written(_))) { "a EXISTS k -> 1" } else { "a EXISTS k -> 0" });
     finish(world)
 }
 
@@ -309,8 +312,8 @@ pub(super) fn slow_clocks_extend_after_a_pull(seed: u64, print_trace: bool) -> V
 pub(super) fn stale_owner_increments(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace, 3);
     block_applies(&mut world, |from, to, _| from != SITE && to == SITE);
-    call(&mut world, 0, Request::Update(Update { ttl_ms: 2_000, ..Update::increment(KEY, "", 100) }));
-    call(&mut world, SITE, Request::Update(Update::increment(KEY, "", 1)));
+    call(&mut world, 0, NativeRequest::Update(Update { ttl_ms: 2_000, ..Update::increment(KEY, "", 100) }));
+    call(&mut world, SITE, NativeRequest::Update(Update::increment(KEY, "", 1)));
 
     run(&mut world, "a GET k -> 101");
     wait(&mut world, 2 * SECOND);

@@ -105,7 +105,7 @@ pub(super) fn publication_is_unanswered(seed: u64, print_trace: bool) -> Vec<Vio
     let (mut world, [_, b, _]) = start_owners(plan(seed, 3), print_trace);
     let upload = begin_upload(&mut world, b, UploadSpec { stall: 2 * MOMENT, ..object() });
     world.intercept_consensus(|_, _, message| match message {
-        ConsensusMessage::Forwarded { reply: Ok(outcome), .. } if outcome.results.len() == 2 => Action::Drop,
+        ConsensusMessage::Forwarded { outcome, .. } if outcome.results.len() == 2 => Action::Drop,
         _ => Action::Send,
     });
     expect_result(&mut world, upload, UploadEnd::Stored);
@@ -260,18 +260,14 @@ pub(super) fn garbage_needs_no_walk(seed: u64, print_trace: bool) -> Vec<Violati
     finish(world)
 }
 
-/// Small objects have one hash tag. Only a cluster that requires protocol 6 stores their chunks at other peers.
+/// Small objects have one hash tag. Their chunks must still be spread beyond the owners of that tag.
 pub(super) fn tagged_objects(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut violations = Vec::new();
-    for is_upgraded in [false, true] {
-        let mut world = start(Plan { is_upgraded, ..plan(seed, 5) }, print_trace);
-        for _ in 0..20 {
-            store(&mut world, 0, UploadSpec::new(object_key(1), 2 * CHUNK_BYTES));
-        }
-
-        let holders = (0..5).filter(|n| world.internal_keys_at(*n) > 0).count();
-        expect(&mut world, "object", (holders > 3) == is_upgraded, &format!("{holders} peers have chunks"));
-        violations.append(&mut world.violations);
+    let mut world = start(plan(seed, 5), print_trace);
+    for _ in 0..20 {
+        store(&mut world, 0, UploadSpec::new(object_key(1), 2 * CHUNK_BYTES));
     }
-    violations
+
+    let holders = (0..5).filter(|n| world.internal_keys_at(*n) > 0).count();
+    expect(&mut world, "object", holders > 3, &format!("only {holders} peers have chunks"));
+    world.violations
 }

@@ -13,6 +13,7 @@ use crate::plan::Plan;
 use crate::plan::objects::ObjectPlan;
 use crate::plan::redis::RedisPlan;
 use crate::plan::ring::RingPlan;
+use crate::replication::has_applies;
 use crate::workload::redis::Request;
 use crate::workload::redis::races::Group;
 use crate::workload::redis::scripts::{FAIL, MIRROR, TRESPASS};
@@ -80,7 +81,7 @@ pub(super) fn increments_race(seed: u64, print_trace: bool) -> Vec<Violation> {
 
 /// The clock of the block's peer is behind the proposer's. The new member must not expire before the others.
 pub(super) fn member_follows_new_ttl(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(Plan { is_upgraded: true, ..plan(seed, true) }, print_trace);
+    let mut world = start(plan(seed, true), print_trace);
     let [_, second, _] = owners(&world, PLAIN);
     world.set_clock_offset(second, -500);
 
@@ -154,7 +155,7 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
 /// The lock server misses each increment of another holder, and then runs its own in a pipeline: first while it must wait for the
 /// lock, and then when the lock is free.
 pub(super) fn pipeline_at_stale_server(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start(Plan { is_upgraded: true, ..plan(seed, true) }, print_trace);
+    let mut world = start(plan(seed, true), print_trace);
     let [server, second, third] = owners(&world, PLAIN);
     let beside = groups().find(|group| [second, third].contains(&owners(&world, *group)[0])).expect("another owner serves a lock");
     block_writes(&mut world, [second, third, server]);
@@ -461,7 +462,7 @@ pub(super) fn fast_first_owner_leaves(seed: u64, print_trace: bool) -> Vec<Viola
     world.clocks_jumped = true;
     world.nodes[leaver].clock.set_wall_offset(world.time, 50_000);
     block(&mut world, move |from, to, message| {
-        (from == leaver && to == successor && !message.applies().is_empty())
+        (from == leaver && to == successor && has_applies(message))
             || (from == successor && exchange_partition(message) == Some(partition))
     });
     race(&mut world, group, &[(leaver, "SET $ 1")]);

@@ -5,13 +5,13 @@ use super::ring_changes::expect;
 use super::transactions::{self, block_applies, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
+use crate::request::NativeRequest;
 use crate::world::World;
 use crate::world::calls::{Call, Response};
 use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
-use henge::message::{
-    Body, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Put, Quorum, Reply, Request, Transaction, Update, Value,
-};
+use henge::message::{Body, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Put, Quorum, Transaction, Update, Value};
+use henge::unstable::PlainReply;
 use henge::unstable::redis::Response as RedisResponse;
 use henge::vclock::Selection;
 use std::cell::RefCell;
@@ -30,23 +30,23 @@ pub(super) fn call(world: &mut World, peer: usize, call: Call) -> Response {
     response.take().unwrap_or(Response::Lost)
 }
 
-fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> Reply {
+fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> PlainReply {
     let update = Update { ttl_ms, deadline_ms: DEADLINE_MS, ..Update::of(KEY, PatchBody::Merge { json: json.into() }) };
-    let reply = call(world, peer, Call::Request(Request::Update(update))).into_reply();
+    let reply = call(world, peer, Call::Request(NativeRequest::Update(update).into())).into_reply();
     // A write without a context supersedes only older timestamps.
     wait(world, 5_000);
     reply
 }
 
-fn read(world: &mut World, peer: usize, path: String) -> Reply {
+fn read(world: &mut World, peer: usize, path: String) -> PlainReply {
     let (r, session) = (Quorum::Default, Bytes::new());
     let get = Get { key: KEY, path, r, session, last_writer_wins: true, deadline_ms: DEADLINE_MS, wants_context: false };
-    call(world, peer, Call::Request(Request::Get(get))).into_reply()
+    call(world, peer, Call::Request(NativeRequest::Get(get).into())).into_reply()
 }
 
 fn expect_value(world: &mut World, peer: usize, json: &str) {
     match read(world, peer, String::new()) {
-        Reply::Found(found) if found.value == Some(Value::Json(json.to_string().into())) => {}
+        PlainReply::Found(found) if found.value == Some(Value::Json(json.to_string().into())) => {}
         other => {
             world.violations.push(Violation::new("quorum-read", format!("{json} was acknowledged, but peer {peer} read {other:?}")))
         }
@@ -71,7 +71,7 @@ fn with_stale_first_owner(seed: u64, print_trace: bool, hides_faults: bool) -> (
 }
 
 /// A peer that reaches all owners reads and writes while the first is cut off, and then while all are cut off from each other.
-/// The owners do not report that, like those of an older release.
+/// The owners have yet to report that.
 pub(crate) fn requests_through_another_peer(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners, other) = with_stale_first_owner(seed, print_trace, true);
     wait(&mut world, SECOND / 5);
@@ -96,7 +96,7 @@ pub(crate) fn read_at_a_starting_owner(seed: u64, print_trace: bool) -> Vec<Viol
         world.nodes[owners[0]].peer.is_some() && world.network.link(owners[0], other).is_up
     });
     wait(&mut world, SECOND / 4);
-    if let Reply::Found(found) = read(&mut world, owners[0], String::new())
+    if let PlainReply::Found(found) = read(&mut world, owners[0], String::new())
         && found.value != Some(Value::Json(r#"{"n":2}"#.into()))
     {
         world.violations.push(Violation::new("quorum-read", format!("an owner that had just started read {found:?}")));
@@ -110,7 +110,7 @@ pub(crate) fn field_beside_a_short_lived_one(seed: u64, print_trace: bool) -> Ve
     merge(&mut world, 0, r#"{"name":"a"}"#, 0);
     merge(&mut world, 0, r#"{"otp":"1"}"#, 3_000);
     match read(&mut world, 1, Selection::sample_path([])) {
-        Reply::Found(found) if found.expiry_ms == 0 => {}
+        PlainReply::Found(found) if found.expiry_ms == 0 => {}
         other => {
             world.violations.push(Violation::new("collection", format!("the sample of a key that never expires is {other:?}")))
         }
@@ -200,7 +200,7 @@ fn change_large_hint(seed: u64, print_trace: bool) -> World {
         expect(
             &mut world,
             "liveness",
-            matches!(reply, Reply::Written(_)),
+            matches!(reply, PlainReply::Written(_)),
             &format!("a sloppy quorum was reachable, but: {reply:?}"),
         );
     }
@@ -215,14 +215,15 @@ pub(crate) fn replacement_meets_a_newer_field(seed: u64, print_trace: bool) -> V
     merge(&mut world, 0, r#"{"a":1,"b":1}"#, 0);
     let (path, r, session) = (String::new(), Quorum::Default, Bytes::new());
     let get = Get { key: KEY, path, r, session, last_writer_wins: false, deadline_ms: DEADLINE_MS, wants_context: true };
-    let Reply::Found(Found { context, .. }) = call(&mut world, 0, Call::Request(Request::Get(get))).into_reply() else {
+    let PlainReply::Found(Found { context, .. }) = call(&mut world, 0, Call::Request(NativeRequest::Get(get).into())).into_reply()
+    else {
         return vec![Violation::new("quorum-read", "the document was acknowledged, but is not found".to_string())];
     };
     merge(&mut world, 0, r#"{"c":1}"#, 0);
     let (body, w) = (Body::Json(r#"{"x":1,"y":1,"z":1}"#.into()), Quorum::Default);
     let put =
         Put { key: KEY, body, context, w, deadline_ms: DEADLINE_MS, retry: None, strict: false, ttl_ms: 0, wants_context: false };
-    call(&mut world, 0, Call::Request(Request::Put(put)));
+    call(&mut world, 0, Call::Request(NativeRequest::Put(put).into()));
     expect_value(&mut world, 1, r#"{"c":1,"x":1,"y":1,"z":1}"#);
     world.violations
 }

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use henge::message::{Body, FailureKind, Quorum};
 use henge::unstable::{Backend, Change, Direction, Filter, Operation, Range, Scan, TransactionRequest, Write, WriteOptions};
 
-fn start_cluster(seed: u64, peers: usize, is_upgraded: bool, print_trace: bool) -> World {
-    start(Plan { is_upgraded, redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)
+fn start_cluster(seed: u64, peers: usize, print_trace: bool) -> World {
+    start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)
 }
 
 fn write(world: &mut World, peer: usize, key: &str, change: Change, w: Quorum) {
@@ -39,7 +39,7 @@ fn expect_keys(world: &mut World, peer: usize, range: Range, expected: &[String]
 
 /// Each owner alone has one field of a document, and its own value of another.
 pub(super) fn filter_meets_divergent_replicas(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 4, true, print_trace);
+    let mut world = start_cluster(seed, 4, print_trace);
     let owners = world.owners_of(world.partition_of(b"order"));
     block_applies(&mut world, |from, to, _| from != to);
     for (number, owner) in owners.iter().enumerate() {
@@ -61,7 +61,7 @@ pub(super) fn filter_meets_divergent_replicas(seed: u64, print_trace: bool) -> V
 
 /// Both directions equal the model, between any bounds and in any pages, although one owner has missed some puts and deletes.
 pub(super) fn scans_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 5, true, print_trace);
+    let mut world = start_cluster(seed, 5, print_trace);
     let names = Vec::from_iter((0..40).map(|number| format!("k{}", number * 7)));
     for name in names.iter().step_by(2).map(String::as_str).chain(["j", "l"]) {
         put(&mut world, name);
@@ -91,16 +91,8 @@ pub(super) fn scans_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violati
     finish(world)
 }
 
-pub(super) fn reverse_scan_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 3, false, print_trace);
-    let scan = Scan::of("k".into()).between(Bytes::new(), Bytes::new(), Direction::Reverse);
-    let keys = keys_of(&mut world, 0, Range::of(scan));
-    expect(&mut world, "scan", keys == Some(Err(FailureKind::BadRequest)), &format!("a reverse scan has returned {keys:?}"));
-    world.violations
-}
-
 pub(super) fn prefix_delete_meets_a_bucket(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 3, true, print_trace);
+    let mut world = start_cluster(seed, 3, print_trace);
     let kept = [".buckets/acme-files", "acme-files/1", "acme-files/2", "acmf"].map(String::from);
     for key in kept.iter().map(String::as_str).chain(["acme", "acme/1", "acme:1"]) {
         put(&mut world, key);
@@ -120,15 +112,8 @@ fn add_to_json(world: &mut World, paths: &[&str]) -> Option<Result<Vec<Option<i6
     Some(outcome.map(|outcome| outcome.results.iter().map(|result| result.number).collect()).map_err(|failure| failure.kind))
 }
 
-pub(super) fn json_addition_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 3, false, print_trace);
-    let sums = add_to_json(&mut world, &[""]);
-    expect(&mut world, "transaction", sums == Some(Err(FailureKind::BadRequest)), &format!("an addition has returned {sums:?}"));
-    world.violations
-}
-
 pub(super) fn json_addition_meets_a_number_above_it(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_cluster(seed, 3, true, print_trace);
+    let mut world = start_cluster(seed, 3, print_trace);
     let cases = [
         (&["a.b", "a.b"][..], Ok(vec![Some(2), Some(4)])),
         (&["a.b", "a.b.c.d"], Err(FailureKind::BadRequest)),

@@ -36,10 +36,6 @@ fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     start_owners_with(transactions::plan(seed, 5), print_trace)
 }
 
-fn start_upgraded_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
-    start_owners_with(Plan { is_upgraded: true, ..transactions::plan(seed, 5) }, print_trace)
-}
-
 fn start_owners_with(plan: Plan, print_trace: bool) -> (World, [usize; 3]) {
     let world = start(Plan { redis: Some(RedisPlan::default()), ..plan }, print_trace);
     let owners = world.owners_of(world.partition_of(tag(GROUP).as_bytes())).try_into().expect("there are three owners");
@@ -106,7 +102,7 @@ pub(super) fn delete_at_a_cut_off_owner(seed: u64, print_trace: bool) -> Vec<Vio
 
 /// A set has won against a string, and loses its last member: at each peer, alone and in a block.
 pub(super) fn last_member_of_a_winning_set(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, _) = start_upgraded_owners(seed, print_trace);
+    let (mut world, _) = start_owners(seed, print_trace);
     for (peer, is_block) in (0..5).flat_map(|peer| [(peer, false), (peer, true)]) {
         let key = key(&format!("contested{peer}{is_block}"));
         let replies = world.run_task(peer, async move |task| {
@@ -265,7 +261,7 @@ fn send_all(world: &mut World, peer: usize, script: &str) -> Vec<Response> {
 
 /// Both sides of a cut add members, and one pops.
 pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, owners @ [first, _, stale]) = start_upgraded_owners(seed, print_trace);
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
     send_all(&mut world, first, "ZADD $ 1 popped 2 moved");
     wait(&mut world, SECOND);
     cut_off(&mut world, owners);
@@ -284,7 +280,7 @@ pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation
 
 /// The first pop loses its lock between its read and its write, since its peer freezes.
 pub(super) fn pops_lose_their_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [first, second, _]) = start_upgraded_owners(seed, print_trace);
+    let (mut world, [first, second, _]) = start_owners(seed, print_trace);
     send_all(&mut world, first, "ZADD $ 1 a 2 b");
     wait(&mut world, SECOND);
 
@@ -318,7 +314,7 @@ pub(super) fn comparison_resumes_beside_a_writer(seed: u64, print_trace: bool) -
 
 /// `command` loses its lock while its peer is frozen. When it resumes, another client keeps repeating `write`.
 fn resume_beside_a_writer(seed: u64, print_trace: bool, command: &str, write: &str) -> Vec<Violation> {
-    let (mut world, [first, second, _]) = start_upgraded_owners(seed, print_trace);
+    let (mut world, [first, second, _]) = start_owners(seed, print_trace);
     send_all(&mut world, first, write);
     wait(&mut world, SECOND);
 
@@ -351,23 +347,4 @@ fn resume_beside_a_writer(seed: u64, print_trace: bool, command: &str, write: &s
     let has_succeeded = matches!(reply, Some(Response::Array(_) | Response::Simple("OK")));
     expect(&mut world, "liveness", has_succeeded, &format!("the command replied {reply:?}"));
     finish(world)
-}
-
-pub(super) fn new_data_awaits_the_upgrade(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut violations = Vec::new();
-    for is_upgraded in [false, true] {
-        let mut world = start(Plan { is_upgraded, redis: Some(RedisPlan::default()), ..transactions::plan(seed, 5) }, print_trace);
-        let replies = send_all(&mut world, 0, "SELECT 1; SET $ v; SELECT 2; DBSIZE; SELECT 0; EXISTS $");
-
-        let is_right =
-            matches!(&replies[..], [_, set, _, Response::Integer(0), _, Response::Integer(0)] if (*set == OK) == is_upgraded);
-        expect(&mut world, "redis", is_right, &format!("upgraded: {is_upgraded}; replies: {replies:?}"));
-
-        let script = "ZADD $ 1 a; ZINCRBY $ 1 b; EVAL redis.call('ZADD',KEYS[1],1,'c') 1 $; ZCARD $";
-        let replies = send_all(&mut world, 0, script);
-        let is_right = replies.last() == Some(&Response::Integer(if is_upgraded { 3 } else { 0 }));
-        expect(&mut world, "redis", is_right, &format!("upgraded: {is_upgraded}; replies: {replies:?}"));
-        violations.extend(world.violations);
-    }
-    violations
 }

@@ -10,8 +10,9 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::workload::remove;
 use crate::world::{Action, World};
-use henge::message::{Message, Quorum};
+use henge::message::Quorum;
 use henge::storage::Store;
+use henge::unstable::PeerMessage;
 
 /// Few partitions keep the runs short, and make keys share them.
 fn start_small(seed: u64, print_trace: bool, peers: usize) -> World {
@@ -72,7 +73,7 @@ pub(super) fn read_during_restore(seed: u64, print_trace: bool) -> Vec<Violation
     world.lose_disk(b);
     let partition = world.partition(key);
     block(&mut world, move |_, to, message| {
-        let asks_for_key = matches!(message, Message::Fetch(_)) || exchange_partition(message) == Some(partition);
+        let asks_for_key = matches!(message, PeerMessage::Fetch(_)) || exchange_partition(message) == Some(partition);
         is_apply_of(message, key) || (to == a && asks_for_key)
     });
     world.wait_until("b has pulled from c", |world| {

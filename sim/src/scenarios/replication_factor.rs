@@ -8,7 +8,8 @@ use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
 use crate::world::World;
 use henge::membership::{Command, Phase};
-use henge::message::{Message, Quorum};
+use henge::message::Quorum;
+use henge::unstable::PeerMessage;
 
 /// Forms a cluster of five, and writes every key to all of its owners.
 fn start_five(seed: u64, print_trace: bool) -> World {
@@ -109,12 +110,12 @@ pub(super) fn owner_rebuilt_across_switch(seed: u64, print_trace: bool) -> Vec<V
     let [a, b, c, d, e] = nodes[..] else { return vec![Violation::new("scenario", "the key lacks five owners")] };
 
     // The copy cannot end while a cannot pull.
-    let is_pull_by_a = move |from: usize, message: &Message| from == a && exchange_partition(message).is_some();
+    let is_pull_by_a = move |from: usize, message: &PeerMessage| from == a && exchange_partition(message).is_some();
     block(&mut world, move |from, _, message| is_pull_by_a(from, message));
     commit(&mut world, lower);
     stall_in(&mut world, Phase::Copy);
-    let spreads_write = move |to: usize, message: &Message| {
-        let asks_for_key = exchange_partition(message) == Some(partition) || matches!(message, Message::Fetch(_));
+    let spreads_write = move |to: usize, message: &PeerMessage| {
+        let asks_for_key = exchange_partition(message) == Some(partition) || matches!(message, PeerMessage::Fetch(_));
         (asks_for_key && [a, e].contains(&to)) || (is_apply_of(message, key) && [c, d].contains(&to))
     };
     block(&mut world, move |from, to, message| {

@@ -1,16 +1,18 @@
 //! Native requests with default quorums, for keys outside the workload.
 
+use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
-use henge::message::{Body, Expire, Get, Put, Quorum, Remove, Reply, Request};
+use henge::message::{Body, Expire, Get, Put, Quorum, Remove};
+use henge::unstable::PlainReply;
 
 /// `None` if it failed.
-pub(super) fn send(world: &mut World, peer: usize, request: Request) -> Option<Reply> {
+pub(super) fn send(world: &mut World, peer: usize, request: NativeRequest) -> Option<PlainReply> {
     world.run_task(peer, async |task| task.request(request).await)?.ok()
 }
 
-pub(super) fn is_written(world: &mut World, peer: usize, request: Request) -> bool {
-    matches!(send(world, peer, request), Some(Reply::Written(_)))
+pub(super) fn is_written(world: &mut World, peer: usize, request: NativeRequest) -> bool {
+    matches!(send(world, peer, request), Some(PlainReply::Written(_)))
 }
 
 pub(super) fn is_found(world: &mut World, peer: usize, key: &str) -> bool {
@@ -23,7 +25,7 @@ pub(super) fn is_found(world: &mut World, peer: usize, key: &str) -> bool {
         deadline_ms: 0,
         wants_context: false,
     };
-    matches!(send(world, peer, Request::Get(get)), Some(Reply::Found(_)))
+    matches!(send(world, peer, NativeRequest::Get(get)), Some(PlainReply::Found(_)))
 }
 
 pub(super) fn put(key: &str, ttl_ms: u64) -> Put {
@@ -40,8 +42,8 @@ pub(super) fn put(key: &str, ttl_ms: u64) -> Put {
     }
 }
 
-pub(super) fn remove(key: &str) -> Request {
-    Request::Remove(Remove {
+pub(super) fn remove(key: &str) -> NativeRequest {
+    NativeRequest::Remove(Remove {
         key: bytes(key),
         path: String::new(),
         context: Bytes::new(),
@@ -52,8 +54,8 @@ pub(super) fn remove(key: &str) -> Request {
     })
 }
 
-pub(super) fn persist(key: &str) -> Request {
-    Request::Expire(Expire {
+pub(super) fn persist(key: &str) -> NativeRequest {
+    NativeRequest::Expire(Expire {
         key: bytes(key),
         expiry_ms: 0,
         context: Bytes::new(),

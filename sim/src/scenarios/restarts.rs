@@ -8,8 +8,6 @@ use super::transactions::{MOMENT, block_applies, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::oracle::redis::OK;
-use crate::plan::Plan;
-use crate::plan::conditions::OldPeer;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use henge::unstable::Runtime;
@@ -179,13 +177,6 @@ pub(super) fn hint_overtakes_an_owner(seed: u64, print_trace: bool) -> Vec<Viola
     world.join(hinted);
     world.join(next);
     finish(world)
-}
-
-/// A graceful restart during an upgrade, whose links do not report stages.
-pub(super) fn older_owner_returns(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let old_peers = (0..5).map(|node| OldPeer { node, upgrade_after: None }).collect();
-    let world = start(Plan { old_peers, is_upgraded: false, ..plan(seed, false) }, print_trace);
-    read_at_returning_owner(world, stop)
 }
 
 /// A restart after a crash.

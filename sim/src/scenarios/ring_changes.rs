@@ -12,8 +12,9 @@ use crate::plan::ring::RingPlan;
 use crate::workload::crdt::increment;
 use crate::world::{Action, World};
 use henge::membership::{Command, Phase};
-use henge::message::{FetchMode, Message, Quorum};
+use henge::message::{FetchMode, Quorum};
 use henge::ring::MemberId;
+use henge::unstable::PeerMessage;
 
 pub(super) fn start_ring(seed: u64, print_trace: bool, founders: usize) -> World {
     let ring = Some(RingPlan::scripted(founders));
@@ -54,7 +55,7 @@ fn find_key(world: &World, target: &[usize], is_wanted: impl Fn(&[usize], &[usiz
     world.keys().find(is_wanted).expect("the keys cover most partitions")
 }
 
-pub(super) fn block(world: &mut World, is_blocked: impl Fn(usize, usize, &Message) -> bool + 'static) {
+pub(super) fn block(world: &mut World, is_blocked: impl Fn(usize, usize, &PeerMessage) -> bool + 'static) {
     world.intercept(move |from, to, message| if is_blocked(from, to, message) { Action::Drop } else { Action::Send });
 }
 
@@ -153,7 +154,7 @@ pub(super) fn coordinator_leaves(seed: u64, print_trace: bool) -> Vec<Violation>
     let mut world = start_ring(seed, print_trace, 3);
     let client = world.add_scripted_client();
     world.clients[client].deadline_ms = Some(10_000);
-    world.intercept(|_, _, message| if matches!(message, Message::Applied(_)) { Action::Hold } else { Action::Send });
+    world.intercept(|_, _, message| if matches!(message, PeerMessage::Applied(_)) { Action::Hold } else { Action::Send });
     world.submit(client, 2, |workload| workload.put_plain(KeyId(0), Quorum::Default));
     begin_change(&mut world, &[0, 1, 3]);
     wait(&mut world, 5 * SECOND);
@@ -245,7 +246,7 @@ pub(super) fn slow_copy(seed: u64, print_trace: bool) -> Vec<Violation> {
     block(&mut world, |_, _, message| exchange_partition(message).is_some());
     begin_change(&mut world, &[3, 4, 5]);
     stall_in(&mut world, Phase::Copy);
-    let is_empty = world.fetch_entry(3, &key_name(key), FetchMode::Dots).is_some_and(|entry| entry.versions().is_empty());
+    let is_empty = world.fetch_entry(3, &key_name(key), FetchMode::Dots).is_some_and(|entry| entry.live().is_empty());
     let is_complete = world.nodes[3].peer.as_ref().is_some_and(|peer| peer.store().is_complete(world.partition(key)));
     expect(&mut world, "ring", !(is_empty && is_complete), "a replica that was never copied counts as complete");
     finish(world)

@@ -83,11 +83,6 @@ fn upload_one_part(world: &mut World, peer: usize) -> Option<Rc<Multipart>> {
     })
 }
 
-/// The first bucket upgrades the cluster.
-pub(super) fn first_bucket(seed: u64, print_trace: bool) -> Vec<Violation> {
-    finish(start_owners(seed, print_trace).0)
-}
-
 /// An upload is idle for more than two leases, and is then completed.
 pub(super) fn upload_is_idle(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace);
@@ -214,7 +209,7 @@ pub(super) fn proposer_thaws_at_once(seed: u64, print_trace: bool) -> Vec<Violat
     proposer_thaws(seed, print_trace, 0)
 }
 
-/// A DELETE is forwarded to a frozen proposer, which thaws this long after the client's next PUT. Without receipts, it is unknown.
+/// A DELETE is forwarded to a frozen proposer, which thaws this long after the client's next PUT.
 fn proposer_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace);
     // Gossip takes a random time to declare it dead.
@@ -222,8 +217,7 @@ fn proposer_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
         world.nodes[a].paused_until = world.time + 30 * SECOND;
         let delete = begin(&mut world, b, async |client| client.delete(NAME, Condition::Always).await);
         let error = error_of(&mut world, delete);
-        let expected = (!world.plan.is_upgraded).then_some(Code::InternalError);
-        expect(&mut world, "scenario", error == expected, &format!("the DELETE ended with {error:?}"));
+        expect(&mut world, "scenario", error.is_none(), &format!("the DELETE ended with {error:?}"));
         run(&mut world, b, async move |client| client.put(NAME, Condition::Always, inline(byte)).await);
         wait(&mut world, delay);
         world.resume(a);

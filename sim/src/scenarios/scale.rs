@@ -8,13 +8,14 @@ use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
+use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::membership::Command;
-use henge::message::{KeyOperation, List, Put, Quorum, Reply, Request, Transaction};
+use henge::message::{KeyOperation, List, Put, Quorum, Transaction};
 use henge::object::Backend;
-use henge::unstable::{Call, Direction, PlainRequest};
+use henge::unstable::{Call, Direction, PlainReply, PlainRequest};
 use std::num::NonZeroU64;
 
 /// Longer than a link stays busy.
@@ -29,7 +30,7 @@ fn heartbeats_during(world: &mut World, action: impl FnOnce(&mut World)) -> u64 
 
 pub(super) fn links_fall_idle(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(quiet_plan(seed, 5, 1), print_trace);
-    is_written(&mut world, 0, Request::Put(put("once", 0)));
+    is_written(&mut world, 0, NativeRequest::Put(put("once", 0)));
     wait(&mut world, IDLE);
 
     let count = heartbeats_during(&mut world, |world| wait(world, 10 * SECOND));
@@ -45,7 +46,7 @@ pub(super) fn requests_on_idle_links(seed: u64, print_trace: bool) -> Vec<Violat
 
     for phase in 0..5 {
         wait(&mut world, IDLE + phase * SECOND / 5);
-        let is_acked = is_written(&mut world, peer, Request::Put(Put { deadline_ms: 100, ..put("idle", 0) }));
+        let is_acked = is_written(&mut world, peer, NativeRequest::Put(Put { deadline_ms: 100, ..put("idle", 0) }));
         expect(&mut world, "liveness", is_acked, "a write on an idle link failed");
 
         wait(&mut world, IDLE + phase * SECOND / 5);
@@ -79,7 +80,7 @@ pub(super) fn links_flap(seed: u64, print_trace: bool) -> Vec<Violation> {
 pub(super) fn stale_owner_lists_folders(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(quiet_plan(seed, 3, 1), print_trace);
     for key in ["{f}a/1", "{f}a/2", "{f}b/1", "{f}c/1", "{f}c/2"] {
-        is_written(&mut world, 1, Request::Put(Put { w: Quorum::All, ..put(key, 0) }));
+        is_written(&mut world, 1, NativeRequest::Put(Put { w: Quorum::All, ..put(key, 0) }));
     }
     block_applies(&mut world, |_, to, _| to == 0);
     for key in ["{f}a/1", "{f}b/1"] {
@@ -92,7 +93,7 @@ pub(super) fn stale_owner_lists_folders(seed: u64, print_trace: bool) -> Vec<Vio
         let folders = |list: &List| {
             Call::Request(PlainRequest::Scan { list: list.clone(), delimiter: "/".into(), direction: Direction::Forward })
         };
-        while let Reply::Listed(page) = task.call_locally(folders(&list)).await.into_reply() {
+        while let PlainReply::Listed(page) = task.call_locally(folders(&list)).await.into_reply() {
             keys.extend(page.keys);
             list.after = page.resume_after;
             if !page.more {
@@ -116,8 +117,8 @@ pub(super) fn fallbacks_span_zones(seed: u64, print_trace: bool) -> Vec<Violatio
         }
         wait(&mut world, 2 * SECOND);
 
-        let fallbacks = match send(&mut world, owners[0], Request::Put(put(&key, 0))) {
-            Some(Reply::Written(receipt)) => receipt.stood_in.iter().filter_map(|it| world.index_of(it.member)).collect(),
+        let fallbacks = match send(&mut world, owners[0], NativeRequest::Put(put(&key, 0))) {
+            Some(PlainReply::Written(receipt)) => receipt.stood_in.iter().filter_map(|it| world.index_of(it.member)).collect(),
             _ => Vec::new(),
         };
         let spans_zones = fallbacks.iter().any(|n| world.nodes[*n].founder().zone != world.nodes[owners[0]].founder().zone);
@@ -134,13 +135,13 @@ pub(super) fn busy_peer_reclaims_late(seed: u64, print_trace: bool) -> Vec<Viola
     world.nodes[0].peer.as_mut().expect("the peer is up").set_repair_rate(NonZeroU64::new(256 << 10));
     world.run_task(0, async |task| {
         for number in 0..2_000 {
-            _ = task.request(Request::Put(put(&format!("brief-{number}"), 1_000))).await;
+            _ = task.request(NativeRequest::Put(put(&format!("brief-{number}"), 1_000))).await;
         }
     });
     let serve = |world: &mut World, time: u64| {
         let end = world.time + time;
         while world.time < end {
-            is_written(world, 0, Request::Put(Put { w: Quorum::Exactly(1), ..put("busy", 0) }));
+            is_written(world, 0, NativeRequest::Put(Put { w: Quorum::Exactly(1), ..put("busy", 0) }));
             wait(world, MOMENT / 10);
         }
         world.nodes[0].peer.as_ref().map_or(0, |peer| peer.store().keys())

@@ -6,10 +6,12 @@ use super::ring_changes::{block, expect};
 use super::transactions::{self, MOMENT, block_applies};
 use crate::oracle::Violation;
 use crate::plan::Plan;
+use crate::request::NativeRequest;
 use crate::world::{Action, World};
 use henge::limits::PULL_REQUESTS_MAX;
-use henge::message::{ExchangeMessage, Message, OperationId, Request};
+use henge::message::{ExchangeMessage, OperationId};
 use henge::storage::Store;
+use henge::unstable::PeerMessage;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,7 +26,7 @@ const COSTLY_KEYS: usize = 40;
 const LAGGARD: usize = 2;
 
 fn start_peers(seed: u64, print_trace: bool) -> World {
-    let mut plan = Plan { partitions: 32, is_upgraded: true, ..transactions::plan(seed, 3) };
+    let mut plan = Plan { partitions: 32, ..transactions::plan(seed, 3) };
     plan.tuning.bounds.memory_bytes = MEMORY_BYTES;
     start(plan, print_trace)
 }
@@ -34,14 +36,14 @@ fn long_key(name: &str, number: usize) -> String {
     format!("{:x<KEY_BYTES$}", format!("{{long}}{name}{number}:"))
 }
 
-fn write(world: &mut World, request: Request) {
+fn write(world: &mut World, request: NativeRequest) {
     let is_acked = is_written(world, 0, request);
     expect(world, "scenario", is_acked, "a scripted write was not acknowledged");
 }
 
 fn put_all(world: &mut World, keys: impl IntoIterator<Item = String>) {
     for key in keys {
-        write(world, Request::Put(put(&key, 0)));
+        write(world, NativeRequest::Put(put(&key, 0)));
     }
     wait(world, MOMENT);
 }
@@ -82,7 +84,7 @@ pub(super) fn keys_come_and_go(seed: u64, print_trace: bool) -> Vec<Violation> {
 
     for number in 0..3 * COSTLY_KEYS {
         let key = long_key("brief", number);
-        write(&mut world, Request::Put(put(&key, 0)));
+        write(&mut world, NativeRequest::Put(put(&key, 0)));
         write(&mut world, remove(&key));
     }
 
@@ -140,8 +142,8 @@ pub(super) fn many_partitions_lag(seed: u64, print_trace: bool) -> Vec<Violation
     expect_recovery(world, 2 * SHORT_KEYS + COSTLY_KEYS + 1)
 }
 
-fn requesting_pull(message: &Message) -> Option<OperationId> {
-    let Message::Comparing(exchange) = message else { return None };
+fn requesting_pull(message: &PeerMessage) -> Option<OperationId> {
+    let PeerMessage::Comparing(exchange) = message else { return None };
     match &**exchange {
         ExchangeMessage::Compare(compare) => Some(compare.pull),
         ExchangeMessage::Walk(walk) => Some(walk.pull),

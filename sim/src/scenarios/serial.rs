@@ -19,7 +19,7 @@ use henge::unstable::{JournalSettings, SubscriberId, Topic};
 use std::time::Duration;
 
 pub(super) fn serial_plan(seed: u64) -> Plan {
-    Plan { is_upgraded: true, redis: Some(RedisPlan::default()), ..plan(seed, 3) }
+    Plan { redis: Some(RedisPlan::default()), ..plan(seed, 3) }
 }
 
 pub(crate) fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {

@@ -57,7 +57,7 @@ pub(super) fn ballot_is_rejected(seed: u64, print_trace: bool) -> Vec<Violation>
 
 /// Starts a cluster in which a holds the ballots of two partitions. Also returns a key of the partition that lacks X.
 fn start_proposer(seed: u64, print_trace: bool) -> (World, Bytes) {
-    let mut plan = Plan { partitions: 32, is_upgraded: true, ..plan(seed, 3) };
+    let mut plan = Plan { partitions: 32, ..plan(seed, 3) };
     plan.tuning.batch_delay = Some(50);
     let mut world = start(plan, print_trace);
 

@@ -10,14 +10,15 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
 use crate::plan::transactions::TransactionPlan;
+use crate::replication::{applies, has_applies};
+use crate::request::NativeRequest;
 use crate::world::{Action, World};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
 use henge::membership::{Command, Phase};
-use henge::message::{
-    Body, Condition, DotReport, Expiry, KeyOperation, Message, Mutation, Put, Quorum, Remove, Request, Transaction,
-};
+use henge::message::{Body, Condition, DotReport, Expiry, KeyOperation, Mutation, Put, Quorum, Remove, Transaction};
 use henge::ring::PartitionId;
+use henge::unstable::PeerMessage;
 
 pub(super) const X: &str = "{tag}x";
 const Y: &str = "{tag}y";
@@ -92,7 +93,7 @@ pub(super) fn sever(world: &mut World, a: usize, b: usize) {
 /// Drops anti-entropy, and the replication messages selected by sender, recipient and key.
 pub(super) fn block_applies(world: &mut World, is_blocked: impl Fn(usize, usize, &Bytes) -> bool + 'static) {
     block(world, move |from, to, message| {
-        exchange_partition(message).is_some() || message.applies().iter().any(|apply| is_blocked(from, to, &apply.key))
+        exchange_partition(message).is_some() || applies(message).iter().any(|apply| is_blocked(from, to, &apply.key))
     });
 }
 
@@ -246,7 +247,7 @@ pub(super) fn proposer_restarts(seed: u64, print_trace: bool) -> Vec<Violation> 
 
 /// Writes X plainly, with W = 1.
 pub(super) fn put_on_one_owner(world: &mut World, peer: usize) {
-    let request = Request::Put(Put {
+    let request = NativeRequest::Put(Put {
         key: X.into(),
         body: Body::Bytes("1".into()),
         context: Bytes::new(),
@@ -287,7 +288,7 @@ pub(super) fn reading_proposer_loses_power(seed: u64, print_trace: bool) -> Vec<
 /// A plain write reaches only a. Once a transaction has read it, every later one must.
 pub(super) fn minority_write_is_read(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace);
-    block(&mut world, |_, _, message| exchange_partition(message).is_some() || message.applies().iter().any(|apply| !apply.relief));
+    block(&mut world, |_, _, message| exchange_partition(message).is_some() || applies(message).iter().any(|apply| !apply.relief));
     put_on_one_owner(&mut world, a);
     run(&mut world, a, [read(X)]);
     sever(&mut world, a, b);
@@ -312,9 +313,9 @@ pub(super) fn lease_under_skew(seed: u64, print_trace: bool) -> Vec<Violation> {
 pub(super) fn slow_unlock(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, ..]) = start_owners(seed, print_trace);
     run(&mut world, a, [create("holder")]);
-    let is_first_round = |message: &Message| message.applies().iter().any(|apply| apply.naming != DotReport::Nothing);
+    let is_first_round = |message: &PeerMessage| applies(message).iter().any(|apply| apply.naming != DotReport::Nothing);
     world.intercept(move |_, _, message| if is_first_round(message) { Action::Hold } else { Action::Send });
-    let request = Request::Remove(Remove {
+    let request = NativeRequest::Remove(Remove {
         key: X.into(),
         path: String::new(),
         context: Bytes::new(),
@@ -344,7 +345,7 @@ pub(super) fn commit_misses_new_owners(seed: u64, print_trace: bool) -> Vec<Viol
     send(&mut world, a, [create("1")]);
     let_settle(&mut world);
     block(&mut world, move |from, to, message| {
-        exchange_partition(message) == Some(partition) || (from < 3 && to >= 3 && !message.applies().is_empty())
+        exchange_partition(message) == Some(partition) || (from < 3 && to >= 3 && has_applies(message))
     });
     stall_in(&mut world, Phase::Drain);
     run(&mut world, 3, [read(X)]);

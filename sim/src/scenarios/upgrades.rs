@@ -1,40 +1,152 @@
 //! Directed runs in clusters that earlier releases have formed and written to.
 
-use super::directed::{SECOND, quiet_plan, start, wait};
-use super::ring_changes::{expect, finish};
+use super::directed::{SECOND, quiet_plan, request, start, wait};
+use super::requests::{is_found, is_written, put};
+use super::ring_changes::{begin_change, commit, expect, finish};
 use super::sites::{MAJORITY, TAG, expect_reply, neighbour, start_sites};
+use super::transactions::{self, MOMENT, X, audit, block_applies, create, hold, owners, read, run, send};
+use crate::history::{KeyId, key_name};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
-use crate::plan::conditions::OldPeer;
+use crate::plan::ring::RingPlan;
+use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
-use henge::message::{Apply, DotReport, Message, OperationId};
+use henge::consensus::ConsensusMessage;
+use henge::membership::{Command, PROTOCOL_MIN, Phase};
+use henge::message::{Apply, DotReport, OperationId, Put, Quorum};
+use henge::peer::Peer;
 use henge::unstable::redis::Response::{Bulk, Integer};
 use henge::unstable::{Event, PeerMessage};
-use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
+use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
 
-/// The cluster has protocol 1. A member links at 4, is away while the others restart, and returns with 6.
-pub(super) fn last_member_reaches_protocol_6(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let old_peers = [1, 2].map(|node| OldPeer { node, upgrade_after: None }).into();
-    let mut world = start(Plan { old_peers, old_protocol: 4, is_upgraded: false, ..quiet_plan(seed, 3, 1) }, print_trace);
-    expect_protocol(&mut world, 1);
+/// Forms a cluster at an old level, which its founders raise at once.
+fn start_at_old_level(mut plan: Plan, print_trace: bool) -> World {
+    plan.add_old_level();
+    let mut world = start(plan, print_trace);
+    world.await_raised_level();
+    world
+}
 
-    world.plan.old_protocol = 6;
-    for (peer, seconds) in [(0, 1), (1, 1), (2, 20)] {
-        world.go_down_for(peer, Down::Kill, seconds * SECOND);
+/// Starts a cluster of four with two spares, and writes every key.
+fn start_ring(seed: u64, print_trace: bool) -> World {
+    let ring = Some(RingPlan::scripted(4));
+    let mut world =
+        start_at_old_level(Plan { ring, partitions: 8, idles_after_healing: false, ..quiet_plan(seed, 6, 12) }, print_trace);
+    let client = world.add_scripted_client();
+    for key in world.keys() {
+        request(&mut world, client, 0, |workload| workload.put_plain(key, Quorum::Default));
     }
-    wait(&mut world, 15 * SECOND);
-    expect_protocol(&mut world, 1);
+    world
+}
 
-    wait(&mut world, 20 * SECOND);
-    expect_protocol(&mut world, 6);
+/// Restarts all members from the old level, except that `absent` stays down.
+fn restart_without(world: &mut World, absent: usize) {
+    world.wait_until("all members vote in one epoch", World::can_lower_level);
+    if world.violations.is_empty() {
+        world.nodes[absent].stays_down = true;
+        world.restart_from_old_level(Down::PowerCut, |_| MOMENT);
+        wait(world, 10 * SECOND);
+    }
+}
+
+/// Expects every running member to refuse writes, and to name the member that it waits for.
+fn expect_refusals(world: &mut World, absent: usize) {
+    let awaited = format!("waits for {}", world.nodes[absent].name);
+    for n in Vec::from_iter((0..world.nodes.len()).filter(|n| *n != absent && world.nodes[*n].is_member)) {
+        let reason = world.nodes[n].peer.as_ref().and_then(Peer::awaited_upgrade);
+        let is_waiting = world.level_of(n) < Some(PROTOCOL_MIN) && reason.as_ref().is_some_and(|reason| reason.contains(&awaited));
+        expect(world, "upgrade", is_waiting, &format!("a member is absent, but another reports {reason:?}"));
+
+        let is_acked = is_written(world, n, NativeRequest::Put(put("refused", 0)));
+        expect(world, "upgrade", !is_acked, "a write has succeeded at an old level");
+    }
+}
+
+fn expect_upgrade(world: &mut World, peer: usize) {
+    world.await_raised_level();
+    let is_acked = is_written(world, peer, NativeRequest::Put(put("accepted", 0)));
+    expect(world, "upgrade", is_acked, "a write has failed after the upgrade");
+}
+
+fn bring_back(world: &mut World, n: usize) {
+    world.nodes[n].stays_down = false;
+    world.start_node(n);
+}
+
+/// The cluster stops with a hint, and with a batch that is chosen but not committed. The peer that does not own that batch's key
+/// returns late.
+pub(super) fn member_returns_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_at_old_level(transactions::plan(seed, 4), print_trace);
+    let transaction_owners @ [a, b, _] = owners(&world);
+    let absent = (0..4).find(|n| !transaction_owners.contains(n)).expect("three of four peers are owners");
+    is_written(&mut world, a, NativeRequest::Put(Put { w: Quorum::All, ..put("kept", 0) }));
+
+    let key = KeyId(0);
+    let [coordinator, _, target] = world.owners(key).try_into().expect("there are three owners");
+    let client = world.add_scripted_client();
+    world.go_down_for(target, Down::Kill, 4 * SECOND);
+    wait(&mut world, 3 * SECOND);
+    block_applies(&mut world, move |_, to, name| to == target && *name == key_name(key));
+    request(&mut world, client, coordinator, |workload| workload.put_plain(key, Quorum::Default));
+    world.wait_until("all peers reconnect", World::is_fully_connected);
+    wait(&mut world, 2 * SECOND);
+
+    run(&mut world, a, [read(X)]);
+    hold(&mut world, move |_, to, message| to == a && matches!(message, ConsensusMessage::Accepted { .. }));
+    send(&mut world, a, [create("a")]);
+    let has_leftovers = !world.no_hints_pending() && !world.registers_are_settled();
+    expect(&mut world, "scenario", has_leftovers, "the cluster lacks a hint or an undecided batch");
+
+    world.stop_intercepting();
+    restart_without(&mut world, absent);
+    expect_refusals(&mut world, absent);
+    for peer in [a, b] {
+        send(&mut world, peer, [create("refused")]);
+        let is_read = is_found(&mut world, peer, "kept");
+        expect(&mut world, "upgrade", is_read, "a plain read has failed at an old level");
+    }
+
+    bring_back(&mut world, absent);
+    expect_upgrade(&mut world, a);
+    run(&mut world, b, [read(X)]);
+    let is_committed = is_found(&mut world, b, X);
+    expect(&mut world, "transaction", is_committed, "a chosen batch was lost in the upgrade");
+    audit(world)
+}
+
+/// A member never starts again, so only its removal lets the others upgrade.
+pub(super) fn lost_member_is_removed(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_ring(seed, print_trace);
+    wait(&mut world, SECOND);
+    restart_without(&mut world, 3);
+    world.retire(3);
+    expect_refusals(&mut world, 3);
+
+    let removal = Command::Remove([world.nodes[3].member].into());
+    commit(&mut world, removal);
+    expect_upgrade(&mut world, 0);
     finish(world)
 }
 
-fn expect_protocol(world: &mut World, expected: u16) {
-    let protocol = world.nodes[0].peer.as_ref().and_then(|peer| peer.cluster_protocol());
-    expect(world, "ring", protocol == Some(expected), &format!("the cluster requires {protocol:?} instead of protocol {expected}"));
+/// The cluster stops in each phase of a change that replaces peer 3 by peer 4. The leaver or the joiner returns late.
+pub(super) fn ring_change_is_interrupted(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for phase in Phase::ALL {
+        let mut world = start_ring(seed, print_trace);
+        begin_change(&mut world, &[0, 1, 2, 4]);
+        world.wait_until("all members are in the phase", |world| world.config().phase() == Some(phase) && world.can_lower_level());
+
+        let absent = 3 + (seed as usize + phase as usize) % 2;
+        restart_without(&mut world, absent);
+        expect_refusals(&mut world, absent);
+
+        bring_back(&mut world, absent);
+        expect_upgrade(&mut world, 0);
+        violations.extend(finish(world));
+    }
+    violations
 }
 
 /// Commands read and change a hash and two counters whose expiries are marks.
@@ -57,7 +169,8 @@ pub(super) fn keys_have_marks(seed: u64, print_trace: bool) -> Vec<Violation> {
             kind,
             value,
             time: Timestamp::from_wall_ms(at(written_s)),
-            expiry_ms,
+            expires_at: ExpiresAt::from_stored(expiry_ms),
+            life: Default::default(),
         }
     };
 
@@ -94,14 +207,14 @@ fn plant(world: &mut World, owners: [usize; 3], name: &str, versions: Vec<Versio
     let apply = Apply {
         operation: OperationId(0),
         key: format!("{TAG}{name}").into(),
-        entry: pack(&Entry::new(versions, DotSet::new())),
+        entry: pack(&Entry::of(versions, DotSet::new())),
         naming: DotReport::Nothing,
         owed: Default::default(),
         relief: false,
     };
     for owner in owners {
         let sender = &world.nodes[neighbour(owner)];
-        let message = PeerMessage::Data(Message::Apply(apply.clone()));
+        let message = PeerMessage::Apply(apply.clone());
         world.step(owner, Event::Message { from: sender.member, generation: sender.start, message });
     }
 }

@@ -11,15 +11,15 @@ use crate::plan::redis::RedisPlan;
 use crate::world::World;
 use crate::world::calls::Call;
 use crate::world::redis::{Frontend, native};
-use henge::message::{Body, Expiry, KeyOperation, Mutation, Reply, Transaction, Value};
-use henge::unstable::{Change, Write, WriteOptions};
+use henge::message::{Body, Expiry, KeyOperation, Mutation, Transaction, Value};
+use henge::unstable::{Change, PlainReply, Write, WriteOptions};
 
 const KEY: &str = "k";
 /// The owner that misses writes.
 const STALE: usize = 2;
 
 fn start_peers(seed: u64, print_trace: bool) -> World {
-    start(Plan { redis: Some(RedisPlan::default()), is_upgraded: true, ..transactions::plan(seed, 3) }, print_trace)
+    start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) }, print_trace)
 }
 
 fn write(world: &mut World, change: Change, options: WriteOptions) {
@@ -46,7 +46,9 @@ fn renew(world: &mut World, patch: &'static str, ttl_ms: u64, expected: Ending) 
 /// Expects these siblings, in any order.
 fn expect_values(world: &mut World, expected: &[Value]) {
     let values = match world.read_siblings(KEY, "") {
-        Some(Reply::Found(found)) => found.value.into_iter().chain(found.conflicts.into_iter().flat_map(|it| it.values)).collect(),
+        Some(PlainReply::Found(found)) => {
+            found.value.into_iter().chain(found.conflicts.into_iter().flat_map(|it| it.values)).collect()
+        }
         _ => Vec::new(),
     };
     let holds = values.len() == expected.len() && expected.iter().all(|value| values.contains(value));
@@ -79,7 +81,7 @@ pub(super) fn stale_owner_has_a_deleted_string(seed: u64, print_trace: bool) -> 
 /// The transaction of an increment finds a counter that its coordinator had not seen beside the integer.
 pub(super) fn sum_meets_a_hidden_counter(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace);
-    let Some(Reply::Missing(before)) = world.read_siblings(KEY, "") else { return world.violations };
+    let Some(PlainReply::Missing(before)) = world.read_siblings(KEY, "") else { return world.violations };
     increment(&mut world, 0);
     wait(&mut world, SECOND / 10);
     write(&mut world, Change::Put(Body::Json("10".into())), WriteOptions { context: before.context, ..WriteOptions::default() });

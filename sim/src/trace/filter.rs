@@ -1,9 +1,12 @@
 //! Trace filters: all events, all but background events, or the events of one key.
 
 use crate::history::{History, KeyId, Outcome, Write, key_name};
+use crate::replication::{applies, has_applies};
+use crate::request::{read_key, written_key};
 use bytes::Bytes;
-use henge::message::{ExchangeMessage, Message, Request};
+use henge::message::ExchangeMessage;
 use henge::peer::Origin;
+use henge::unstable::{ForwardBody, PeerMessage, PlainRequest};
 use std::collections::BTreeSet;
 
 /// The category of an event, for filtering.
@@ -13,11 +16,11 @@ pub enum Category<'a> {
     /// Timers and disk jobs. Printed only in a full trace.
     Background,
     /// A message between peers.
-    Message(&'a Message),
+    Message(&'a PeerMessage),
     /// A transaction, its response or a consensus message. Not printed in the trace of one key.
     Consensus,
     /// A client's request.
-    Request(Origin, &'a Request),
+    Request(Origin, &'a PlainRequest),
     /// The response to a client's request.
     Response(Origin),
 }
@@ -61,7 +64,7 @@ impl TraceFilter {
             (TraceFilter::Nothing, _) => false,
             (TraceFilter::All, _) | (_, Category::Lifecycle) => true,
             (_, Category::Background) => false,
-            (TraceFilter::Foreground, Category::Message(message)) => !matches!(message, Message::Gossip(_)),
+            (TraceFilter::Foreground, Category::Message(message)) => !matches!(message, PeerMessage::Gossip(_)),
             (TraceFilter::Foreground, _) => true,
             (TraceFilter::KeyFilter(_), Category::Consensus) => false,
             (TraceFilter::KeyFilter(filter), Category::Message(message)) => filter.concerns(message),
@@ -74,38 +77,34 @@ impl TraceFilter {
 }
 
 impl KeyFilter {
-    fn targets_key(&self, request: &Request) -> bool {
-        let key = match request {
-            Request::Put(put) => &put.key,
-            Request::Update(update) => &update.key,
-            Request::Remove(remove) => &remove.key,
-            Request::Get(get) => &get.key,
-            _ => return false,
-        };
-        *key == self.name
+    fn targets_key(&self, request: &PlainRequest) -> bool {
+        read_key(request).or_else(|| written_key(request)).is_some_and(|key| key == self.name)
     }
 
     /// True if a message names the key, or answers one that did.
-    fn concerns(&mut self, message: &Message) -> bool {
+    fn concerns(&mut self, message: &PeerMessage) -> bool {
         let (targets_key, operation) = match message {
-            Message::Apply(_) | Message::ApplyAll(_) => {
-                let of_key = message.applies().iter().filter(|apply| apply.key == self.name);
+            _ if has_applies(message) => {
+                let of_key = applies(message).into_iter().filter(|apply| apply.key == self.name);
                 let operations: Vec<u64> = of_key.map(|apply| apply.operation.0).collect();
                 self.operations.extend(&operations);
                 return !operations.is_empty();
             }
-            Message::Fetch(fetch) => (fetch.key == self.name, fetch.operation.0),
-            Message::Forward(forward) => (self.targets_key(&forward.request), forward.operation.0),
-            Message::Comparing(exchange) => match &**exchange {
+            PeerMessage::Fetch(fetch) => (fetch.key == self.name, fetch.operation.0),
+            PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
+                (self.targets_key(request), forward.id.0)
+            }
+            PeerMessage::Comparing(exchange) => match &**exchange {
                 ExchangeMessage::FetchEntries(fetch) => (fetch.keys.contains(&self.name), fetch.pull.0),
                 ExchangeMessage::Entries(entries) => return self.operations.contains(&entries.pull.0),
                 _ => return false,
             },
-            Message::Applied(applied) => {
+            PeerMessage::Applied(applied) => {
                 return applied.operations.iter().any(|operation| self.operations.contains(&operation.0));
             }
-            Message::Fetched(fetched) => return self.operations.contains(&fetched.operation.0),
-            Message::Forwarded(forwarded) => return self.operations.contains(&forwarded.operation.0),
+            PeerMessage::Fetched(fetched) => return self.operations.contains(&fetched.operation.0),
+            PeerMessage::Forwarding(message) => return self.operations.contains(&message.id.0),
+            PeerMessage::Refusal(refusal) => return self.operations.contains(&refusal.operation.0),
             _ => return false,
         };
         if targets_key {
@@ -142,16 +141,17 @@ fn describe_write(write: &Write) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::NativeRequest;
     use henge::message::{Applied, Fetch, FetchMode, Get, OperationId, Quorum, SyncMode};
     use henge::vclock::Dots;
 
-    fn fetch(operation: u64, key: u16) -> Message {
-        Message::Fetch(Fetch { operation: OperationId(operation), key: key_name(KeyId(key)), mode: FetchMode::Full, hash: 0 })
+    fn fetch(operation: u64, key: u16) -> PeerMessage {
+        PeerMessage::Fetch(Fetch { operation: OperationId(operation), key: key_name(KeyId(key)), mode: FetchMode::Full, hash: 0 })
     }
 
-    fn applied(operation: u64) -> Message {
+    fn applied(operation: u64) -> PeerMessage {
         let operations = [OperationId(operation)].into();
-        Message::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: true })
+        PeerMessage::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: true })
     }
 
     #[test]
@@ -162,7 +162,7 @@ mod tests {
         assert!(!filter.accepts(&Category::Message(&fetch(2, 4))) && !filter.accepts(&Category::Message(&applied(2))));
         let get = |key| {
             let (key, r) = (key_name(KeyId(key)), Quorum::Default);
-            Request::Get(Get {
+            PlainRequest::from(NativeRequest::Get(Get {
                 key,
                 path: String::new(),
                 r,
@@ -170,7 +170,7 @@ mod tests {
                 last_writer_wins: false,
                 deadline_ms: 0,
                 wants_context: true,
-            })
+            }))
         };
         let origin = |client| Origin { client, request: 1 };
         assert!(filter.accepts(&Category::Request(origin(1), &get(3))) && filter.accepts(&Category::Response(origin(1))));

@@ -3,9 +3,12 @@
 pub mod filter;
 pub mod transactions;
 
+use crate::replication::{applies, has_applies};
+use crate::request::NativeRequest;
 use bytes::Bytes;
 use filter::{Category, TraceFilter};
-use henge::message::{Apply, DotReport, ExchangeMessage, InternalKey, Message, Reply, Request};
+use henge::message::{Apply, DotReport, ExchangeMessage, InternalKey};
+use henge::unstable::{ForwardBody, PeerMessage, PlainReply, PlainRequest};
 use henge::vclock::{Entry, unpack};
 use std::fmt::{self, Write};
 use std::hash::Hasher;
@@ -90,47 +93,50 @@ impl fmt::Write for Sink<'_> {
 }
 
 /// Summarizes a message.
-pub fn message(message: &Message) -> String {
+pub fn message(message: &PeerMessage) -> String {
     match message {
-        Message::Apply(_) | Message::ApplyAll(_) => {
-            message.applies().iter().map(summarize_apply).collect::<Vec<_>>().join(", and ")
-        }
-        Message::Applied(applied) => {
+        _ if has_applies(message) => Vec::from_iter(applies(message).into_iter().map(summarize_apply)).join(", and "),
+        PeerMessage::Refusal(refusal) => format!("refused: {} #{}", refusal.error, short(refusal.operation.0)),
+        PeerMessage::Applied(applied) => {
             let operations: Vec<String> = applied.operations.iter().map(|operation| format!("#{}", short(operation.0))).collect();
             let operations = operations.join(" ");
-            match &applied.refused {
-                Some(reason) => format!("refused: {reason} {operations}"),
-                None if applied.uncovered.is_empty() => format!("applied {operations}"),
-                None => format!("applied, siblings {:?} {operations}", applied.uncovered),
+            match applied.uncovered.is_empty() {
+                true => format!("applied {operations}"),
+                false => format!("applied, siblings {:?} {operations}", applied.uncovered),
             }
         }
-        Message::Fetch(fetch) => format!("fetch {} ({:?}) #{}", text(&fetch.key), fetch.mode, short(fetch.operation.0)),
-        Message::Fetched(fetched) => {
+        PeerMessage::Fetch(fetch) => {
+            format!("fetch {} ({:?}) #{}", text(&fetch.key), fetch.mode, short(fetch.operation.0))
+        }
+        PeerMessage::Fetched(fetched) => {
             format!("fetched {} ({:?}) #{}", packed(&fetched.entry), fetched.mode, short(fetched.operation.0))
         }
-        Message::Agreed(agreed) => format!("digest match #{}", short(agreed.operation.0)),
-        Message::Confirm(confirm) => {
+        PeerMessage::Agreed(agreed) => format!("digest match #{}", short(agreed.operation.0)),
+        PeerMessage::Confirm(confirm) => {
             format!("digest read of {} partitions #{}", confirm.sums.len(), short(confirm.operation.0))
         }
-        Message::Confirmed(confirmed) => {
+        PeerMessage::Confirmed(confirmed) => {
             format!("digest response, {} mismatches #{}", confirmed.others.len(), short(confirmed.operation.0))
         }
-        Message::ScanAsk(ask) => format!("scan after {} #{}", text(&ask.after), short(ask.operation.0)),
-        Message::ScanPage(page) => {
+        PeerMessage::ScanAsk(ask) => format!("scan after {} #{}", text(&ask.after), short(ask.operation.0)),
+        PeerMessage::ScanPage(page) => {
             let keys: Vec<String> = page.items.iter().map(|item| text(&item.key)).collect();
             format!("keys {} #{}", keys.join(" "), short(page.operation.0))
         }
-        Message::Forward(forward) => format!("forward: {} #{}", request(&forward.request), short(forward.operation.0)),
-        Message::FenceAsk(ask) => {
+        PeerMessage::Forwarding(forward) => match &forward.body {
+            ForwardBody::Request(it, _) => format!("forward: {} #{}", request(it), short(forward.id.0)),
+            ForwardBody::Reply(it) => format!("forward response: {} #{}", reply(it), short(forward.id.0)),
+            notice => format!("{notice:?}"),
+        },
+        PeerMessage::FenceAsk(ask) => {
             format!("fence {} below {} #{}", ask.actor, ask.below.0, short(ask.operation.0))
         }
-        Message::FencePromise(promise) => {
+        PeerMessage::FencePromise(promise) => {
             format!("fenced {} below {} #{}", promise.actor, promise.below.0, short(promise.operation.0))
         }
-        Message::Comparing(exchange) => summarize_anti_entropy(exchange),
-        Message::ActorAsk(ask) => format!("actor query {}", ask.actor),
-        Message::ActorDenial(denial) => format!("actor denial {}", denial.actor),
-        Message::Forwarded(forwarded) => format!("forward response: {} #{}", reply(&forwarded.reply), short(forwarded.operation.0)),
+        PeerMessage::Comparing(exchange) => summarize_anti_entropy(exchange),
+        PeerMessage::ActorAsk(ask) => format!("actor query {}", ask.actor),
+        PeerMessage::ActorDenial(denial) => format!("actor denial {}", denial.actor),
         other => format!("{other:?}").chars().take(160).collect(),
     }
 }
@@ -162,13 +168,13 @@ fn summarize_anti_entropy(exchange: &ExchangeMessage) -> String {
 }
 
 /// Summarizes a request.
-pub fn request(request: &Request) -> String {
+pub fn request(request: &PlainRequest) -> String {
     let context = |context: &[u8]| if context.is_empty() { " without a context" } else { " with a context" };
-    match request {
-        Request::Put(put) => {
+    match NativeRequest::of(request) {
+        Some(NativeRequest::Put(put)) => {
             format!("put {} {}{} w={:?} {:?}", text(&put.key), body(&put.body), context(&put.context), put.w, put.retry)
         }
-        Request::Remove(remove) => {
+        Some(NativeRequest::Remove(remove)) => {
             format!(
                 "remove {} `{}`{} w={:?} {:?}",
                 text(&remove.key),
@@ -178,7 +184,7 @@ pub fn request(request: &Request) -> String {
                 remove.retry
             )
         }
-        Request::Update(update) => {
+        Some(NativeRequest::Update(update)) => {
             format!(
                 "patch {} {:?}{} w={:?} {:?}",
                 text(&update.key),
@@ -188,24 +194,24 @@ pub fn request(request: &Request) -> String {
                 update.retry
             )
         }
-        Request::Get(get) => format!("get {} `{}` r={:?}", text(&get.key), get.path, get.r),
-        other => format!("{other:?}").chars().take(120).collect(),
+        Some(NativeRequest::Get(get)) => format!("get {} `{}` r={:?}", text(&get.key), get.path, get.r),
+        _ => format!("{request:?}").chars().take(120).collect(),
     }
 }
 
 /// Summarizes a response.
-pub fn reply(reply: &Reply) -> String {
+pub fn reply(reply: &PlainReply) -> String {
     match reply {
-        Reply::Written(receipt) => {
+        PlainReply::Written(receipt) => {
             let acks: Vec<String> = receipt.acks.iter().map(|ack| format!("{:?}", ack.member)).collect();
             format!("written as {:?} over {:?}, acks of {}", receipt.dots, receipt.covered, acks.join(" "))
         }
-        Reply::Found(found) => {
+        PlainReply::Found(found) => {
             let conflicts = if found.conflicts.is_empty() { String::new() } else { format!(" conflicts {:?}", found.conflicts) };
             format!("found {:?}{conflicts} as {:?}, {} of {} agreed", found.value, found.dots, found.agreed, found.answered)
         }
-        Reply::Missing(missing) => format!("not found on {} replicas", missing.answered),
-        Reply::Failed(failure) => format!("{:?}: {}", failure.kind, failure.message),
+        PlainReply::Missing(missing) => format!("not found on {} replicas", missing.answered),
+        PlainReply::Failed(failure) => format!("{:?}: {}", failure.kind, failure.message),
         other => format!("{other:?}").chars().take(120).collect(),
     }
 }
@@ -227,7 +233,7 @@ fn packed(bytes: &Bytes) -> String {
 
 /// Summarizes an entry.
 pub fn entry(entry: &Entry) -> String {
-    let versions = entry.versions().iter().map(|version| {
+    let versions = entry.live().iter().map(|version| {
         let path = version.path.to_text();
         let at = if path.is_empty() { String::new() } else { format!("{path}=") };
         format!("{at}{}@{}", text(&version.value), version.dot)

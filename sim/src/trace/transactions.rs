@@ -3,8 +3,8 @@
 use super::{packed, short, text};
 use henge::consensus::{Batch, ConsensusMessage};
 use henge::membership::paxos::{Acceptor, Ballot};
-use henge::message::{Transaction, TransactionReply};
-use henge::unstable::LockMessage;
+use henge::message::Transaction;
+use henge::unstable::{LockMessage, TransactionResult};
 
 /// Summarizes a transaction.
 pub fn request(transaction: &Transaction) -> String {
@@ -15,7 +15,7 @@ pub fn request(transaction: &Transaction) -> String {
 }
 
 /// Summarizes the response to a transaction.
-pub fn reply(reply: &TransactionReply) -> String {
+pub fn reply(reply: &TransactionResult) -> String {
     match reply {
         Ok(outcome) => {
             let verdict = if outcome.succeeded() { "succeeded" } else { "condition failed" };
@@ -34,12 +34,7 @@ pub fn message(message: &ConsensusMessage) -> String {
     use ConsensusMessage as M;
     let role = |is_voter: bool| if is_voter { "" } else { " (not a voter)" };
     match message {
-        M::Forward { id, transaction } => format!("forward: {} #{}", request(transaction), short(id.0)),
-        M::Attempt { id, transaction, ticket, lock, .. } => {
-            format!("attempt: {} {ticket:?} {lock:?} #{}", request(transaction), short(id.0))
-        }
-        M::Forwarded { id, reply: it } => format!("forward response: {} #{}", reply(it), short(id.0)),
-        M::Declined { id, failure } => format!("declined: {} #{}", failure.message, short(id.0)),
+        M::Forwarded { id, outcome } => format!("forward response: {} #{}", reply(&Ok(outcome.clone())), short(id.0)),
         M::Prepare { partition, ballot: it } => format!("p{partition} prepare {}", ballot(*it)),
         M::Promise { partition, votes: it, is_voter } => format!("p{partition} promise {}{}", votes(it), role(*is_voter)),
         M::Accept { partition, ballot: it, batch } => format!("p{partition} accept {} [{}]", ballot(*it), deltas(batch)),
@@ -84,16 +79,12 @@ pub fn lock(message: &LockMessage) -> String {
     let releases = message.releases.iter().map(|(id, name)| format!("release {} {:04x}", id.0, name.0 as u16));
     let queries = message.digest_queries.iter().map(|(id, key)| format!("digest of {} for {}", text(key), id.0));
     let grants = message.grants.iter().map(|it| format!("grant {}{}", it.id.0, if it.is_forced { " forced" } else { "" }));
-    let delegations = message.delegations.iter().map(|it| format!("delegate {:x}", it.operation.0));
-    let handovers = message.handovers.iter().map(|operation| format!("hand over {:x}", operation.0));
     let extensions = message.extensions.iter().map(|operation| format!("extend {:x}", operation.0));
     let pings = [("ping", message.ping), ("pong", message.pong)].into_iter().filter(|(_, number)| *number != 0);
     let items = acquires
         .chain(releases)
         .chain(queries)
         .chain(grants)
-        .chain(delegations)
-        .chain(handovers)
         .chain(extensions)
         .chain(pings.map(|(name, number)| format!("{name} {number}")));
     format!("locks at {:?}: {}", message.time, Vec::from_iter(items).join(", "))

@@ -1,10 +1,10 @@
 //! Requests for one set or document of a few dozen members: changes of members, expiry changes, and reads of parts.
 
+use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::{
-    Expire, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Quorum, Remove, Request, TTL_ABSOLUTE, Transaction, Update,
-    Value,
+    Expire, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Quorum, Remove, TTL_ABSOLUTE, Transaction, Update, Value,
 };
 use henge::vclock::{Path, Selection};
 use std::collections::BTreeMap;
@@ -49,15 +49,15 @@ pub enum Extent {
 #[derive(Clone, Debug)]
 pub enum Step {
     /// Sets or, with `None`, removes members.
-    Write(Request, Vec<(String, Option<Member>)>),
+    Write(NativeRequest, Vec<(String, Option<Member>)>),
     /// Reads this extent, then sets or removes a member.
     Swap(Transaction, Extent, String, Option<Member>),
     /// Sets the expiry of all members (Unix milliseconds; 0: never).
-    Expire(Request, u64),
+    Expire(NativeRequest, u64),
     /// Lets all members expire at this time, which is past or near.
-    End(Request, u64),
+    End(NativeRequest, u64),
     /// Reads members.
-    Read(Request, Extent),
+    Read(NativeRequest, Extent),
 }
 
 /// A collection and its expected members.
@@ -172,7 +172,7 @@ impl Collection {
     fn remove(&self, name: String) -> Step {
         let request = match self.is_set {
             true => self.update(PatchBody::Elements { path: String::new(), add: Vec::new(), remove: vec![name.clone().into()] }, 0),
-            false => Request::Remove(Remove {
+            false => NativeRequest::Remove(Remove {
                 key: self.key.clone(),
                 path: name.clone(),
                 context: Bytes::new(),
@@ -205,18 +205,18 @@ impl Collection {
         Step::Swap(transaction, extent, name, member)
     }
 
-    fn update(&self, patch: PatchBody, expiry_ms: u64) -> Request {
+    fn update(&self, patch: PatchBody, expiry_ms: u64) -> NativeRequest {
         let ttl_ms = if expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | expiry_ms };
-        Request::Update(Update { strict: true, deadline_ms: self.deadline_ms, ttl_ms, ..Update::of(self.key.clone(), patch) })
+        NativeRequest::Update(Update { strict: true, deadline_ms: self.deadline_ms, ttl_ms, ..Update::of(self.key.clone(), patch) })
     }
 
-    fn expire(&self, expiry_ms: u64) -> Request {
-        Request::Expire(Expire { strict: true, deadline_ms: self.deadline_ms, ..Expire::of(self.key.clone(), expiry_ms) })
+    fn expire(&self, expiry_ms: u64) -> NativeRequest {
+        NativeRequest::Expire(Expire { strict: true, deadline_ms: self.deadline_ms, ..Expire::of(self.key.clone(), expiry_ms) })
     }
 
-    fn get(&self, path: String) -> Request {
+    fn get(&self, path: String) -> NativeRequest {
         let (key, r, session, deadline_ms) = (self.key.clone(), Quorum::Default, Bytes::new(), self.deadline_ms);
-        Request::Get(Get { key, path, r, session, last_writer_wins: false, deadline_ms, wants_context: true })
+        NativeRequest::Get(Get { key, path, r, session, last_writer_wins: false, deadline_ms, wants_context: true })
     }
 }
 

@@ -3,9 +3,10 @@
 use super::Operation;
 use crate::history::crdt::{CLIENTS, DIGIT, INNER, PLAIN, SET, path_of};
 use crate::history::{KeyId, Scope, key_name};
+use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use bytes::Bytes;
-use henge::message::{Get, Quorum, Request, Update};
+use henge::message::{Get, Quorum, Update};
 
 /// The `ttl` of a write whose key a majority has shown to be permanent (spec/protocol.md §4).
 pub(super) const READ_AS_PERMANENT: u64 = 0b111 << 61 | 0b11 << 48;
@@ -59,20 +60,20 @@ pub fn increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
 /// Like [`increment`], but it reports a majority read as a Redis command does, and so compacts at once.
 pub fn compacting_increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
     let mut operation = increment(key, digit, quorum);
-    if let Request::Update(update) = &mut operation.request {
+    if let NativeRequest::Update(update) = &mut operation.request {
         update.ttl_ms = READ_AS_PERMANENT;
     }
     operation
 }
 
 fn change(key: KeyId, update: Update, quorum: Quorum) -> Operation {
-    let request = Request::Update(Update { w: quorum, ..update });
+    let request = NativeRequest::Update(Update { w: quorum, ..update });
     Operation { key, request, scope: Some(Scope::Paths(Vec::new())), values: Vec::new(), quorum }
 }
 
 /// Reads a counter or a set.
 pub fn read_crdt(key: KeyId, quorum: Quorum) -> Operation {
-    let request = Request::Get(Get {
+    let request = NativeRequest::Get(Get {
         key: key_name(key),
         path: path_of(key).to_string(),
         r: quorum,

@@ -8,10 +8,11 @@ pub mod redis;
 
 use crate::history::{KeyId, Scope, Target, ValueId, key_name};
 use crate::plan::ExpiryPlan;
+use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use crdt::CrdtWorkload;
-use henge::message::{Body, Get, List, PatchBody, Put, Quorum, Remove, Request, Typed, Update};
+use henge::message::{Body, Get, List, PatchBody, Put, Quorum, Remove, Typed, Update};
 
 /// Document paths. `c` is sometimes a leaf and sometimes an object, to produce conflicts between scalars and maps.
 const LEAVES: [&str; 5] = ["a", "b", "c", "c.x", "c.y"];
@@ -22,7 +23,7 @@ pub struct Operation {
     /// The key; a placeholder for a list request.
     pub key: KeyId,
     /// The request.
-    pub request: Request,
+    pub request: NativeRequest,
     /// The part of the key that a write replaces; `None` for a read.
     pub scope: Option<Scope>,
     /// Path and value of each leaf that a write sets.
@@ -35,8 +36,8 @@ impl Operation {
     /// The TTL in milliseconds; 0 for none.
     pub fn ttl_ms(&self) -> u64 {
         match &self.request {
-            Request::Put(put) => put.ttl_ms,
-            Request::Update(update) if update.ttl_ms != crdt::READ_AS_PERMANENT => update.ttl_ms,
+            NativeRequest::Put(put) => put.ttl_ms,
+            NativeRequest::Update(update) if update.ttl_ms != crdt::READ_AS_PERMANENT => update.ttl_ms,
             _ => 0,
         }
     }
@@ -91,14 +92,14 @@ impl Workload {
         if self.majority_writes && operation.scope.is_some() && operation.quorum == Quorum::Exactly(1) {
             operation.quorum = Quorum::Default;
             match &mut operation.request {
-                Request::Put(put) => put.w = Quorum::Default,
-                Request::Update(update) => update.w = Quorum::Default,
-                Request::Remove(remove) => remove.w = Quorum::Default,
+                NativeRequest::Put(put) => put.w = Quorum::Default,
+                NativeRequest::Update(update) => update.w = Quorum::Default,
+                NativeRequest::Remove(remove) => remove.w = Quorum::Default,
                 _ => {}
             }
         }
         if let Some((rng, plan)) = &mut self.expiry
-            && let Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) = &mut operation.request
+            && let NativeRequest::Put(Put { ttl_ms, .. }) | NativeRequest::Update(Update { ttl_ms, .. }) = &mut operation.request
             && rng.chance(plan.share)
         {
             *ttl_ms = rng.log_uniform(plan.shortest_ms, plan.longest_ms);
@@ -134,7 +135,7 @@ impl Workload {
 
     /// Reads `path`, or the whole key if it is empty.
     pub fn get(&self, key: KeyId, path: &str, quorum: Quorum) -> Operation {
-        let request = Request::Get(Get {
+        let request = NativeRequest::Get(Get {
             key: key_name(key),
             path: path.to_string(),
             r: quorum,
@@ -150,7 +151,7 @@ impl Workload {
     pub fn list(&mut self, quorum: Quorum) -> Operation {
         let limit = if self.rng.chance(0.5) { 1_000 } else { 2 };
         let request =
-            Request::List(List { prefix: Bytes::from_static(b"key"), after: Bytes::new(), limit, r: quorum, deadline_ms: 0 });
+            NativeRequest::List(List { prefix: Bytes::from_static(b"key"), after: Bytes::new(), limit, r: quorum, deadline_ms: 0 });
         Operation { key: KeyId(0), request, scope: None, values: Vec::new(), quorum }
     }
 
@@ -246,7 +247,7 @@ fn object(values: &[(String, ValueId)], nulls: &[&str]) -> String {
 }
 
 fn put(key: KeyId, body: Body, values: Vec<(String, ValueId)>, quorum: Quorum) -> Operation {
-    let request = Request::Put(Put {
+    let request = NativeRequest::Put(Put {
         key: key_name(key),
         body,
         context: Bytes::new(),
@@ -261,7 +262,7 @@ fn put(key: KeyId, body: Body, values: Vec<(String, ValueId)>, quorum: Quorum) -
 }
 
 fn update(key: KeyId, patch: PatchBody, targets: Vec<Target>, values: Vec<(String, ValueId)>, quorum: Quorum) -> Operation {
-    let request = Request::Update(Update {
+    let request = NativeRequest::Update(Update {
         key: key_name(key),
         patch,
         context: Bytes::new(),
@@ -280,7 +281,7 @@ pub fn remove(key: KeyId, path: &str, quorum: Quorum) -> Operation {
         "" => Scope::Whole,
         path => Scope::Paths(vec![Target { path: path.to_string(), is_removal: true }]),
     };
-    let request = Request::Remove(Remove {
+    let request = NativeRequest::Remove(Remove {
         key: key_name(key),
         path: path.to_string(),
         context: Bytes::new(),
@@ -316,7 +317,7 @@ mod tests {
         for _ in 0..500 {
             let operation = workload.next_operation();
             let text = match &operation.request {
-                Request::Put(put) => match &put.body {
+                NativeRequest::Put(put) => match &put.body {
                     Body::Bytes(bytes) | Body::Json(bytes) => bytes.clone(),
                     Body::Typed(it) => {
                         typed += 1;
@@ -324,7 +325,7 @@ mod tests {
                         it.bytes()
                     }
                 },
-                Request::Update(update) => match &update.patch {
+                NativeRequest::Update(update) => match &update.patch {
                     PatchBody::Set { json, .. } | PatchBody::Merge { json } => json.clone(),
                     other => panic!("unexpected counter or set update: {other:?}"),
                 },

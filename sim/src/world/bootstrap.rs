@@ -7,10 +7,11 @@ use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::{Violation, placement};
 use crate::rng::SimRng;
-use henge::membership::PROTOCOL;
-use henge::message::{Form, Reply, Request};
+use henge::membership::{PROTOCOL, PROTOCOL_MIN};
+use henge::message::Form;
 use henge::peer::Origin;
 use henge::ring::{Change, ClusterId, Placement};
+use henge::unstable::{PlainReply, PlainRequest};
 
 /// First client id for bootstrap requests, which use one id per peer.
 const BOOTSTRAP_CLIENT: u64 = 1 << 32;
@@ -43,16 +44,16 @@ impl World {
             && self.nodes[n].peer.is_some()
         {
             let origin = Origin { client: BOOTSTRAP_CLIENT + n as u64, request: self.nodes[n].incarnation };
-            self.send_request(100, n, origin, &Request::Form(Form { change }));
+            self.send_request(100, n, origin, PlainRequest::Form(Form { change }));
         }
         self.after(TIMEOUT, Event::Form { node: n });
     }
 
     /// Handles a bootstrap response. Returns false for any other response.
-    pub(crate) fn handle_bootstrap_response(&mut self, origin: Origin, reply: &Reply) -> bool {
+    pub(crate) fn handle_bootstrap_response(&mut self, origin: Origin, reply: &PlainReply) -> bool {
         let Some(n) = origin.client.checked_sub(BOOTSTRAP_CLIENT).filter(|n| *n < self.nodes.len() as u64) else { return false };
         match reply {
-            Reply::Formed => self.nodes[n as usize].is_bootstrapped = true,
+            PlainReply::Formed => self.nodes[n as usize].is_bootstrapped = true,
             other => {
                 let what = format!("{} responded to bootstrap with {other:?}", self.nodes[n as usize].name);
                 self.violations.push(Violation::new("liveness", what));
@@ -65,9 +66,10 @@ impl World {
     fn bootstrap_change(&self) -> Change {
         let mut rng = SimRng::new(self.plan.seed, 3);
         let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
-        let protocol = if self.plan.old_peers.is_empty() { PROTOCOL } else { self.plan.old_protocol };
+        let offered = if self.plan.old_peers.is_empty() { PROTOCOL } else { PROTOCOL_MIN };
+        let protocol = self.plan.old_level.unwrap_or(offered);
         Change::Formed {
-            cluster: if self.plan.is_upgraded { ClusterId::with_protocol(random as u64, protocol) } else { ClusterId(random) },
+            cluster: ClusterId::with_protocol(random as u64, protocol),
             secret: (u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())).to_le_bytes(),
             partitions: self.plan.partitions,
             replicas: self.plan.replicas,

@@ -5,12 +5,12 @@ use crate::oracle::Violation;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
-use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
+use henge::message::{Failure, FailureKind, Transaction, TransactionReply};
 use henge::peer::Origin;
 use henge::unstable::changes::ChangesResult;
 use henge::unstable::{
-    BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, RequestError, TransactionRequest,
-    TransactionResult, UpdateReply,
+    BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, PlainReply, PlainRequest, RequestError,
+    TransactionRequest, TransactionResult, UpdateReply,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,24 +25,30 @@ pub(super) const DELAYED_CLIENT: u64 = 750;
 /// A message from a client.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
-    Request(Request),
+    Request(PlainRequest),
     Transaction(Transaction),
-    /// A transaction of a frontend, which reaches its peer without a frame.
-    Frontend(TransactionRequest),
+    Frontend(FrontendCall),
+}
+
+/// A call of a frontend. It runs in its peer's process, so neither the call nor its response has a frame.
+#[derive(Clone, Debug)]
+pub(crate) enum FrontendCall {
+    Request(PlainRequest),
+    Transaction(TransactionRequest),
 }
 
 /// A [`Call`] on its way to a peer.
 #[derive(Debug)]
 pub(crate) enum Sent {
     Frame(Bytes),
-    Frontend(TransactionRequest),
+    Frontend(FrontendCall),
 }
 
 /// The end of a [`Call`].
 #[derive(Debug)]
 pub(crate) enum Response {
-    Request(Reply),
-    Transaction(TransactionReply),
+    Request(PlainReply),
+    Transaction(TransactionResult),
     /// The wait for a lock has ended.
     Locked,
     Values(Vec<BriefReply>),
@@ -56,16 +62,16 @@ pub(crate) enum Response {
 }
 
 impl Response {
-    pub fn into_reply(self) -> Reply {
-        if let Response::Request(reply) = self { reply } else { Reply::Failed(self.failure().into()) }
+    pub fn into_reply(self) -> PlainReply {
+        if let Response::Request(reply) = self { reply } else { PlainReply::Failed(self.failure()) }
     }
 
     pub fn into_transaction_reply(self) -> TransactionReply {
-        if let Response::Transaction(reply) = self { reply } else { Err(self.failure().into()) }
+        Ok(self.into_transaction_result()?)
     }
 
     pub fn into_transaction_result(self) -> TransactionResult {
-        Ok(self.into_transaction_reply()?)
+        if let Response::Transaction(result) = self { result } else { Err(self.failure()) }
     }
 
     pub fn into_brief_replies(self, count: usize) -> Vec<BriefReply> {
@@ -90,8 +96,17 @@ impl Response {
             Response::Lost => (FailureKind::Unknown, "there was no response"),
             other => unreachable!("a call got the wrong kind of response: {other:?}"),
         };
-        Failure { kind, message: message.into(), retry_after_ms: 0 }.into()
+        connection_failure(kind, message)
     }
+}
+
+/// A failure that a client finds by itself.
+pub(super) fn connection_failure(kind: FailureKind, message: &str) -> RequestError {
+    Failure { kind, message: message.into(), retry_after_ms: 0 }.into()
+}
+
+fn is_frontend(origin: Origin) -> bool {
+    [LOCAL_CLIENT, DELAYED_CLIENT].contains(&origin.client)
 }
 
 type Handler = Box<dyn FnOnce(&mut World, Response)>;
@@ -124,7 +139,7 @@ impl World {
         }
         let incarnation = target.incarnation;
         match call {
-            Call::Request(request) => self.send_request(delay, node, origin, request),
+            Call::Request(request) => self.send_request(delay, node, origin, request.clone()),
             Call::Transaction(transaction) => match frames::of_transaction(origin.request, transaction) {
                 Ok(frame) => {
                     self.calls.unanswered.insert(origin);
@@ -132,9 +147,11 @@ impl World {
                 }
                 Err(error) => self.report_codec_error(&error, &format!("{transaction:?}")),
             },
-            Call::Frontend(transaction) => {
-                self.calls.unanswered.insert(origin);
-                self.after(delay, Event::Request { node, incarnation, origin, sent: Sent::Frontend(transaction.clone()) });
+            Call::Frontend(call) => {
+                if matches!(call, FrontendCall::Transaction(_)) {
+                    self.calls.unanswered.insert(origin);
+                }
+                self.after(delay, Event::Request { node, incarnation, origin, sent: Sent::Frontend(call.clone()) });
             }
         }
         self.after(u64::from(deadline_ms) * 1_000 + GRACE, Event::Timeout { origin });
@@ -156,7 +173,7 @@ impl World {
                 PeerCall::Locked(call) => match &**call {
                     LockedCall::Acquire(lock) => format!("{lock:?}"),
                     LockedCall::Transact(transaction, _) => format!("with its locks, {transaction:?}"),
-                    LockedCall::Run(request) => format!("under its lock, {}", trace::request(&request.clone().into())),
+                    LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
                 },
                 other => format!("{other:?}"),
             };
@@ -207,15 +224,29 @@ impl World {
         }
     }
 
-    pub(super) fn send_transaction_reply(&mut self, n: usize, origin: Origin, reply: &TransactionReply) {
+    /// Sends a response to a client.
+    pub(crate) fn send_reply(&mut self, delay: u64, origin: Origin, reply: PlainReply) {
+        if is_frontend(origin) {
+            return self.after(delay, Event::FrontendResponse { origin, response: Box::new(Response::Request(reply)) });
+        }
+        match frames::of_reply(origin.request, &reply) {
+            Ok(frame) => self.after(delay, Event::Response { origin, frame }),
+            Err(error) => self.report_codec_error(&error, &format!("{reply:?}")),
+        }
+    }
+
+    pub(super) fn send_transaction_reply(&mut self, n: usize, origin: Origin, reply: TransactionResult) {
         if !self.calls.unanswered.remove(&origin) {
             self.violations.push(Violation::new("transaction", format!("a transaction got a second reply: {reply:?}")));
         }
         self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {origin:?}"), || {
-            format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, origin.client, origin.request, trace::transactions::reply(reply))
+            format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, origin.client, origin.request, trace::transactions::reply(&reply))
         });
         let delay = self.client_delay(n, origin.client);
-        match frames::of_transaction_reply(origin.request, reply) {
+        if is_frontend(origin) {
+            return self.after(delay, Event::FrontendResponse { origin, response: Box::new(Response::Transaction(reply)) });
+        }
+        match frames::of_transaction_reply(origin.request, &reply) {
             Ok(frame) => self.after(delay, Event::TransactionResponse { origin, frame }),
             Err(error) => self.report_codec_error(&error, &format!("{reply:?}")),
         }

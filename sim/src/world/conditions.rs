@@ -1,8 +1,8 @@
-//! Skewed clocks, and the rolling upgrade of peers that link at an earlier protocol.
+//! Skewed clocks, and the rolling upgrade of peers that offer only the oldest protocol.
 
 use super::{Event, World};
 use crate::plan::schedule::Kind;
-use henge::membership::{Command, PROTOCOL};
+use henge::membership::{Command, PROTOCOL, PROTOCOL_MIN};
 
 /// The time between attempts to upgrade the cluster (microseconds).
 const UPGRADE_INTERVAL: u64 = 1_000_000;
@@ -19,6 +19,11 @@ impl World {
             self.start_slowdowns();
         }
 
+        if self.plan.old_level.is_some() {
+            let delay = self.schedule.rng(Kind::OldLevel).below(self.plan.fault_phase * 2 / 3);
+            self.after(delay, Event::Resume { client: 0, step: World::lower_level_when_possible });
+        }
+
         for old in self.plan.old_peers.clone() {
             if let Some(delay) = old.upgrade_after {
                 self.after(delay, Event::Resume { client: old.node, step: World::upgrade });
@@ -31,7 +36,7 @@ impl World {
         // A process keeps its release while it drains.
         let is_old_process = |n: &usize| self.nodes[*n].old_incarnation == Some(self.nodes[*n].incarnation);
         let has_old_end = self.plan.old_peers.iter().any(|old| [a, b].contains(&old.node)) || [a, b].iter().any(is_old_process);
-        if has_old_end { self.plan.old_protocol } else { PROTOCOL }
+        if has_old_end { PROTOCOL_MIN } else { PROTOCOL }
     }
 
     fn upgrade(&mut self, n: usize) {

@@ -12,7 +12,6 @@ use crate::rng::SimRng;
 use crate::workload::consumer::Consumer;
 use bytes::Bytes;
 use henge::message::FailureKind;
-use henge::peer::Peer;
 use henge::unstable::changes::{ChangesReply, Follower, Subject};
 use henge::unstable::{Call, Lookup, Read as KeyRead};
 use std::collections::BTreeSet;
@@ -22,8 +21,6 @@ const FIRST_CLIENT: u64 = 650;
 /// The pause between requests while clients are nearly idle, and after a failure (microseconds).
 const IDLE_PAUSE: u64 = 3_000_000;
 const RETRY_PAUSE: u64 = 50_000;
-/// The first protocol with the feed.
-const PROTOCOL: u16 = 9;
 
 /// A consumer and its habits.
 pub(crate) struct FeedClient {
@@ -98,13 +95,12 @@ impl World {
             return self.pause_consumer(c, RETRY_PAUSE);
         }
 
-        let may_be_gated = node.peer.as_ref().and_then(Peer::cluster_protocol) < Some(PROTOCOL);
         self.call_locally(n, call, move |world, response| match response.into_changes() {
             Ok(reply) => {
                 world.on_changes(c, reply);
                 world.pause_consumer(c, 0);
             }
-            Err(failure) if failure.kind == FailureKind::BadRequest && !may_be_gated => {
+            Err(failure) if failure.kind == FailureKind::BadRequest => {
                 world.violations.push(Violation::new("feed", format!("a request for changes was rejected: {failure:?}")));
             }
             Err(_) => world.pause_consumer(c, RETRY_PAUSE),
@@ -160,7 +156,7 @@ impl World {
 
     /// Lets the consumers catch up, checks their copies, and stops them. Requires: the replicas have converged.
     pub(crate) fn finish_consumers(&mut self) {
-        if !self.consumers.is_empty() && self.config().protocol >= PROTOCOL {
+        if !self.consumers.is_empty() {
             self.check_copies();
         }
         self.consumers.iter_mut().for_each(|client| client.phase = Phase::Stopped);

@@ -92,7 +92,7 @@ impl World {
             let partition = self.partition_of(&key);
             for owner in self.owners_of(partition) {
                 let entry = self.fetch_entry(owner, &key, FetchMode::Dots);
-                let is_live = entry.is_some_and(|entry| !entry.versions().is_empty());
+                let is_live = entry.is_some_and(|entry| !entry.live().is_empty());
                 *live.entry((owner, partition.0)).or_default() += u64::from(is_live);
             }
         }
@@ -119,7 +119,7 @@ impl World {
     pub(super) fn check_named_keys(&mut self) {
         for key in self.named_keys.clone() {
             let owners = self.owners_of(self.partition_of(&key));
-            let held: Vec<_> = owners.iter().map(|n| Some(self.fetch_entry(*n, &key, FetchMode::Full)?.into_parts().0)).collect();
+            let held: Vec<_> = owners.iter().map(|n| Some(self.fetch_entry(*n, &key, FetchMode::Full)?.split().0)).collect();
             if held.iter().any(|versions| versions.is_none() || *versions != held[0]) {
                 self.violations.push(Violation::new("convergence", format!("the owners {owners:?} of {key:?} hold {held:?}")));
             }

@@ -1,22 +1,21 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
-use super::calls::{Call, LOCAL_CLIENT, Response, Sent};
+use super::calls::{Call, FrontendCall, LOCAL_CLIENT, Response, Sent};
 use super::{Event, World, frames, packets};
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
 use crate::plan::{EnvBug, NetworkPlan};
+use crate::replication::{applies, has_applies};
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
-use henge::membership::PROTOCOL;
-use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
+use henge::message::{Applied, Apply, FetchMode};
 use henge::peer::Origin;
 use henge::ring::MemberId;
 use henge::unstable::link::Priority;
-use henge::unstable::{Call as PeerCall, Event as PeerEvent, Heartbeat, PeerMessage};
-use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
-use henge::wire::ExtensionKind;
+use henge::unstable::{Call as PeerCall, Event as PeerEvent, ForwardBody, Heartbeat, PeerMessage, PlainRequest};
+use henge::vclock::{DotSet, Dots, Entry, ExpiresAt, Generation, pack, unpack};
 
 impl World {
     pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &PeerMessage) {
@@ -27,8 +26,6 @@ impl World {
         };
 
         match payload {
-            // Like the server, this skips a link that has been replaced by an older one.
-            PeerMessage::Writes(_) if !ExtensionKind::Writes.is_in(self.network.link(from, to).protocol) => {}
             // A filter decides for each write, and for each consensus message.
             PeerMessage::Writes(writes) if self.interceptor.is_some() => {
                 writes.iter().for_each(|write| self.send_packets(from, to, &PeerMessage::Writes(vec![write.clone()])));
@@ -41,25 +38,24 @@ impl World {
     }
 
     fn send_packets(&mut self, from: usize, to: usize, payload: &PeerMessage) {
-        match packets::encode(payload, self.network.link(from, to).protocol, Priority::Urgent) {
+        match packets::encode(payload, Priority::Urgent) {
             Ok(packets) => packets.into_iter().for_each(|packet| self.transmit(from, to, &packet.message, packet.bytes)),
             Err(error) => self.report_codec_error(&error.to_string(), &format!("{payload:?}")),
         }
     }
 
     /// Draws the faults and the delay of one packet, and schedules its arrival.
-    fn transmit(&mut self, from: usize, to: usize, sent: &PeerMessage, mut frame: Bytes) {
-        if let PeerMessage::Consensus(messages) = sent {
+    fn transmit(&mut self, from: usize, to: usize, payload: &PeerMessage, mut frame: Bytes) {
+        if let PeerMessage::Consensus(messages) = payload {
             let reads = messages.iter().filter(|message| matches!(message, ConsensusMessage::Read(_))).count();
             self.shared_read_frames += u64::from(reads > 1);
         }
 
         // Consensus, locks, channels and draining rely on the order of a connection; the other protocols do not.
-        let is_barrier = match sent {
-            PeerMessage::Forwarding(message) => message.clone().into_released().0.is_some(),
-            _ => matches!(sent, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_)),
+        let is_barrier = match payload {
+            PeerMessage::Forwarding(message) => message.clock.is_some() || matches!(message.body, ForwardBody::Request(_, Some(_))),
+            _ => matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Channels(_)),
         };
-        let payload = &*frames::observed(sent);
         if !self.passes_interceptor(from, to, payload, &frame) {
             return;
         }
@@ -67,8 +63,9 @@ impl World {
         let network: &NetworkPlan = &self.plan.network;
         let base_delay = network.base_delay(self.link_rngs.link(from, to));
         let duplicate_delay = network.base_delay(self.link_rngs.link(from, to)) + self.plan.distance(from, to);
+        let forwarded = if let PeerMessage::Forwarding(message) = payload { Some(&message.body) } else { None };
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
-        let may_repeat = !matches!(payload, PeerMessage::Data(Message::Forward(_)));
+        let may_repeat = !matches!(forwarded, Some(ForwardBody::Request(..) | ForwardBody::Drain));
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
         let may_repeat_late =
             may_repeat && !matches!(payload, PeerMessage::Consensus(messages) if messages.iter().any(frames::is_proposal));
@@ -105,21 +102,15 @@ impl World {
             return;
         }
         let session = Some(self.network.link(from, to).session);
-        let protocol = self.network.link(from, to).protocol;
-        if self.plan.env_bug == EnvBug::FalseAck
-            && let PeerMessage::Data(message) = payload
-            && !message.applies().is_empty()
-            && self.env_bug_rng.chance(0.05)
-        {
+        if self.plan.env_bug == EnvBug::FalseAck && has_applies(payload) && self.env_bug_rng.chance(0.05) {
             let sync = self.plan.sync;
-            let ack = Message::Applied(Applied {
-                operations: message.applies().iter().map(|apply| apply.operation).collect(),
+            let ack = PeerMessage::Applied(Applied {
+                operations: applies(payload).iter().map(|apply| apply.operation).collect(),
                 sync,
                 uncovered: Dots::new(),
-                refused: None,
                 complete: true,
             });
-            let frame = packets::encode_one(&PeerMessage::Data(ack), protocol, Priority::Urgent);
+            let frame = packets::encode_one(&ack, Priority::Urgent);
             let event = Event::Deliver { from: to, start: self.nodes[to].start, to: from, session, frame };
             return self.after(2 * delay, event);
         }
@@ -130,13 +121,9 @@ impl World {
         let is_bulk =
             self.nodes[from].peer.as_mut().is_some_and(|peer| Priority::take(peer, &recipient, payload) == Priority::Bulk);
         if is_bulk {
-            frame = packets::encode_one(sent, protocol, Priority::Bulk);
+            frame = packets::encode_one(payload, Priority::Bulk);
         }
-        let is_drain_notice = match payload {
-            PeerMessage::Data(Message::Forward(forward)) => forward.operation.0 == 0,
-            PeerMessage::Data(Message::Forwarded(forwarded)) => forwarded.operation.0 == 0,
-            _ => false,
-        };
+        let is_drain_notice = matches!(forwarded, Some(ForwardBody::Drain | ForwardBody::Drained));
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
             let arrival = if is_bulk {
@@ -150,13 +137,16 @@ impl World {
 
     /// Heartbeats outnumber all other messages, and would draw most of the faults. So they have a rate of loss of their own.
     pub(super) fn send_heartbeat(&mut self, from: usize, to: &[MemberId], mut heartbeat: Heartbeat) {
+        if self.nodes[from].drops_heartbeats {
+            return;
+        }
         if self.nodes[from].hides_faults {
             heartbeat.faults = Default::default();
         }
         self.stats.heartbeats += 1;
         let is_idle = heartbeat.is_idle;
         let payload = PeerMessage::Heartbeat(Box::new(heartbeat));
-        let frame = packets::encode_one(&payload, PROTOCOL, Priority::Urgent);
+        let frame = packets::encode_one(&payload, Priority::Urgent);
         for member in to {
             let Some(to) = self.index_of(*member).filter(|to| self.is_open(from, *to)) else { continue };
             if let Some(injection) = self.message_fault(Kind::HeartbeatLoss, self.plan.network.heartbeat_loss) {
@@ -211,30 +201,18 @@ impl World {
             self.network.link_mut(from, to).heals += 1;
         }
 
-        let mut payload = match packets::decode(frame.clone(), self.network.link(from, to).protocol) {
+        let mut payload = match packets::decode(frame.clone()) {
             Ok(payload) => payload,
             Err(error) => return self.report_codec_error(&error.to_string(), &format!("the message {frame:?}")),
         };
         let names = (&self.nodes[from].name, &self.nodes[to].name);
-        let observed = frames::observed(&payload);
-        self.trace.event_in(&frames::category(&observed), self.time, format_args!("deliver {from} {to} {session:?}"), || {
+        self.trace.event_in(&frames::category(&payload), self.time, format_args!("deliver {from} {to} {session:?}"), || {
             let late = if session.is_none() { " (late duplicate)" } else { "" };
-            format!("{} ⇢ {}{late}: {}", names.0, names.1, frames::describe(&observed))
+            format!("{} ⇢ {}{late}: {}", names.0, names.1, frames::describe(&payload))
         });
         let member = self.nodes[from].member;
-        if matches!(payload, PeerMessage::Writes(_)) && matches!(self.plan.env_bug, EnvBug::LostContext | EnvBug::ExpiryUncovers) {
-            // A merge result would hide the damage.
-            payload = observed.into_owned();
-        }
-        if let PeerMessage::Data(message) = &mut payload {
-            if self.plan.env_bug == EnvBug::LostContext {
-                message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, |_| true));
-            }
-            self.tamper_with_expiry(message);
-        }
-        if let PeerMessage::Data(message) = &*frames::observed(&payload) {
-            self.nodes[to].requests.record(member, message);
-        }
+        self.tamper(&mut payload);
+        self.nodes[to].requests.record(member, &payload);
         let is_control = matches!(payload, PeerMessage::Control(_));
         let event = PeerEvent::Message { from: member, generation: start, message: payload };
         if !is_control {
@@ -244,27 +222,29 @@ impl World {
         }
     }
 
-    /// Applies the injected expiry bug, if any.
-    fn tamper_with_expiry(&self, message: &mut Message) {
+    /// Applies the injected bug of the network, if any.
+    fn tamper(&self, message: &mut PeerMessage) {
         match (self.plan.env_bug, message) {
-            (EnvBug::NoExpiry, Message::Fetched(fetched)) if fetched.mode == FetchMode::Full => {
+            (EnvBug::NoExpiry, PeerMessage::Fetched(fetched)) if fetched.mode == FetchMode::Full => {
                 if let Ok(entry) = unpack(&fetched.entry) {
-                    let (mut versions, context) = entry.into_parts();
-                    versions.iter_mut().for_each(|version| version.expiry_ms = 0);
-                    fetched.entry = pack(&Entry::new(versions, context));
+                    let (mut versions, context) = entry.split();
+                    versions.iter_mut().for_each(|version| version.expires_at = ExpiresAt::NEVER);
+                    fetched.entry = pack(&Entry::of(versions, context));
                 }
             }
             (EnvBug::ExpiryUncovers, message) => {
-                let expires = |entry: &Entry| entry.versions().iter().any(|version| version.expiry_ms != 0);
-                message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, expires));
+                let expires = |entry: &Entry| entry.live().iter().any(|version| !version.expires_at.is_never());
+                strip_contexts(message, expires);
             }
+            (EnvBug::LostContext, message) => strip_contexts(message, |_| true),
             _ => {}
         }
     }
 
     /// Sends a client request to the peer's current process.
-    pub(crate) fn send_request(&mut self, delay: u64, node: usize, origin: Origin, request: &Request) {
-        match frames::of_request(origin.request, request) {
+    pub(crate) fn send_request(&mut self, delay: u64, node: usize, origin: Origin, request: impl Into<PlainRequest>) {
+        let request = request.into();
+        match frames::of_request(origin.request, &request) {
             Ok(frame) => {
                 let incarnation = self.nodes[node].incarnation;
                 self.after(delay, Event::Request { node, incarnation, origin, sent: Sent::Frame(frame) });
@@ -282,7 +262,12 @@ impl World {
         let describe = |summary: String| format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, node.name);
         let frame = match sent {
             Sent::Frame(frame) => frame,
-            Sent::Frontend(transaction) => {
+            Sent::Frontend(FrontendCall::Request(request)) => {
+                let summary = || describe(trace::request(&request));
+                self.trace.event_in(&Category::Request(origin, &request), self.time, format_args!("ask {n} {origin:?}"), summary);
+                return self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request) });
+            }
+            Sent::Frontend(FrontendCall::Transaction(transaction)) => {
                 let summary = || describe(format!("{transaction:?}"));
                 self.trace.event_in(&Category::Consensus, self.time, format_args!("ask {n} {origin:?}"), summary);
                 return self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Transaction(transaction) });
@@ -297,7 +282,7 @@ impl World {
                     &frame,
                     || describe(trace::request(&request)),
                 );
-                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request.into()) });
+                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request) });
             }
             Ok(Call::Frontend(_)) => unreachable!("it has no frame"),
             Ok(Call::Transaction(transaction)) => {
@@ -323,14 +308,6 @@ impl World {
         self.delay(base_delay, |world| format!("slow: a message between {} and client {client}", world.nodes[n].name))
     }
 
-    /// Sends a response to a client.
-    pub(crate) fn send_reply(&mut self, delay: u64, origin: Origin, reply: &Reply) {
-        match frames::of_reply(origin.request, reply) {
-            Ok(frame) => self.after(delay, Event::Response { origin, frame }),
-            Err(error) => self.report_codec_error(&error, &format!("{reply:?}")),
-        }
-    }
-
     pub(super) fn on_reply_frame(&mut self, origin: Origin, frame: Bytes) {
         match frames::reply(frame.clone()) {
             Ok(reply) if self.is_call(origin) => self.end_call(origin, Response::Request(reply)),
@@ -340,11 +317,26 @@ impl World {
     }
 }
 
+/// Strips the causal contexts of the replicated entries that match `predicate`.
+fn strip_contexts(message: &mut PeerMessage, predicate: impl Fn(&Entry) -> bool) {
+    match message {
+        PeerMessage::Apply(apply) => strip_context(apply, predicate),
+        PeerMessage::Writes(writes) => {
+            for write in writes {
+                // A merge result would hide the damage.
+                write.merged = None;
+                strip_context(&mut write.apply, &predicate);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Strips the entry's causal context if `predicate` matches.
 fn strip_context(apply: &mut Apply, predicate: impl Fn(&Entry) -> bool) {
     if let Ok(entry) = unpack(&apply.entry)
         && predicate(&entry)
     {
-        apply.entry = pack(&Entry::new(entry.into_parts().0, DotSet::new()));
+        apply.entry = pack(&Entry::of(entry.split().0, DotSet::new()));
     }
 }

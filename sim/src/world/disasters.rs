@@ -10,9 +10,10 @@ use crate::node::{DiskDamage, Down, Node};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
 use crate::plan::schedule::{Injection, Kind, OccurrenceId};
-use henge::message::{ExchangeMessage, Message};
+use henge::message::ExchangeMessage;
 use henge::ring::{MemberId, PartitionId};
 use henge::storage::Store;
+use henge::unstable::PeerMessage;
 use henge::vclock::Dot;
 
 /// Polling interval while a disaster waits for the cluster to recover (microseconds).
@@ -81,9 +82,9 @@ impl World {
     }
 
     /// Fires an armed disaster at `source` when `puller` starts walking its Merkle trie.
-    pub(super) fn fire_armed_disaster(&mut self, puller: usize, source: MemberId, message: &Message) {
+    pub(super) fn fire_armed_disaster(&mut self, puller: usize, source: MemberId, message: &PeerMessage) {
         if self.armed_disaster.is_some()
-            && let Message::Comparing(exchange) = message
+            && let PeerMessage::Comparing(exchange) = message
             && matches!(**exchange, ExchangeMessage::Walk(_))
             && let Some(node) = self.index_of(source)
             && let Some((kind, mut injection)) = self.armed_disaster.take()

@@ -10,10 +10,10 @@ use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
 use henge::membership::Control;
-use henge::message::{FetchMode, Lsn, Message, Reply};
+use henge::message::{FetchMode, Lsn};
 use henge::peer::{LookupHints, Peer};
 use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response, link};
+use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, PlainReply, Response, link};
 use std::collections::BTreeMap;
 
 impl World {
@@ -56,7 +56,7 @@ impl World {
         for event in events {
             let Some(peer) = &mut self.nodes[n].peer else { break };
             let ack_sender = match event {
-                PeerEvent::Message { from, message: PeerMessage::Data(Message::Applied(_)), .. } => Some(*from),
+                PeerEvent::Message { from, message: PeerMessage::Applied(_), .. } => Some(*from),
                 _ => None,
             };
             peer.handle_event(now, event, &mut hints, &mut outbox);
@@ -81,17 +81,16 @@ impl World {
     }
 
     pub(super) fn route(&mut self, n: usize, effect: Effect) {
+        self.check_gate(n, &effect);
         if let Effect::Send { message, .. } = &effect {
-            self.note_begun_writes(&frames::observed(message));
+            self.note_begun_writes(message);
         }
 
         match effect {
-            Effect::Send { ref to, after, message: ref payload }
-                if let PeerMessage::Data(message) = &*frames::observed(payload) =>
-            {
+            Effect::Send { ref to, after, ref message } if frames::is_plain(message) => {
                 for &to in to {
                     let requests = self.nodes[n].requests.resolve(to, message);
-                    let effect = Effect::Send { to: [to].into_iter().collect(), after, message: payload.clone() };
+                    let effect = Effect::Send { to: [to].into_iter().collect(), after, message: message.clone() };
                     self.nodes[n].hold(after, effect, requests);
                 }
             }
@@ -168,8 +167,8 @@ impl World {
         match effect {
             Effect::Send { to, message: PeerMessage::Heartbeat(heartbeat), .. } => return self.send_heartbeat(n, &to, *heartbeat),
             Effect::Send { to, message: payload, .. } => {
-                match &*frames::observed(&payload) {
-                    PeerMessage::Data(message) => {
+                match &payload {
+                    message if frames::is_plain(message) => {
                         // `route` created one effect per recipient.
                         self.observe_message(n, message, requests);
                         self.fire_armed_disaster(n, to[0], message);
@@ -187,18 +186,16 @@ impl World {
                 }
             }
             Effect::Respond { to, response: Response::Request(reply), .. } => {
-                let reply = Reply::from(reply);
                 self.record_receipt(n, to, &reply);
                 self.trace.event_in(&Category::Response(to), self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
                 });
                 let delay = self.client_delay(n, to.client);
-                self.send_reply(delay, to, &reply);
-                self.maybe_cut_power_after_ack(n, matches!(reply, Reply::Written(_)));
+                let is_ack = matches!(reply, PlainReply::Written(_));
+                self.send_reply(delay, to, reply);
+                self.maybe_cut_power_after_ack(n, is_ack);
             }
-            Effect::Respond { to, response: Response::Transaction(reply), .. } => {
-                self.send_transaction_reply(n, to, &reply.map_err(Into::into))
-            }
+            Effect::Respond { to, response: Response::Transaction(reply), .. } => self.send_transaction_reply(n, to, reply),
             Effect::Respond { to, response: Response::Values(replies), .. } => {
                 self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {replies:?}", self.nodes[n].name, to.client, to.request)

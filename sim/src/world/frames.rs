@@ -6,31 +6,35 @@ use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
 use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
-use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
-use henge::unstable::{Event, PeerMessage};
+use henge::message::{PartialFetch, Reply, Request, Transaction};
+use henge::unstable::{Event, PeerMessage, PlainReply, PlainRequest, TransactionResult};
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_reply,
     encode_request, encode_transaction, encode_transaction_reply, take_frame,
 };
-use std::borrow::Cow;
 
-/// A message as the oracles, filters and traces see it: with writes and forwarding as a [`Message`], whatever the link's protocol.
-pub(super) fn observed(payload: &PeerMessage) -> Cow<'_, PeerMessage> {
-    match payload {
-        PeerMessage::Forwarding(message) => Cow::Owned(PeerMessage::Data(message.clone().into_released().1)),
-        PeerMessage::Refusal(refusal) => Cow::Owned(PeerMessage::Data(refusal.clone().into_released())),
-        PeerMessage::Writes(writes) => Cow::Owned(PeerMessage::Data(match &writes[..] {
-            [only] => Message::Apply(only.apply.clone()),
-            _ => Message::ApplyAll(writes.iter().map(|write| write.apply.clone()).collect()),
-        })),
-        _ => Cow::Borrowed(payload),
-    }
+/// True for the messages of plain requests, anti-entropy and gossip. Directed runs filter them, and traces follow them by key.
+pub(super) fn is_plain(message: &PeerMessage) -> bool {
+    use PeerMessage::{Channels, Consensus, Control, Feed, Folders, Heartbeat, Lock, PartialFetch, Retired, Values};
+    !matches!(
+        message,
+        Channels(_)
+            | Consensus(_)
+            | Control(_)
+            | Feed(_)
+            | Folders(_)
+            | Heartbeat(_)
+            | Lock(_)
+            | PartialFetch(_)
+            | Retired(_)
+            | Values(_)
+    )
 }
 
 /// The trace category of a message between peers.
 pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
     match payload {
-        PeerMessage::Data(message) => Category::Message(message),
+        _ if is_plain(payload) => Category::Message(payload),
         PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Values(_) => Category::Consensus,
         _ => Category::Background,
     }
@@ -38,12 +42,16 @@ pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
 
 /// True if a message asks an owner to propose a transaction.
 pub(super) fn is_proposal(message: &ConsensusMessage) -> bool {
-    matches!(message, ConsensusMessage::Propose(_) | ConsensusMessage::Forward { .. } | ConsensusMessage::Attempt { .. })
+    matches!(message, ConsensusMessage::Propose(_))
 }
 
 /// Reads only the kind, which follows the frame's length.
 pub(super) fn is_heartbeat(frame: &[u8]) -> bool {
     frame.get(size_of::<u32>()) == Some(&(ExtensionKind::Heartbeat as u8))
+}
+
+pub(super) fn is_control(frame: &[u8]) -> bool {
+    frame.get(size_of::<u32>()) == Some(&(ExtensionKind::Control as u8))
 }
 
 pub(super) fn is_heartbeat_event(event: &Event) -> bool {
@@ -53,11 +61,11 @@ pub(super) fn is_heartbeat_event(event: &Event) -> bool {
 /// Summarizes a message between peers.
 pub(super) fn describe(payload: &PeerMessage) -> String {
     match payload {
-        PeerMessage::Data(message) => trace::message(message),
+        _ if is_plain(payload) => trace::message(payload),
         PeerMessage::Control(control) => format!("{control:?}"),
         PeerMessage::Consensus(messages) => Vec::from_iter(messages.iter().map(trace::transactions::message)).join(" | "),
         PeerMessage::PartialFetch(PartialFetch { fetch, selection }) => {
-            format!("{} of {selection:?}", trace::message(&Message::Fetch(fetch.clone())))
+            format!("{} of {selection:?}", trace::message(&PeerMessage::Fetch(fetch.clone())))
         }
         PeerMessage::Lock(message) => trace::transactions::lock(message),
         other => format!("{other:?}"),
@@ -65,13 +73,13 @@ pub(super) fn describe(payload: &PeerMessage) -> String {
 }
 
 /// Encodes a request.
-pub(super) fn of_request(id: u64, request: &Request) -> Result<Bytes, String> {
-    encode(|out| encode_request(id, request, out))
+pub(super) fn of_request(id: u64, request: &PlainRequest) -> Result<Bytes, String> {
+    encode(|out| encode_request(id, &Request::from(request.clone()), out))
 }
 
 /// Encodes a response.
-pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
-    encode(|out| encode_reply(id, reply, out))
+pub(super) fn of_reply(id: u64, reply: &PlainReply) -> Result<Bytes, String> {
+    encode(|out| encode_reply(id, &Reply::from(reply.clone()), out))
 }
 
 /// Encodes a transaction.
@@ -80,8 +88,8 @@ pub(super) fn of_transaction(id: u64, transaction: &Transaction) -> Result<Bytes
 }
 
 /// Encodes the response to a transaction.
-pub(super) fn of_transaction_reply(id: u64, reply: &TransactionReply) -> Result<Bytes, String> {
-    encode(|out| encode_transaction_reply(id, reply, out))
+pub(super) fn of_transaction_reply(id: u64, reply: &TransactionResult) -> Result<Bytes, String> {
+    encode(|out| encode_transaction_reply(id, &reply.clone().map_err(Into::into), out))
 }
 
 /// Decodes a request or a transaction.
@@ -89,17 +97,18 @@ pub(super) fn call(frame: Bytes) -> Result<Call, String> {
     let frame = parse_frame(frame)?;
     let as_transaction =
         |error| decode_transaction(&frame).map(Call::Transaction).map_err(|other| format!("{error}; as a transaction: {other}"));
-    decode_request(&frame).map(Call::Request).or_else(as_transaction)
+    decode_request(&frame).map(|request| Call::Request(request.into())).or_else(as_transaction)
 }
 
 /// Decodes a response.
-pub(super) fn reply(frame: Bytes) -> Result<Reply, String> {
-    decode_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
+pub(super) fn reply(frame: Bytes) -> Result<PlainReply, String> {
+    decode_reply(&parse_frame(frame)?).map(PlainReply::from).map_err(|error| error.to_string())
 }
 
 /// Decodes the response to a transaction.
-pub(super) fn transaction_reply(frame: Bytes) -> Result<TransactionReply, String> {
-    decode_transaction_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
+pub(super) fn transaction_reply(frame: Bytes) -> Result<TransactionResult, String> {
+    let reply = decode_transaction_reply(&parse_frame(frame)?).map_err(|error| error.to_string())?;
+    Ok(reply.map_err(Into::into))
 }
 
 fn encode(write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {

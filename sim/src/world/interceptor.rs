@@ -1,9 +1,8 @@
 //! A message filter for directed runs, which can drop, hold or copy messages before they enter the network.
 
-use super::{Event, World};
+use super::{Event, World, frames};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
-use henge::message::Message;
 use henge::unstable::{ChannelMessage, PeerMessage};
 use henge::vclock::Generation;
 
@@ -33,8 +32,8 @@ pub(crate) struct HeldMessage {
 }
 
 impl World {
-    /// Installs a filter for the messages of replication, anti-entropy and gossip.
-    pub(crate) fn intercept(&mut self, interceptor: impl Fn(usize, usize, &Message) -> Action + 'static) {
+    /// Installs a filter for the messages of plain requests, anti-entropy and gossip.
+    pub(crate) fn intercept(&mut self, interceptor: impl Fn(usize, usize, &PeerMessage) -> Action + 'static) {
         self.interceptor = Some(Box::new(interceptor));
     }
 
@@ -58,7 +57,11 @@ impl World {
     /// Applies the filter and returns whether to send the message.
     pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: &Bytes) -> bool {
         let action = match payload {
-            PeerMessage::Data(message) if let Some(interceptor) = &self.interceptor => interceptor(from, to, message),
+            _ if frames::is_plain(payload)
+                && let Some(interceptor) = &self.interceptor =>
+            {
+                interceptor(from, to, payload)
+            }
             // While it is installed, each message has its own frame.
             PeerMessage::Consensus(messages) if let Some(interceptor) = &self.consensus_interceptor => {
                 interceptor(from, to, &messages[0])

@@ -68,9 +68,9 @@ impl World {
                 self.step(side, PeerEvent::LinkDown { member });
             }
         }
+        self.linked.add(a, b);
         let protocol = self.negotiate(a, b);
         let link = self.network.link_mut(a, b);
-        link.protocol = protocol;
         link.session += 1;
         link.is_up = true;
         link.order = Default::default();

@@ -23,6 +23,7 @@ mod interceptor;
 mod links;
 pub(crate) mod objects;
 mod observer;
+mod old_level;
 mod packets;
 mod phases;
 pub(crate) mod redis;
@@ -70,11 +71,10 @@ use crate::trace::Trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
-use henge::message::Message;
 use henge::peer::Origin;
 use henge::ring::{Change, MemberId, PartitionId, Placement};
 use henge::storage::DiskJob;
-use henge::unstable::{ChannelMessage, Effect, Event as PeerEvent, SubscriberId};
+use henge::unstable::{ChannelMessage, Effect, Event as PeerEvent, PeerMessage, SubscriberId};
 use henge::vclock::{Actor, DotSet, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,6 +108,8 @@ pub(crate) enum Event {
     Response { origin: Origin, frame: Bytes },
     /// The response to a transaction arrives at a client.
     TransactionResponse { origin: Origin, frame: Bytes },
+    /// A response arrives at a frontend.
+    FrontendResponse { origin: Origin, response: Box<Response> },
     /// A client finds that its peer is down.
     ConnectionRefused { origin: Origin },
     /// A client that makes [calls](World::call) takes its next step.
@@ -180,6 +182,7 @@ pub struct World {
     relayed_reads: BTreeSet<(usize, KeyId)>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) ring: Ring,
+    linked: old_level::Linked,
     /// The placement that serves reads in the newest epoch.
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,
@@ -224,7 +227,7 @@ pub struct World {
     /// The highest wall-clock reading so far (Unix milliseconds).
     latest_wall_ms: u64,
     /// Used only by directed runs.
-    interceptor: Option<interceptor::Interceptor<Message>>,
+    interceptor: Option<interceptor::Interceptor<PeerMessage>>,
     consensus_interceptor: Option<interceptor::Interceptor<ConsensusMessage>>,
     channel_interceptor: Option<interceptor::Interceptor<ChannelMessage>>,
     /// The payloads that each subscriber has received, in order.
@@ -274,6 +277,7 @@ impl World {
             relayed_reads: BTreeSet::new(),
             violations: Vec::new(),
             ring: Ring::default(),
+            linked: old_level::Linked::default(),
             placement: None,
             clients: Vec::new(),
             calls: Calls::default(),
@@ -402,6 +406,7 @@ impl World {
             Event::Request { node, incarnation, origin, sent } => self.on_request(node, incarnation, origin, sent),
             Event::Response { origin, frame } => self.on_reply_frame(origin, frame),
             Event::TransactionResponse { origin, frame } => self.on_transaction_reply_frame(origin, frame),
+            Event::FrontendResponse { origin, response } => self.end_call(origin, *response),
             Event::ConnectionRefused { origin } => self.end_call(origin, Response::Refused),
             Event::Resume { client, step } => step(self, client),
             Event::Disconnected { origin } | Event::Timeout { origin } if self.is_call(origin) => {
@@ -495,6 +500,7 @@ impl World {
             // Heartbeats never stop, and carry no data.
             Event::Deliver { frame, .. } => !frames::is_heartbeat(frame),
             Event::Batch { node, .. } => !self.nodes[*node].inbox.iter().all(frames::is_heartbeat_event),
+            Event::FrontendResponse { response, .. } => matches!(**response, Response::Request(_)),
             Event::LateDuplicate { .. } | Event::Request { .. } | Event::Response { .. } => true,
             _ => false,
         })

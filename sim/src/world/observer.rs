@@ -5,40 +5,39 @@ use crate::history::{KeyId, key_name, key_of};
 use crate::node::Node;
 use crate::node::requests::PeerRequest;
 use crate::oracle::{Violation, expiry};
+use crate::replication::applies;
+use crate::request::read_key;
 use bytes::Bytes;
-use henge::message::{Fetch, FetchMode, Message, OperationId, Reply, Request};
+use henge::message::{Fetch, FetchMode, OperationId};
 use henge::peer::{LookupHints, Origin};
 use henge::ring::MemberId;
 use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent, PeerMessage};
+use henge::unstable::{Effect, Event as PeerEvent, ForwardBody, PeerMessage, PlainReply};
 use henge::vclock::{Dot, DotSet, Entry, unpack};
 
 /// Operation id of oracle queries.
 const AUDIT: OperationId = OperationId(u64::MAX);
 
 impl World {
-    pub(super) fn observe_message(&mut self, n: usize, message: &Message, requests: Vec<PeerRequest>) {
+    pub(super) fn observe_message(&mut self, n: usize, message: &PeerMessage, requests: Vec<PeerRequest>) {
+        for apply in applies(message) {
+            if let (Ok(entry), Some(key)) = (unpack(&apply.entry), key_of(&apply.key)) {
+                self.record_versions(key, &entry);
+            }
+        }
+
         match message {
-            Message::Apply(_) | Message::ApplyAll(_) => {
-                for apply in message.applies() {
-                    if let (Ok(entry), Some(key)) = (unpack(&apply.entry), key_of(&apply.key)) {
-                        self.record_versions(key, &entry);
-                    }
-                }
+            PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
+                self.relayed_reads.extend(read_key(request).and_then(|name| key_of(&name)).map(|key| (n, key)));
             }
-            Message::Forward(forward) => {
-                if let Request::Get(get) = &forward.request {
-                    self.relayed_reads.extend(key_of(&get.key).map(|key| (n, key)));
-                }
-            }
-            Message::Forwarded(forwarded) => {
+            PeerMessage::Forwarding(forward) if let ForwardBody::Reply(reply) = &forward.body => {
                 if let [PeerRequest::Get(name)] = &requests[..]
                     && let Some(key) = key_of(name)
                 {
-                    self.check_unexpired(n, key, &forwarded.reply);
+                    self.check_unexpired(n, key, reply);
                 }
             }
-            Message::Applied(applied) if applied.refused.is_none() => requests.into_iter().for_each(|request| match request {
+            PeerMessage::Applied(_) => requests.into_iter().for_each(|request| match request {
                 PeerRequest::Apply(key, _) if self.has_unsynced_writes(&key) => {}
                 PeerRequest::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
                 PeerRequest::StoreHint(key, entry, targets) => {
@@ -49,7 +48,7 @@ impl World {
                 }
                 _ => {}
             }),
-            Message::Fetched(fetched) => {
+            PeerMessage::Fetched(fetched) => {
                 if let ([PeerRequest::Fetch(name)], Ok(entry)) = (&requests[..], unpack(&fetched.entry)) {
                     // A fallback node may deliver and discard this data at any time, so its response guarantees nothing.
                     if !key_of(name).is_some_and(|key| self.holds(n, self.partition(key))) {
@@ -71,7 +70,7 @@ impl World {
         }
     }
 
-    pub(super) fn record_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
+    pub(super) fn record_receipt(&mut self, n: usize, to: Origin, reply: &PlainReply) {
         let Some((key, epoch)) = self.key_of_request(to) else { return };
         // Only owners are checked; other peers just relay the coordinator's response.
         if !self.routes_since(epoch, key).all(|route| route.owners().contains(&self.nodes[n].member)) {
@@ -80,7 +79,7 @@ impl World {
         if !self.relayed_reads.contains(&(n, key)) {
             self.check_unexpired(n, key, reply);
         }
-        let Reply::Written(receipt) = reply else { return };
+        let PlainReply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;
         if receipt.acks.iter().any(|ack| ack.member == member) {
             self.nodes[n].shadow.on_reported(&key_name(key), receipt.dots.iter().copied());
@@ -89,8 +88,8 @@ impl World {
 
     /// Expiry oracle: a response contains no value that has expired on the responder's clock. Must be called as the response is
     /// sent.
-    fn check_unexpired(&mut self, n: usize, key: KeyId, reply: &Reply) {
-        let Reply::Found(found) = reply else { return };
+    fn check_unexpired(&mut self, n: usize, key: KeyId, reply: &PlainReply) {
+        let PlainReply::Found(found) = reply else { return };
         let wall_ms = self.nodes[n].now(self.time).wall_ms;
         let values = self.dots.values(self.partition(key).0, &found.dots);
         self.violations.extend(expiry::check_response(&self.history, (&self.nodes[n].name, wall_ms), key, &values));
@@ -99,12 +98,12 @@ impl World {
     /// Checks each version in a message against the dot oracle and the phantom check of the sibling oracle.
     pub(crate) fn record_versions(&mut self, key: KeyId, entry: &Entry) {
         let partition = self.partition(key);
-        for version in entry.versions() {
+        for version in entry.live() {
             self.dots_of_key.entry(key).or_default().insert(version.dot);
             match self.dots.record_version(&self.history, partition.0, key, version) {
                 Ok(None) => {}
                 Ok(Some(value)) => {
-                    if let Err(what) = self.history.record_expiry(value, version.expiry_ms) {
+                    if let Err(what) = self.history.record_expiry(value, version.expires_at.to_stored()) {
                         self.violations.push(Violation::new("expiry", what));
                     }
                 }
@@ -148,8 +147,8 @@ impl World {
     fn fetch_entry_as(&mut self, sender: usize, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
         let Node { member: from, start, .. } = self.nodes[sender];
         let now = self.nodes[n].now(self.time);
-        let fetch = Message::Fetch(Fetch { operation: AUDIT, key: key.clone(), mode, hash: 0 });
-        let mut events = vec![PeerEvent::Message { from, generation: start, message: PeerMessage::Data(fetch) }];
+        let fetch = PeerMessage::Fetch(Fetch { operation: AUDIT, key: key.clone(), mode, hash: 0 });
+        let mut events = vec![PeerEvent::Message { from, generation: start, message: fetch }];
         let mut answer = None;
         while let Some(mut event) = events.pop() {
             let mut outbox = Vec::new();
@@ -158,7 +157,7 @@ impl World {
             peer.finish_batch(now, &mut outbox);
             for effect in outbox {
                 match effect {
-                    Effect::Send { message: PeerMessage::Data(Message::Fetched(fetched)), .. } if fetched.operation == AUDIT => {
+                    Effect::Send { message: PeerMessage::Fetched(fetched), .. } if fetched.operation == AUDIT => {
                         answer = Some(unpack(&fetched.entry).unwrap_or_default());
                     }
                     Effect::Disk(job @ (DiskJob::Read(_) | DiskJob::Load(_))) => {

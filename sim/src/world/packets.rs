@@ -4,12 +4,12 @@
 //! of a frame travel together.
 
 use bytes::{Bytes, BytesMut};
-use henge::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
+use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
 use henge::ring::MemberId;
 use henge::unstable::PeerMessage;
 use henge::unstable::link::{self, BulkQueue, Decoded, Decoder, Priority, SendQueues};
-use henge::wire::{BatchRecord, ExtensionKind, OpenBatch, WireError, take_frame};
+use henge::wire::{BatchRecord, OpenBatch, WireError, take_frame};
 use std::error::Error;
 
 /// Far less than the server's fragments, so that the small values of a run are split.
@@ -17,14 +17,14 @@ const FRAGMENT_BYTES: usize = 256;
 
 /// The unit that the simulated network carries.
 pub(super) struct Packet {
-    /// The message as it was sent, after any translation.
+    /// The message that it carries.
     pub message: PeerMessage,
     pub bytes: Bytes,
 }
 
-/// Encodes a message for a link of this protocol. A translation or a long list of consensus messages takes several packets.
-pub(super) fn encode(message: &PeerMessage, protocol: u16, priority: Priority) -> Result<Vec<Packet>, WireError> {
-    let mut queue = PacketQueue { protocol, ..PacketQueue::default() };
+/// Encodes a message for a link. A long list of consensus messages takes several packets.
+pub(super) fn encode(message: &PeerMessage, priority: Priority) -> Result<Vec<Packet>, WireError> {
+    let mut queue = PacketQueue::default();
     link::send(&mut queue, &[MemberId(0)], message, priority);
     match queue.error {
         Some(error) => Err(error),
@@ -33,16 +33,15 @@ pub(super) fn encode(message: &PeerMessage, protocol: u16, priority: Priority) -
 }
 
 /// Encodes a message that is known to take one packet.
-pub(super) fn encode_one(message: &PeerMessage, protocol: u16, priority: Priority) -> Bytes {
-    let mut packets = encode(message, protocol, priority).expect("the message fits a frame");
+pub(super) fn encode_one(message: &PeerMessage, priority: Priority) -> Bytes {
+    let mut packets = encode(message, priority).expect("the message fits a frame");
     assert_eq!(packets.len(), 1, "{message:?} takes one packet");
     packets.remove(0).bytes
 }
 
-/// Decodes a packet. A frame that the link's protocol lacks is an error.
-pub(super) fn decode(bytes: Bytes, protocol: u16) -> Result<PeerMessage, Box<dyn Error>> {
-    // A late duplicate may pass between peers that have never negotiated a protocol.
-    let mut decoder = Decoder::new(protocol.max(PROTOCOL_TRANSACTIONS));
+/// Decodes a packet.
+pub(super) fn decode(bytes: Bytes) -> Result<PeerMessage, Box<dyn Error>> {
+    let mut decoder = Decoder::default();
     let mut buffer = BytesMut::from(bytes);
     let frame = loop {
         let next = take_frame(&mut buffer, FRAME_BYTES_MAX)?.ok_or("the frame is truncated")?;
@@ -66,7 +65,6 @@ pub(super) fn decode(bytes: Bytes, protocol: u16) -> Result<PeerMessage, Box<dyn
 /// The send queue of a single link, which ignores the recipients' ids.
 #[derive(Default)]
 struct PacketQueue {
-    protocol: u16,
     record: BatchRecord,
     /// The frames of the next packet.
     bytes: BytesMut,
@@ -82,20 +80,12 @@ impl PacketQueue {
 }
 
 impl SendQueues for PacketQueue {
-    fn protocol(&self, _: MemberId) -> Option<u16> {
-        Some(self.protocol)
-    }
-
     fn record_buffer(&mut self) -> &mut BatchRecord {
         &mut self.record
     }
 
-    fn queue_record(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        if ExtensionKind::Batch.is_in(self.protocol) {
-            _ = OpenBatch::default().append(&self.record, &mut self.bytes);
-        } else {
-            self.queue_frame(to, encode);
-        }
+    fn queue_record(&mut self, _: &[MemberId]) {
+        _ = OpenBatch::default().append(&self.record, &mut self.bytes);
     }
 
     fn queue_frame(&mut self, _: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
@@ -104,15 +94,10 @@ impl SendQueues for PacketQueue {
         }
     }
 
-    /// The server drops a frame that the protocol lacks. Here it is sent, so that the recipient reports the peer's mistake.
-    fn queue_extension(&mut self, _: ExtensionKind, to: &[MemberId], encode: &dyn Fn(&mut BytesMut) -> Result<(), WireError>) {
-        self.queue_frame(to, encode);
-    }
-
     fn queue_bulk(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
         self.queue_frame(to, encode);
         let mut bulk = BulkQueue::<FRAGMENT_BYTES>::default();
-        bulk.push(std::mem::take(&mut self.bytes).freeze(), ExtensionKind::Fragment.is_in(self.protocol));
+        bulk.push(std::mem::take(&mut self.bytes).freeze());
 
         let mut fragment = BytesMut::new();
         while bulk.bytes() > 0 {
@@ -134,23 +119,17 @@ impl SendQueues for PacketQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::message::{Fetch, FetchMode, Message, OperationId};
-    use henge::wire::Kind;
+    use henge::message::{Fetch, FetchMode, OperationId};
+    use henge::wire::ExtensionKind;
 
     #[test]
-    fn a_message_travels_in_a_batch_or_in_fragments_if_its_link_has_them() {
+    fn a_message_travels_in_a_batch_or_in_fragments() {
         let key = Bytes::from(vec![b'k'; FRAGMENT_BYTES - 1]);
-        let sent = Message::Fetch(Fetch { operation: OperationId(7), key, mode: FetchMode::Full, hash: 0 });
-        for (protocol, priority, kind) in [
-            (4, Priority::Urgent, Kind::Fetch as u8),
-            (4, Priority::Bulk, Kind::Fetch as u8),
-            (5, Priority::Urgent, ExtensionKind::Batch as u8),
-            (5, Priority::Bulk, ExtensionKind::Fragment as u8),
-        ] {
-            let bytes = encode_one(&PeerMessage::Data(sent.clone()), protocol, priority);
-            assert_eq!(bytes[size_of::<u32>()], kind);
-            assert_eq!(decode(bytes.clone(), 4).is_ok(), protocol == 4);
-            assert!(matches!(decode(bytes, protocol), Ok(PeerMessage::Data(received)) if received == sent));
+        let sent = PeerMessage::Fetch(Fetch { operation: OperationId(7), key, mode: FetchMode::Full, hash: 0 });
+        for (priority, kind) in [(Priority::Urgent, ExtensionKind::Batch), (Priority::Bulk, ExtensionKind::Fragment)] {
+            let bytes = encode_one(&sent, priority);
+            assert_eq!(bytes[size_of::<u32>()], kind as u8);
+            assert_eq!(decode(bytes).ok().as_ref(), Some(&sent));
         }
     }
 }

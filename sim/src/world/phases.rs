@@ -9,9 +9,10 @@ use crate::oracle::siblings::{self, HealedKey};
 use crate::oracle::{Violation, reads};
 use crate::plan::EPOCH_MS;
 use crate::plan::schedule::Occurrence;
+use crate::request::NativeRequest;
 use crate::trace::filter::writes_of;
 use crate::workload::Operation;
-use henge::message::{FetchMode, Get, Quorum, Request};
+use henge::message::{FetchMode, Get, Quorum};
 use henge::vclock::{Entry, Path, render};
 use std::collections::VecDeque;
 
@@ -140,6 +141,7 @@ impl World {
             world.restarting.is_none() && !(0..world.nodes.len()).any(|n| world.is_draining(n))
         });
         self.wait_until("the peers are up and linked again", |world| world.is_fully_connected());
+        self.await_raised_level();
         self.wait_until("every owner is complete again", |world| world.all_owners_complete());
         self.wait_until("disk jobs from the fault phase finish", World::has_done_slow_jobs);
         // Until a delayed message arrives, it can hold up all later ones on its link.
@@ -310,7 +312,7 @@ impl World {
     }
 
     fn read_all(&self, key: KeyId) -> Operation {
-        let request = Request::Get(Get {
+        let request = NativeRequest::Get(Get {
             key: key_name(key),
             path: String::new(),
             r: Quorum::All,

@@ -42,6 +42,8 @@ pub struct Stats {
     pub collection_reads: u64,
     /// Ring changes that finished or were cancelled.
     pub ring_changes: u64,
+    /// The times that all members have restarted from an old protocol level.
+    pub old_level_restarts: u64,
     /// The outcomes of transactions.
     pub transactions: TransactionCounts,
     /// Large objects that were published.

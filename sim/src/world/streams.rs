@@ -12,6 +12,8 @@ pub(super) enum Stream {
     Downs,
     /// Disk replacement.
     Replacements,
+    /// The change of a stopped peer's level.
+    OldLevel,
 }
 
 /// First RNG stream numbers for links and, below, process lifetimes.

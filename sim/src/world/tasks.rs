@@ -3,16 +3,16 @@
 //! A future cannot borrow the world, so it queues effects, which run after each poll. A task dies with its process, and the effects
 //! of its destructors are then discarded.
 
-use super::calls::{Call, LOCAL_CLIENT, Response};
+use super::calls::{Call, FrontendCall, LOCAL_CLIENT, Response};
 use super::redis::Listener;
 use super::{Event, World};
+use crate::request::written_key;
 use crate::rng::SimRng;
-use bytes::Bytes;
 use henge::limits::REQUEST_DEADLINE_MS;
-use henge::message::{Reply, Request, Transaction, TransactionReply};
+use henge::message::{Transaction, TransactionReply};
 use henge::object::Settings;
 use henge::peer::{Now, Origin};
-use henge::unstable::{Call as PeerCall, CheckedTime, LockedCall, SharedRequester, checked_time};
+use henge::unstable::{Call as PeerCall, CheckedTime, LockedCall, PlainReply, PlainRequest, SharedRequester, checked_time};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -88,7 +88,7 @@ struct Shared {
     /// The hybrid clock of its peer.
     hybrid_ms: Cell<Option<u64>>,
     checked_time: Cell<Option<CheckedTime>>,
-    cluster_protocol: Cell<Option<u16>>,
+    is_in_cluster: Cell<bool>,
     /// The client that waits for the future that is being polled.
     requester: RefCell<Option<SharedRequester>>,
 }
@@ -174,8 +174,8 @@ impl Task {
         self.shared.time.get()
     }
 
-    pub(super) fn cluster_protocol(&self) -> Option<u16> {
-        self.shared.cluster_protocol.get()
+    pub(super) fn is_in_cluster(&self) -> bool {
+        self.shared.is_in_cluster.get()
     }
 
     pub(super) fn hybrid_ms(&self) -> Option<u64> {
@@ -207,7 +207,7 @@ impl Task {
     }
 
     /// Calls take the path of any client's, so they may also be delayed and reordered.
-    pub(super) fn request_as(&self, client: u64, request: Request) -> Promise<Reply> {
+    pub(super) fn request_as(&self, client: u64, request: PlainRequest) -> Promise<PlainReply> {
         self.send(client, Call::Request(request), Response::into_reply)
     }
 
@@ -221,9 +221,7 @@ impl Task {
         let requester = self.requester();
         self.promise(move |world, resolver| {
             match &call {
-                PeerCall::Locked(call) if let LockedCall::Run(request) = &**call => {
-                    world.named_keys.extend(written_key(&request.clone().into()).cloned())
-                }
+                PeerCall::Locked(call) if let LockedCall::Run(request) = &**call => world.named_keys.extend(written_key(request)),
                 PeerCall::Locked(call) if let LockedCall::Transact(transaction, _) = &**call => {
                     world.named_keys.extend(transaction.keys().cloned())
                 }
@@ -244,25 +242,17 @@ impl Task {
         let requester = self.requester();
         self.promise(move |world, resolver| {
             match &call {
-                Call::Request(request) => world.named_keys.extend(written_key(request).cloned()),
+                Call::Request(request) | Call::Frontend(FrontendCall::Request(request)) => {
+                    world.named_keys.extend(written_key(request))
+                }
                 Call::Transaction(it) => world.named_keys.extend(it.operations.iter().map(|operation| operation.key.clone())),
-                Call::Frontend(transaction) => world.named_keys.extend(transaction.keys().cloned()),
+                Call::Frontend(FrontendCall::Transaction(transaction)) => world.named_keys.extend(transaction.keys().cloned()),
             }
             world.set_next_requester(node, client, requester);
             world.call(client, node, &call, REQUEST_DEADLINE_MS as u32, move |world, response| {
                 resolver.resolve(world, convert(response));
             });
         })
-    }
-}
-
-/// The key that a request may create or delete.
-pub(super) fn written_key(request: &Request) -> Option<&Bytes> {
-    match request {
-        Request::Put(put) => Some(&put.key),
-        Request::Update(update) => Some(&update.key),
-        Request::Remove(remove) => Some(&remove.key),
-        _ => None,
     }
 }
 
@@ -296,7 +286,7 @@ impl World {
             now,
             hybrid_ms: Cell::new(None),
             checked_time: Cell::new(None),
-            cluster_protocol: Cell::new(None),
+            is_in_cluster: Cell::new(false),
             requester: RefCell::default(),
         });
         let task = Task { id, node, settings, listener, shared };
@@ -373,7 +363,7 @@ impl World {
             task.shared.now.set(node.now(self.time));
             task.shared.hybrid_ms.set(peer.hybrid_ms());
             task.shared.checked_time.set(checked_time(peer, node.now(self.time)));
-            task.shared.cluster_protocol.set(peer.cluster_protocol());
+            task.shared.is_in_cluster.set(peer.topology().is_some());
             let poll = future.as_mut().poll(&mut Context::from_waker(waker));
             task.shared.effects.take().into_iter().for_each(|effect| effect(self));
             if poll.is_pending() {

@@ -5,9 +5,11 @@ use crate::node::Down;
 use crate::node::Node;
 use crate::plan::schedule::Kind;
 use crate::plan::{HINT_DELIVERY_CUT, STALL};
+use crate::replication::applies;
 use crate::rng::SimRng;
-use henge::message::{Apply, Message};
+use henge::message::Apply;
 use henge::ring::{MemberId, PartitionId};
+use henge::unstable::PeerMessage;
 
 /// Maximum isolation of an anti-entropy pair (microseconds), long enough for the damaged peer to restart.
 const ISOLATION: u64 = 8_000_000;
@@ -51,11 +53,11 @@ impl World {
 
     /// May cut the link just before a hint is delivered, if a coordinator has lost power after an acknowledgement. Other faults are
     /// suspended meanwhile, so that clock gaps get sealed.
-    pub(super) fn maybe_block_hint(&mut self, n: usize, to: MemberId, message: &Message) {
+    pub(super) fn maybe_block_hint(&mut self, n: usize, to: MemberId, message: &PeerMessage) {
         let is_commit = |apply: &Apply| self.named_keys.contains(&apply.key);
         if self.faults_active
             && self.hint_cut_armed
-            && matches!(message, Message::Apply(apply) if apply.relief && apply.owed.is_empty() && !is_commit(apply))
+            && matches!(applies(message)[..], [apply] if apply.relief && apply.owed.is_empty() && !is_commit(apply))
             && let Some(to) = self.index_of(to)
             && self.schedule.chance(Kind::CutHintDelivery, self.plan.triggers.cut_before_hint_delivery)
             && let Some(mut injection) = self.schedule.next_injection(Kind::CutHintDelivery)

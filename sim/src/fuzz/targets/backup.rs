@@ -9,7 +9,7 @@ use bytes::Bytes;
 use henge::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin, ReadError, Reader, Record, check_blocks};
 use henge::message::{KeySnapshot, Manifest};
 use henge::ring::ClusterId;
-use henge::vclock::{Actor, Dot, DotSet, Entry, Kind, Leaf, Path, Timestamp, leaves_from_json, render};
+use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, Timestamp, leaves_from_json, render};
 
 pub(super) fn targets() -> Vec<Target> {
     let target = |name, seeds, check| Target {
@@ -42,8 +42,9 @@ fn streams() -> Vec<Vec<u8>> {
         vec![root(Kind::Typed, pack(&manifest_of_parts(&[b"dat", b"a"]).to_typed(), ATTRIBUTES).into())],
     ];
     let stream = |leaves: Vec<Leaf>| {
-        let version = |(counter, leaf): (u64, Leaf)| leaf.into_version(Dot { actor: Actor(1), counter }, Timestamp(counter), 0);
-        let snapshot = KeySnapshot::of(&Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new()), 0);
+        let version =
+            |(counter, leaf): (u64, Leaf)| leaf.stamp(Dot { actor: Actor(1), counter }, Timestamp(counter), ExpiresAt::NEVER);
+        let snapshot = KeySnapshot::of(&Entry::of((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new()), 0);
         let mut encoder = Encoder::new(&Origin { cluster: ClusterId(1), started_ms: 2, prefix: "k".into() });
         encoder.key(b"key", &snapshot, &snapshot.encode());
         if snapshot.objects().next().is_some() {
@@ -130,6 +131,6 @@ fn check_snapshot(snapshot: &KeySnapshot) -> Result<(), String> {
         serde_json::from_slice::<serde::de::IgnoredAny>(&text)
             .map_err(|error| format!("{snapshot:?} reads as invalid JSON: {error}"))?;
     }
-    let versions: usize = snapshot.parts(100).iter().map(|part| part.versions().len()).sum();
-    if versions == snapshot.versions().len() { Ok(()) } else { Err(format!("{snapshot:?} loses versions in its parts")) }
+    let versions: usize = snapshot.parts(100).iter().map(|part| part.live().len()).sum();
+    if versions == snapshot.live().len() { Ok(()) } else { Err(format!("{snapshot:?} loses versions in its parts")) }
 }

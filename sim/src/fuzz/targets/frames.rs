@@ -5,24 +5,24 @@ use super::{msgpack, no_fix_up, no_structure, sample_frames};
 use crate::rng::SimRng;
 use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
-use henge::message::{KeyResult, Message};
+use henge::message::KeyResult;
 use henge::unstable::changes;
 use henge::unstable::{
-    decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_slow, decode_writes,
-    encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_slow, encode_writes,
+    PeerMessage, decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_slow,
+    decode_writes, encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_slow,
+    encode_writes,
 };
 use henge::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
-    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_consensus,
-    decode_control, decode_folders, decode_frontend_addresses, decode_heartbeat, decode_hello, decode_lock, decode_message,
-    decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_retired, decode_reverse_list,
-    decode_stream_data, decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction,
-    decode_transaction_reply, decode_values, encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request,
-    encode_authenticate, encode_authenticated, encode_channels, encode_consensus, encode_control, encode_folders, encode_fragment,
-    encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock, encode_message, encode_partial_fetch, encode_proof,
-    encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list, encode_stream_data, encode_stream_reply,
-    encode_stream_request, encode_token_sync, encode_transaction, encode_transaction_reply, encode_values, take_frame,
-    take_stream_data_header,
+    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_control, decode_folders,
+    decode_frontend_addresses, decode_heartbeat, decode_hello, decode_lock, decode_message, decode_partial_fetch, decode_refused,
+    decode_reply, decode_request, decode_retired, decode_reverse_list, decode_stream_data, decode_stream_reply,
+    decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values, encode_access_reply,
+    encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate, encode_authenticated, encode_channels,
+    encode_control, encode_folders, encode_fragment, encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock,
+    encode_message, encode_partial_fetch, encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list,
+    encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
+    encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -30,7 +30,7 @@ use std::ops::RangeInclusive;
 const HEADER_BYTES: usize = 17;
 
 /// Frame kinds of peer messages: request handling, gossip and anti-entropy.
-const MESSAGES: RangeInclusive<u8> = 64..=71;
+const MESSAGES: RangeInclusive<u8> = 64..=69;
 const GOSSIP: RangeInclusive<u8> = 72..=78;
 const ANTI_ENTROPY: RangeInclusive<u8> = 80..=91;
 
@@ -83,7 +83,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("replies", || frames_of_kinds(32..=41), check_reply, list_memory_max),
         body("membership", || [27..=27, 42..=42, 96..=96].map(frames_of_kinds).concat(), check_membership, list_memory_max),
         body("access", || [4..=7, 99..=99].map(frames_of_kinds).concat(), check_access, |bytes| 4_096 + list_memory_max(bytes)),
-        body("transactions", || [28..=28, 43..=43, 97..=97].map(frames_of_kinds).concat(), check_transaction, result_memory_max),
+        body("transactions", || [28..=28, 43..=43].map(frames_of_kinds).concat(), check_transaction, result_memory_max),
         body("partial-fetches", || frames_of_kinds(100..=100), check_partial_fetch, result_memory_max),
         body("values", || frames_of_kinds(105..=105), check_values, list_memory_max),
         body("browsing", || [31..=31, 45..=45].map(frames_of_kinds).concat(), check_browsing, result_memory_max),
@@ -249,13 +249,15 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 /// Batch frames of up to three messages.
 fn batches() -> Vec<Vec<u8>> {
     let decode = |frame: &Vec<u8>| decode_message(&read(&frame.clone().into()).ok()?).ok();
-    let messages = Vec::from_iter(frames_of_kinds(MESSAGES).iter().filter_map(decode));
-    let batch_of = |messages: &[Message]| Some(encode_batches(messages)?.to_vec());
+    let decode_forwarded = |frame: &Vec<u8>| Some(decode_forwarding(&read(&frame.clone().into()).ok()?).ok()?.into());
+    let mut messages = Vec::from_iter(frames_of_kinds(MESSAGES).iter().filter_map(decode));
+    messages.extend(frames_of_kinds(109..=109).iter().filter_map(decode_forwarded));
+    let batch_of = |messages: &[PeerMessage]| Some(encode_batches(messages)?.to_vec());
     messages.chunks(1).chain(messages.chunks(3)).filter_map(batch_of).collect()
 }
 
 /// `None` if a message needs a frame of its own.
-fn encode_batches(messages: &[Message]) -> Option<BytesMut> {
+fn encode_batches(messages: &[PeerMessage]) -> Option<BytesMut> {
     let (mut out, mut record, mut batch) = (BytesMut::new(), BatchRecord::default(), OpenBatch::default());
     for message in messages {
         batch = record.encode(message).then(|| batch.append(&record, &mut out))?;
@@ -273,7 +275,7 @@ fn check_batch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Ok(Some(frame)) = take_frame(&mut input.into(), FRAME_BYTES_MAX) else {
         return Ok(Outcome::Rejected(outcome_class("cut", &[])));
     };
-    let messages: Vec<Message> = match probe.decode(|| decode_batch(&frame).collect()) {
+    let messages: Vec<PeerMessage> = match probe.decode(|| decode_batch(&frame).collect()) {
         Ok(messages) => messages,
         Err(error) => return Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
     };
@@ -366,7 +368,7 @@ fn check_reply(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 fn check_message(kinds: RangeInclusive<u8>, input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match input.get(4) {
         Some(kind) if !kinds.contains(kind) => Ok(Outcome::Rejected(outcome_class("of another target", &[]))),
-        _ => check_frame(input, probe, decode_message, |_, message: &Message, out: &mut BytesMut| encode_message(message, out)),
+        _ => check_frame(input, probe, decode_message, |_, message: &PeerMessage, out: &mut BytesMut| encode_message(message, out)),
     }
 }
 
@@ -391,8 +393,7 @@ fn check_access(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 fn check_transaction(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match input.get(4) {
         Some(28) => check_frame(input, probe, decode_transaction, encode_transaction),
-        Some(43) => check_frame(input, probe, decode_transaction_reply, encode_transaction_reply),
-        _ => check_frame(input, probe, decode_consensus, |_, message, out: &mut BytesMut| encode_consensus(message, out)),
+        _ => check_frame(input, probe, decode_transaction_reply, encode_transaction_reply),
     }
 }
 
@@ -488,7 +489,6 @@ fn check_transfer(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_hello(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match input.get(4) {
-        Some(2) => check_frame(input, probe, decode_proof, |_, proof, out: &mut BytesMut| encode_proof(proof, out)),
         Some(3) => check_frame(input, probe, decode_refused, |_, refused, out: &mut BytesMut| encode_refused(refused, out)),
         _ => check_frame(input, probe, decode_hello, |_, hello, out: &mut BytesMut| encode_hello(hello, out)),
     }

@@ -8,8 +8,8 @@ use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::message::Found;
 use henge::unstable::{Filter, FilterError};
 use henge::vclock::{
-    Actor, DocumentError, Dot, DotSet, Entry, Kind, Leaf, Path, PreparedEdit, SignedContext, Timestamp, Value, leaves_from_json,
-    merge_patch, pack, prepare_edit, render, set, unpack,
+    Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, PreparedEdit, SignedContext, Timestamp, Value,
+    leaves_from_json, merge_patch, pack, prepare_edit, render, set, unpack,
 };
 
 const CONDITION_DICTIONARY: &[&[u8]] = &[b"=", b"!=", b"<", b">=", b" ", b".", b"\\", b"\"", b"-0", b"e9", b"null", b"\xc3\xa4"];
@@ -161,8 +161,8 @@ fn tokens() -> Vec<Vec<u8>> {
 /// An entry of these leaves, written by a different actor in each round.
 fn entry_from_leaves(leaves: &[Leaf], round: u64) -> Entry {
     let dot = |n| Dot { actor: Actor(round), counter: 7 << 32 | (n + 1) };
-    let version = |(n, leaf): (u64, &Leaf)| leaf.clone().into_version(dot(n), Timestamp(round << 16), 0);
-    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
+    let version = |(n, leaf): (u64, &Leaf)| leaf.clone().stamp(dot(n), Timestamp(round << 16), ExpiresAt::NEVER);
+    Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
 }
 
 /// Renders an entry as JSON, or `None` if it is empty. A single document must not produce siblings or raw bytes.
@@ -187,7 +187,7 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Err(error) => return Ok(Outcome::Rejected(error_class(&error))),
     };
     let entry = entry_from_leaves(&leaves, 1);
-    if entry.versions().len() != leaves.len() || unpack(&pack(&entry)).as_ref() != Ok(&entry) {
+    if entry.live().len() != leaves.len() || unpack(&pack(&entry)).as_ref() != Ok(&entry) {
         return Err(format!("{leaves:?} do not round-trip through an entry"));
     }
     let text = render_json(&entry)?.ok_or("the document renders as empty")?;
@@ -218,10 +218,10 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 /// Applies a prepared patch to an entry.
 fn patched(entry: &Entry, draft: &PreparedEdit, round: u64) -> Entry {
-    let (mut versions, context) = entry.clone().into_parts();
+    let (mut versions, context) = entry.clone().split();
     versions.retain(|version| !draft.covers.contains(&version.dot));
-    versions.extend(entry_from_leaves(&draft.leaves, round).into_parts().0);
-    Entry::new(versions, context)
+    versions.extend(entry_from_leaves(&draft.leaves, round).split().0);
+    Entry::of(versions, context)
 }
 
 fn check_patch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

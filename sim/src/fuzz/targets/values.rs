@@ -6,7 +6,7 @@ use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::vclock::{
-    Actor, Dot, DotSet, Entry, Interval, Kind, Leaf, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Version,
+    Actor, Dot, DotSet, Entry, ExpiresAt, Interval, Kind, Leaf, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Version,
     decode_dot_set, encode_dot_set, leaf_hash, leaves_from_json, pack, pack_without_values, plain, plain_with_context, render,
     select, unpack,
 };
@@ -85,9 +85,13 @@ fn entries() -> Vec<Vec<u8>> {
     let document = |text: &str| {
         let leaves = leaves_from_json(text.as_bytes(), &Path::ROOT).expect("a valid document");
         let version = |(n, leaf): (u64, Leaf)| {
-            leaf.into_version(Dot { actor: Actor(n % 3), counter: (7 + n % 2) << 32 | (n + 1) }, Timestamp(n << 15), n % 4)
+            leaf.stamp(
+                Dot { actor: Actor(n % 3), counter: (7 + n % 2) << 32 | (n + 1) },
+                Timestamp(n << 15),
+                ExpiresAt::from_stored(n % 4),
+            )
         };
-        Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), [Dot { actor: Actor(9), counter: 3 }].into_iter().collect())
+        Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), [Dot { actor: Actor(9), counter: 3 }].into_iter().collect())
     };
     let wide: Vec<String> = (0..40).map(|n| format!(r#""field{n}":{{"value":{n}}}"#)).collect();
     let long = format!(r#"{{"{}":{{"a":1,"b":2,"c":3}}}}"#, "long".repeat(300));
@@ -95,7 +99,8 @@ fn entries() -> Vec<Vec<u8>> {
         ["{}", r#"{"a":{"b":[1],"c":"x"}}"#, &format!("{{{}}}", wide.join(",")), &long].map(|text| pack(&document(text)).to_vec());
     let typed = typed::seeds().into_iter().map(|value| {
         let leaf = Leaf { path: Path::ROOT, kind: Kind::Typed, value: value.into() };
-        pack(&Entry::new(vec![leaf.into_version(Dot { actor: Actor(1), counter: 1 }, Timestamp(1), 0)], DotSet::new())).to_vec()
+        pack(&Entry::of(vec![leaf.stamp(Dot { actor: Actor(1), counter: 1 }, Timestamp(1), ExpiresAt::NEVER)], DotSet::new()))
+            .to_vec()
     });
     examples("entry").into_iter().chain(generated).chain(typed).chain([pack(&Entry::default()).to_vec()]).collect()
 }
@@ -147,7 +152,7 @@ fn mutate_context(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
 /// Adds or removes a version, changes its kind, path, time or expiry, extends the context, or splices in another entry's versions.
 fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let Ok(entry) = unpack(&Bytes::copy_from_slice(input)) else { return };
-    let (mut versions, mut context) = entry.into_parts();
+    let (mut versions, mut context) = entry.split();
     let at = rng.below(versions.len() as u64) as usize;
     let other = unpack(&Bytes::copy_from_slice(other)).unwrap_or_default();
     match rng.below(8) {
@@ -184,9 +189,9 @@ fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
         6 => {
             context.insert_interval(random_interval(rng));
         }
-        _ => versions.extend(other.versions().iter().take(40).cloned()),
+        _ => versions.extend(other.live().iter().take(40).cloned()),
     }
-    *input = pack(&Entry::new(versions, context)).to_vec();
+    *input = pack(&Entry::of(versions, context)).to_vec();
 }
 
 fn check_dot_set(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
@@ -235,12 +240,12 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     if !bare.dots().eq(entry.dots()) {
         return Err("packing without values changes the dots".into());
     }
-    let middle = entry.versions().get(entry.versions().len() / 2).map_or(&fixed_path, |version| &version.path);
+    let middle = entry.live().get(entry.live().len() / 2).map_or(&fixed_path, |version| &version.path);
     for path in [&fixed_path, middle] {
         let selected = probe.decode(|| select(&packed, path)).map_err(|error| format!("cannot select {path:?}: {error}"))?;
         let is_wanted = |version: &&Version| path.contains(&version.path) || version.path.contains(path);
-        let wanted = entry.versions().iter().filter(is_wanted).cloned().collect::<Vec<_>>();
-        if selected.versions() != wanted || selected.context() != entry.context() {
+        let wanted = entry.live().iter().filter(is_wanted).cloned().collect::<Vec<_>>();
+        if selected.live() != wanted || selected.context() != entry.context() {
             return Err(format!("selecting {path:?} wrongly returns {selected:?}"));
         }
         // Render as a client read would.
@@ -248,6 +253,6 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         let _ = render(&entry, path, 0, true);
     }
     let _ = (render(&entry, &Path::ROOT, 1, false), render(&entry, &Path::ROOT, 0, true), leaf_hash(KEY, &entry, &[7; 16]));
-    let sizes = [usize::from(head.is_some()), entry.versions().len(), entry.context().interval_count()];
+    let sizes = [usize::from(head.is_some()), entry.live().len(), entry.context().interval_count()];
     Ok(Outcome::Accepted(outcome_class("entry", &sizes)))
 }

@@ -1,9 +1,9 @@
 //! The directed runs, and the mutants that each must detect.
 
 use super::{
-    Directed, delete_before_write, forgotten_counter_compaction, late_arrival, older_member_returns, regained_partition,
-    retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange, stop_during_forward,
-    unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
+    Directed, delete_before_write, forgotten_counter_compaction, late_arrival, member_returns_without_heartbeats,
+    regained_partition, retry_after_record_loss, seal_with_pending_hint, seal_without_fence_ack, source_wiped_during_exchange,
+    stop_during_forward, unreplicated_counter_compaction, write_from_ended_generation, writes_during_checkpoints,
 };
 use crate::model;
 use crate::scenarios::{
@@ -26,11 +26,6 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::WriteAwaitsProposer, Rule::ReceiptIgnored, Rule::SettleDropsReceipts],
     },
     Directed { name: "a retry finds no majority", run: failover::retry_finds_no_majority, detects: &[Rule::RefusalHidesAttempt] },
-    Directed {
-        name: "a retry meets an older owner",
-        run: failover::retry_meets_an_older_owner,
-        detects: &[Rule::RetriedOperationFallsBack],
-    },
     Directed {
         name: "a first attempt wakes after its retry",
         run: failover::first_attempt_wakes,
@@ -100,11 +95,6 @@ pub const DIRECTED: &[Directed] = &[
         name: "a hint overtakes an owner in a restart",
         run: restarts::hint_overtakes_an_owner,
         detects: &[Rule::RestartCountsHints],
-    },
-    Directed {
-        name: "an owner of an older release returns before its hint",
-        run: restarts::older_owner_returns,
-        detects: &[Rule::UnannouncedStopCountsHints],
     },
     Directed {
         name: "a killed owner returns before its hint",
@@ -269,10 +259,12 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "a session slides beyond its first TTL", run: extensions::session_slides, detects: &[] },
     Directed { name: "all sites extend one TTL", run: extensions::all_sites_extend_one_expiry, detects: &[] },
     Directed {
-        name: "the last member reaches protocol 6",
-        run: upgrades::last_member_reaches_protocol_6,
-        detects: &[Rule::LivesUnrequired],
+        name: "a member returns late to a cluster at an old level",
+        run: upgrades::member_returns_late,
+        detects: &[Rule::WritesBeforeUpgrade, Rule::LivesUnrequired],
     },
+    Directed { name: "a cluster at an old level removes a lost member", run: upgrades::lost_member_is_removed, detects: &[] },
+    Directed { name: "a cluster at an old level stops in a ring change", run: upgrades::ring_change_is_interrupted, detects: &[] },
     Directed {
         name: "keys have the marks of 0.3.0",
         run: upgrades::keys_have_marks,
@@ -445,7 +437,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::FoldsAlone],
     },
     Directed { name: "a power cut loses a replicated compaction", run: forgotten_counter_compaction, detects: &[Rule::FoldsOlder] },
-    Directed { name: "an older member returns on its link", run: older_member_returns, detects: &[Rule::ReturnUnnoticed] },
+    Directed {
+        name: "a member returns without heartbeats",
+        run: member_returns_without_heartbeats,
+        detects: &[Rule::ReturnUnnoticed],
+    },
     Directed {
         name: "a write is retried after the only record of its first attempt is lost",
         run: retry_after_record_loss,
@@ -615,7 +611,6 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "only the first owner is full", run: objects::first_owner_is_full, detects: &[Rule::OnlyFirstCollects] },
     Directed { name: "a lease starts a year ahead", run: objects::retired_in_the_future, detects: &[Rule::LeaseUncapped] },
-    Directed { name: "the first bucket is created", run: s3::first_bucket, detects: &[Rule::AttributesUngated] },
     Directed { name: "a multipart upload is idle", run: s3::upload_is_idle, detects: &[Rule::AssemblyCapped] },
     Directed {
         name: "an abort races with a completion",
@@ -631,7 +626,6 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "a PUT reaches one owner", run: s3::put_reaches_one_owner, detects: &[Rule::ObjectReadPlain] },
     Directed { name: "a writer has a bucket cached", run: s3::put_into_cached_bucket, detects: &[Rule::BucketDeletedEarly] },
     Directed { name: "a PUT outlasts its bucket", run: s3::put_into_deleted_bucket, detects: &[Rule::BucketUnconfirmed] },
-    Directed { name: "rules precede the upgrade", run: s3::lifecycle::cluster_is_not_upgraded, detects: &[Rule::LifecycleUngated] },
     Directed {
         name: "peers compete for a lifecycle pass",
         run: s3::lifecycle::peers_compete,
@@ -718,16 +712,6 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::FilterAtOneReplica, Rule::FilterIgnoresSiblings],
     },
     Directed { name: "scans equal the model", run: ranges::scans_equal_the_model, detects: &[Rule::RangeSkipsUnreadKeys] },
-    Directed {
-        name: "a reverse scan precedes the upgrade",
-        run: ranges::reverse_scan_awaits_the_upgrade,
-        detects: &[Rule::ReverseScanUngated],
-    },
-    Directed {
-        name: "a JSON addition precedes the upgrade",
-        run: ranges::json_addition_awaits_the_upgrade,
-        detects: &[Rule::JsonAdditionsUngated],
-    },
     Directed {
         name: "a JSON addition meets a number above it",
         run: ranges::json_addition_meets_a_number_above_it,
@@ -869,7 +853,7 @@ pub const DIRECTED: &[Directed] = &[
         run: objects::garbage_needs_no_walk,
         detects: &[Rule::ManifestUnwatched, Rule::RetirementUnannounced],
     },
-    Directed { name: "objects share a hash tag", run: objects::tagged_objects, detects: &[Rule::SpreadUngated] },
+    Directed { name: "objects share a hash tag", run: objects::tagged_objects, detects: &[] },
     Directed {
         name: "an announcement is lost",
         run: channels::message_follows_subscription,
@@ -940,11 +924,6 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "a sorted set is split", run: redis::sorted_set_is_split, detects: &[] },
     Directed { name: "a pop loses its lock", run: redis::pops_lose_their_lock, detects: &[Rule::PopUnconditional] },
-    Directed {
-        name: "databases and sorted sets precede the upgrade",
-        run: redis::new_data_awaits_the_upgrade,
-        detects: &[Rule::DatabasesUngated, Rule::SortedSetsUngated],
-    },
     Directed {
         name: "a serial copy falls behind a trim",
         run: serial::copy_falls_behind_a_trim,
@@ -1038,11 +1017,6 @@ pub const DIRECTED: &[Directed] = &[
         name: "an owner of a journal has a new disk",
         run: appends::owner_has_a_new_disk,
         detects: &[Rule::PeekCountsNonVoter, Rule::NonVoterLearns],
-    },
-    Directed {
-        name: "a journal is used before the upgrade",
-        run: appends::cluster_is_not_upgraded,
-        detects: &[Rule::HeadsUngated, Rule::PeeksUngated],
     },
     Directed { name: "the last writer of a journal dies", run: appends::last_writer_dies, detects: &[Rule::IdlePeerRunsUpkeep] },
     Directed {
@@ -1186,11 +1160,6 @@ pub const DIRECTED: &[Directed] = &[
         run: links::replica_loses_power,
         detects: &[Rule::EffectReleasedEarly],
     },
-    Directed {
-        name: "a write crosses an older link",
-        run: links::write_crosses_an_older_link,
-        detects: &[Rule::TranslationSkipped],
-    },
     Directed { name: "one of two rounds reads a cold key", run: shared_rounds::key_is_cold, detects: &[Rule::ColdKeyHoldsRounds] },
     Directed { name: "one of two rounds is rejected", run: shared_rounds::ballot_is_rejected, detects: &[] },
     Directed {
@@ -1235,12 +1204,8 @@ pub const DIRECTED: &[Directed] = &[
         run: field_ttls::ttl_is_only_in_a_snapshot,
         detects: &[Rule::SnapshotDropsFieldTtls],
     },
-    Directed {
-        name: "a large library awaits the upgrade",
-        run: functions::large_library_awaits_the_upgrade,
-        detects: &[Rule::LargeLibraryUngated],
-    },
     Directed { name: "another peer replaces a library", run: functions::library_is_replaced, detects: &[Rule::StaleLibraries] },
+    Directed { name: "a library is large", run: functions::library_is_large, detects: &[] },
     Directed {
         name: "a disk turns slow",
         run: slow::verdicts::disk_is_slow,
@@ -1277,11 +1242,6 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "one link is lossy", run: slow::verdicts::one_link_is_lossy, detects: &[] },
     Directed { name: "one peer is distant", run: slow::verdicts::one_peer_is_distant, detects: &[Rule::DistanceCountsAsLag] },
-    Directed {
-        name: "a disk turns slow before the upgrade",
-        run: slow::verdicts::cluster_is_not_upgraded,
-        detects: &[Rule::StepBackUngated],
-    },
     Directed {
         name: "one of two owners is slow",
         run: slow::verdicts::keys_have_two_owners,
@@ -1404,7 +1364,6 @@ pub const DIRECTED: &[Directed] = &[
         run: changes::coordinator_has_a_fast_clock,
         detects: &[Rule::FeedTrustsOwnClock],
     },
-    Directed { name: "the feed awaits the upgrade", run: changes::feed_awaits_the_upgrade, detects: &[Rule::FeedUngated] },
     Directed {
         name: "the values in a slow consumer's copy keep expiring",
         run: changes::values_keep_expiring,

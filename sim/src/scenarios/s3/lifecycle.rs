@@ -4,7 +4,7 @@ use super::{NAME, begin, error_of, inline, run, start_peers, start_with_upload_l
 use crate::linearizability::register::Condition;
 use crate::node::Down;
 use crate::oracle::Violation;
-use crate::plan::{EPOCH_MS, Plan};
+use crate::plan::EPOCH_MS;
 use crate::scenarios::directed::{SECOND, wait};
 use crate::scenarios::ring_changes::{expect, finish};
 use crate::scenarios::transactions;
@@ -40,7 +40,7 @@ fn unselected() -> Data {
 
 /// Also returns the peer that does not own the object [`NAME`].
 fn start_with_rule(seed: u64, print_trace: bool, expiration: Expiration) -> (World, usize) {
-    let (mut world, owners) = start_peers(Plan { is_upgraded: true, ..transactions::plan(seed, PEERS) }, print_trace);
+    let (mut world, owners) = start_peers(transactions::plan(seed, PEERS), print_trace);
     run(&mut world, 0, async move |client| client.bucket.set_lifecycle(rules(expiration)).await);
 
     // The peers measure each other's clocks.
@@ -81,16 +81,6 @@ fn tag(world: &mut World, peer: usize) {
 fn examine(world: &mut World, peer: usize) {
     let examination = begin(world, peer, async |client| client.bucket.expire(NAME.as_bytes()).await);
     world.join(examination);
-}
-
-pub(in crate::scenarios) fn cluster_is_not_upgraded(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, _) = start_peers(Plan { is_upgraded: false, ..transactions::plan(seed, 3) }, print_trace);
-    let configuring = begin(&mut world, 0, async |client| client.bucket.set_lifecycle(rules(OVERDUE)).await);
-    let tagging = begin(&mut world, 1, async |client| client.bucket.set_tags(NAME.as_bytes(), &tags()).await);
-
-    let errors = [configuring, tagging].map(|task| error_of(&mut world, task));
-    expect(&mut world, "object", errors == [Some(Code::NotImplemented); 2], &format!("rules and tags ended with {errors:?}"));
-    finish(world)
 }
 
 /// All peers find the pass due at once, and one runs it.
@@ -246,7 +236,7 @@ pub(in crate::scenarios) fn field_is_removed(seed: u64, print_trace: bool) -> Ve
 
 /// The rule aborts uploads after a day, long before their lifetime ends. Also returns the peer that does not own [`NAME`].
 fn start_with_upload_rule(seed: u64, print_trace: bool) -> (World, usize) {
-    let plan = Plan { is_upgraded: true, ..transactions::plan(seed, PEERS) };
+    let plan = transactions::plan(seed, PEERS);
     let (mut world, owners) = start_with_upload_lifetime(plan, print_trace, 30 * DAY_MS);
 
     let mut lifecycle = Lifecycle::from(Vec::new());

@@ -31,7 +31,7 @@ const THINK_TIME: u64 = 40_000;
 const PROMPT: u64 = 30_000;
 
 fn plan(seed: u64, peers: usize, is_healthy: bool) -> Plan {
-    Plan { is_upgraded: true, redis: Some(RedisPlan { is_healthy, ..RedisPlan::default() }), ..transactions::plan(seed, peers) }
+    Plan { redis: Some(RedisPlan { is_healthy, ..RedisPlan::default() }), ..transactions::plan(seed, peers) }
 }
 
 /// A cluster with clients.

@@ -5,7 +5,6 @@ use crate::node::Down;
 use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::plan::Plan;
-use crate::plan::conditions::OldPeer;
 use crate::scenarios::directed::{SECOND, start, wait};
 use crate::scenarios::ring_changes::expect;
 use crate::scenarios::transactions::MOMENT;
@@ -166,11 +165,6 @@ pub(in crate::scenarios) fn one_peer_is_distant(seed: u64, print_trace: bool) ->
     let mut run = Run::of(world);
     run.wait(PATIENCE);
     run.finish(0)
-}
-
-pub(in crate::scenarios) fn cluster_is_not_upgraded(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let plan = Plan { old_peers: vec![OldPeer { node: 0, upgrade_after: None }], old_protocol: 8, ..plan(seed, 3, true) };
-    nobody_moves(Run::of(start(plan, print_trace)), &[SLOW_DISK])
 }
 
 pub(in crate::scenarios) fn keys_have_two_owners(seed: u64, print_trace: bool) -> Vec<Violation> {

@@ -35,7 +35,6 @@ enum Family {
     SortedSet,
 }
 
-/// The last needs a cluster of protocol 6.
 const FAMILIES: [Family; 6] = [Family::String, Family::Counter, Family::Set, Family::Hash, Family::HyperLogLog, Family::SortedSet];
 
 /// The generator that all clients share, for one kind of group.
@@ -46,8 +45,6 @@ pub struct Workload {
     connections: u64,
     /// Most commands on a group are of one family, since the others would mostly fail.
     family: Family,
-    /// The families of commands that the cluster accepts.
-    families: &'static [Family],
     /// The databases in use, from 0 on.
     databases: usize,
     /// Whether times may be relative. That needs clocks that are less than hours off.
@@ -92,7 +89,6 @@ impl Workload {
             group,
             connections: 0,
             family: Family::Counter,
-            families: &FAMILIES,
             databases: 1,
             has_relative_times,
             has_geo: false,
@@ -100,11 +96,6 @@ impl Workload {
             last_string: 0,
             expiries: 0,
         }
-    }
-
-    /// For a cluster that does not yet accept them.
-    pub fn without_sorted_sets(self) -> Workload {
-        Workload { families: &FAMILIES[..FAMILIES.len() - 1], ..self }
     }
 
     /// Chooses whether the writes include the geo commands and MSETEX.
@@ -157,7 +148,7 @@ impl Workload {
         if self.connections >= GROUP_CONNECTIONS {
             self.group = self.next_group();
             self.connections = 0;
-            self.family = *rng.pick(self.families);
+            self.family = *rng.pick(&FAMILIES);
         }
     }
 
@@ -187,7 +178,7 @@ impl Workload {
     }
 
     fn family(&self, choices: &mut SimRng) -> Family {
-        let chosen = if choices.chance(0.8) { self.family } else { *choices.pick(self.families) };
+        let chosen = if choices.chance(0.8) { self.family } else { *choices.pick(&FAMILIES) };
         match (self.family, chosen) {
             // No reply is specified for a HyperLogLog of which another command has changed a part.
             (Family::HyperLogLog, Family::String) | (_, Family::HyperLogLog) => self.family,
@@ -250,7 +241,7 @@ impl Workload {
         }
     }
 
-    /// A script, or a command that is a block of its own, at least beside an older owner.
+    /// A script, or a command that reads its keys before it writes them.
     fn write_on_copy(&self, key: &str, choices: &mut SimRng) -> String {
         let ([a, b], value) = (self.group.keys(), self.value);
         match choices.weighted(&[4, 2, 1, 2, 2, 1, 1]) {

@@ -14,12 +14,15 @@ use crate::node::Node;
 use crate::oracle::Violation;
 use crate::plan::EPOCH_MS;
 use crate::plan::schedule::Kind;
+use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use crate::workload::{Operation, Workload};
+use crate::world::calls::connection_failure;
 use crate::world::{Event, World};
 use bytes::Bytes;
-use henge::message::{Attempt, FailureKind, Put, Quorum, Reply, Request, Retry, TTL_ABSOLUTE};
+use henge::message::{Attempt, FailureKind, Put, Quorum, Retry, TTL_ABSOLUTE};
 use henge::peer::Origin;
+use henge::unstable::PlainReply;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum attempts per request.
@@ -288,8 +291,8 @@ impl World {
         // Without clock faults, this is a lower bound on the expiry at any coordinator. Setting a clock can lose up to 1 ms.
         let at_ms = if plan.has_exact_clocks() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };
         // Half of the expiring puts name that time instead, and must expire exactly then.
-        let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(operation.request, Request::Put(_));
-        if is_absolute && let Request::Put(Put { ttl_ms, .. }) = &mut operation.request {
+        let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(operation.request, NativeRequest::Put(_));
+        if is_absolute && let NativeRequest::Put(Put { ttl_ms, .. }) = &mut operation.request {
             *ttl_ms = TTL_ABSOLUTE | at_ms;
         }
         let op = crdt::op_of(&operation.request);
@@ -407,11 +410,10 @@ impl World {
         let delay = self.delay(base_delay, |_| format!("slow: a request of client {name} to {target_name}"));
         if is_down {
             // Connection refused, so the request definitely had no effect.
-            let kind = FailureKind::Unavailable;
-            let failure = henge::message::Failure { kind, message: "the peer is down".into(), retry_after_ms: 0 };
-            return self.send_reply(delay, origin, &Reply::Failed(failure));
+            let failure = connection_failure(FailureKind::Unavailable, "the peer is down");
+            return self.send_reply(delay, origin, PlainReply::Failed(failure));
         }
-        self.send_request(delay, target, origin, &request);
+        self.send_request(delay, target, origin, request);
         self.after(timeout, Event::Timeout { origin });
     }
 
@@ -534,32 +536,32 @@ impl World {
     }
 }
 
-fn set_context(request: &mut Request, context: Bytes, deadline: u32) {
+fn set_context(request: &mut NativeRequest, context: Bytes, deadline: u32) {
     match request {
-        Request::Put(put) => (put.context, put.deadline_ms) = (context, deadline),
-        Request::Remove(remove) => (remove.context, remove.deadline_ms) = (context, deadline),
-        Request::Update(update) => (update.context, update.deadline_ms) = (context, deadline),
-        Request::Get(get) => (get.session, get.deadline_ms) = (context, deadline),
-        Request::List(list) => list.deadline_ms = deadline,
-        _ => {}
+        NativeRequest::Put(put) => (put.context, put.deadline_ms) = (context, deadline),
+        NativeRequest::Remove(remove) => (remove.context, remove.deadline_ms) = (context, deadline),
+        NativeRequest::Update(update) => (update.context, update.deadline_ms) = (context, deadline),
+        NativeRequest::Get(get) => (get.session, get.deadline_ms) = (context, deadline),
+        NativeRequest::List(list) => list.deadline_ms = deadline,
+        NativeRequest::Expire(expire) => (expire.context, expire.deadline_ms) = (context, deadline),
     }
 }
 
 /// Makes a put or get request no context. Returns false for other requests.
-fn make_contextless(request: &mut Request) -> bool {
+fn make_contextless(request: &mut NativeRequest) -> bool {
     match request {
-        Request::Put(put) => put.wants_context = false,
-        Request::Get(get) => get.wants_context = false,
+        NativeRequest::Put(put) => put.wants_context = false,
+        NativeRequest::Get(get) => get.wants_context = false,
         _ => return false,
     }
     true
 }
 
-fn with_retry(mut request: Request, retry: Retry) -> Request {
+fn with_retry(mut request: NativeRequest, retry: Retry) -> NativeRequest {
     match &mut request {
-        Request::Put(put) => put.retry = Some(retry),
-        Request::Remove(remove) => remove.retry = Some(retry),
-        Request::Update(update) => update.retry = Some(retry),
+        NativeRequest::Put(put) => put.retry = Some(retry),
+        NativeRequest::Remove(remove) => remove.retry = Some(retry),
+        NativeRequest::Update(update) => update.retry = Some(retry),
         _ => {}
     }
     request

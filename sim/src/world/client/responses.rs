@@ -4,28 +4,30 @@ use super::{CONTEXTS_MAX, SavedContext};
 use crate::history::crdt::{self, CrdtRead};
 use crate::history::{KeyId, Outcome, Read, Scope, ValueId, Values, key_of, typed_values, values_in};
 use crate::oracle::{Violation, dots, receipts};
+use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
-use henge::message::{FailureKind, Found, Receipt, Reply, Request, Value};
+use henge::message::{FailureKind, Found, Receipt, Value};
 use henge::peer::Origin;
+use henge::unstable::PlainReply;
 use henge::vclock::Dot;
 use std::collections::BTreeSet;
 
 impl World {
-    pub(crate) fn on_response(&mut self, origin: Origin, reply: Reply) {
+    pub(crate) fn on_response(&mut self, origin: Origin, reply: PlainReply) {
         if self.handle_bootstrap_response(origin, &reply) {
             return;
         }
         let Some(c) = self.waiting(origin) else { return };
         match reply {
-            Reply::Written(receipt) => self.on_written(c, &receipt),
-            Reply::Found(found) if !self.is_crdt_request(c) => self.on_found(c, found),
-            Reply::Missing(missing) if self.is_crdt_request(c) => {
+            PlainReply::Written(receipt) => self.on_written(c, &receipt),
+            PlainReply::Found(found) if !self.is_crdt_request(c) => self.on_found(c, found),
+            PlainReply::Missing(missing) if self.is_crdt_request(c) => {
                 self.on_crdt_read(c, (None, &[]), missing.context, (missing.answered, 0))
             }
-            Reply::Found(found) if self.is_crdt_request(c) => self.on_crdt_found(c, found),
-            Reply::Missing(missing) => self.on_read(c, Values::new(), missing.context, (missing.answered, 0)),
-            Reply::Listed(listed) => {
+            PlainReply::Found(found) if self.is_crdt_request(c) => self.on_crdt_found(c, found),
+            PlainReply::Missing(missing) => self.on_read(c, Values::new(), missing.context, (missing.answered, 0)),
+            PlainReply::Listed(listed) => {
                 let keys: Vec<Option<KeyId>> = listed.keys.iter().map(|key| key_of(key)).collect();
                 if keys.iter().any(|key| key.is_none_or(|key| key.0 >= self.plan.clients.keys)) {
                     self.violations.push(Violation::new(
@@ -36,7 +38,7 @@ impl World {
                 self.clients[c].listed.extend(keys.into_iter().flatten());
                 if listed.more
                     && let Some(pending) = &mut self.clients[c].pending
-                    && let Request::List(list) = &mut pending.operation.request
+                    && let NativeRequest::List(list) = &mut pending.operation.request
                 {
                     list.after = listed.resume_after;
                     pending.tries = 0;
@@ -44,7 +46,7 @@ impl World {
                 }
                 self.finish(c, true);
             }
-            Reply::Failed(failure) => {
+            PlainReply::Failed(failure) => {
                 let Some(pending) = self.clients[c].pending.as_mut() else { return };
                 match failure.kind {
                     // The session saw a value whose only copy was on a lost disk, so `Unavailable` is the correct response from now
@@ -164,7 +166,7 @@ impl World {
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_ref() else { return };
         let key = pending.operation.key;
-        let Request::Get(get) = &pending.operation.request else {
+        let NativeRequest::Get(get) = &pending.operation.request else {
             return self.violations.push(Violation::new("liveness", "a write got a read response"));
         };
         let is_partial = !get.path.is_empty();

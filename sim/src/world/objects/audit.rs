@@ -8,8 +8,9 @@ use crate::world::faults::JUMP_MS;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::{Failure, FetchMode, KeyOperation, Manifest, Mutation, Quorum, Reply, Request, Transaction, is_internal_key};
+use henge::message::{Failure, FetchMode, KeyOperation, Manifest, Mutation, Quorum, Transaction, is_internal_key};
 use henge::ring::PartitionId;
+use henge::unstable::{PlainReply, PlainRequest};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -81,7 +82,7 @@ impl World {
     fn user_keys_at(&mut self, n: usize) -> u64 {
         let mut keys = self.all_keys();
         keys.retain(|key| !is_internal_key(key) && self.holds(n, self.partition_of(key)));
-        keys.retain(|key| self.fetch_entry(n, key, FetchMode::Dots).is_some_and(|entry| !entry.versions().is_empty()));
+        keys.retain(|key| self.fetch_entry(n, key, FetchMode::Dots).is_some_and(|entry| !entry.live().is_empty()));
         keys.len() as u64
     }
 }
@@ -113,6 +114,6 @@ impl Task {
     async fn counts_only_user_keys(&self) -> Result<bool, Failure> {
         let n = self.node;
         let expected = self.query(move |world| world.user_keys_at(n)).await;
-        Ok(matches!(self.request(Request::Status).await?, Reply::Status(status) if status.member.keys == expected))
+        Ok(matches!(self.request(PlainRequest::Status).await?, PlainReply::Status(status) if status.member.keys == expected))
     }
 }

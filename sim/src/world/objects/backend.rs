@@ -1,5 +1,6 @@
 //! Connects uploads, downloads and collectors to their peer.
 
+use crate::world::calls::Call;
 use crate::world::tasks::{Promise, Task};
 use bytes::Bytes;
 use henge::message::{ObjectId, Reply, Request, Transaction, TransactionReply};
@@ -12,11 +13,16 @@ impl Backend for Task {
     type Call = Promise<Reply>;
 
     fn call(&self, request: Request) -> Promise<Reply> {
-        self.request_as(Origin::OBJECTS_CLIENT, request)
+        self.send(Origin::OBJECTS_CLIENT, Call::Request(request.into()), |response| response.into_reply().into())
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
         self.transact_as(Origin::OBJECTS_CLIENT, transaction)
+    }
+
+    /// The simulated clients of objects stall, but never give a stream up.
+    fn is_abandoned(&self) -> bool {
+        false
     }
 
     fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>> {
@@ -44,11 +50,6 @@ impl Backend for Task {
     fn exchange_changes(&self, retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges> {
         let n = self.node;
         self.query(move |world| world.nodes[n].peer.as_mut().map(|peer| peer.exchange_object_changes(retired)).unwrap_or_default())
-    }
-
-    fn may_spread_chunks(&self) -> impl Future<Output = bool> {
-        let n = self.node;
-        self.query(move |world| world.nodes[n].peer.as_ref().is_some_and(Peer::may_spread_chunks))
     }
 
     fn sleep(&self, ms: u64) -> impl Future<Output = ()> {

@@ -1,13 +1,15 @@
 //! Client operations on objects. Each operation reports to the object oracle.
 
 use crate::oracle::Violation;
+use crate::request::NativeRequest;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::message::{
-    Body, Condition, Expire, Expiry, Failure, FailureKind, Get, KeyOperation, List, Manifest, Put, Quorum, Remove, Reply, Request,
-    Transaction, is_internal_key,
+    Body, Condition, Expire, Expiry, Failure, FailureKind, Get, KeyOperation, List, Manifest, Put, Quorum, Remove, Transaction,
+    is_internal_key,
 };
 use henge::object::{Download, Publication, Upload};
+use henge::unstable::{PlainReply, PlainRequest};
 use std::ops::Range;
 use twox_hash::XxHash3_64;
 
@@ -110,9 +112,9 @@ impl Task {
     pub(super) async fn read_unchecked(&self, key: &Bytes, r: Quorum) -> Result<Visible, Failure> {
         let (key, path, session) = (key.clone(), String::new(), Bytes::new());
         let get = Get { key, path, r, session, last_writer_wins: false, deadline_ms: 0, wants_context: true };
-        Ok(match self.request(Request::Get(get)).await? {
-            Reply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
-            Reply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
+        Ok(match self.request(NativeRequest::Get(get)).await? {
+            PlainReply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
+            PlainReply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
             other => unreachable!("a read got the response {other:?}"),
         })
     }
@@ -162,26 +164,26 @@ impl Task {
 
     pub(crate) async fn delete(&self, key: Bytes, context: Bytes, w: Quorum) -> Result<(), Failure> {
         let remove = Remove { key, path: String::new(), context, w, deadline_ms: 0, retry: None, strict: false };
-        self.request(Request::Remove(remove)).await.map(drop)
+        self.request(NativeRequest::Remove(remove)).await.map(drop)
     }
 
     pub(super) async fn put_small(&self, key: Bytes, context: Bytes, w: Quorum) -> Result<(), Failure> {
         let body = Body::Bytes("small".into());
         let put = Put { key, body, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms: 0, wants_context: false };
-        self.request(Request::Put(put)).await.map(drop)
+        self.request(NativeRequest::Put(put)).await.map(drop)
     }
 
     /// Sets the TTL of a key with a plain request, or clears it.
     pub(crate) async fn expire(&self, key: Bytes, ttl_ms: Option<u64>) -> Result<(), Failure> {
         let n = self.node;
         let wall_ms = self.query(move |world| world.nodes[n].now(world.time).wall_ms).await;
-        self.request(Request::Expire(Expire::of(key, ttl_ms.map_or(0, |ttl_ms| wall_ms + ttl_ms)))).await.map(drop)
+        self.request(NativeRequest::Expire(Expire::of(key, ttl_ms.map_or(0, |ttl_ms| wall_ms + ttl_ms)))).await.map(drop)
     }
 
     /// Scans from the workload's keys to the end, where the internal keys are.
     pub(super) async fn scan(&self) -> Result<(), Failure> {
         let mut list = List { prefix: Bytes::new(), after: super::KEY_PREFIX.into(), limit: 5, r: Quorum::Default, deadline_ms: 0 };
-        while let Reply::Listed(page) = self.request(Request::List(list.clone())).await? {
+        while let PlainReply::Listed(page) = self.request(NativeRequest::List(list.clone())).await? {
             if page.keys.iter().chain([&page.resume_after]).any(|key| is_internal_key(key)) {
                 self.violate(format!("a scan shows an internal key: {page:?}"));
             }
@@ -193,9 +195,9 @@ impl Task {
         Ok(())
     }
 
-    pub(crate) async fn request(&self, request: Request) -> Result<Reply, Failure> {
-        match self.request_as(USER, request).await {
-            Reply::Failed(failure) => Err(failure),
+    pub(crate) async fn request(&self, request: impl Into<PlainRequest>) -> Result<PlainReply, Failure> {
+        match self.request_as(USER, request.into()).await {
+            PlainReply::Failed(failure) => Err(failure.into()),
             reply => Ok(reply),
         }
     }

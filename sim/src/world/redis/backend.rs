@@ -1,19 +1,20 @@
 //! Connects the operations of a task to its peer.
 
 use crate::plan::Plan;
+use crate::request::{NativeRequest, written_key};
 use crate::workload::redis::races::LINEARIZABLE_PREFIX;
-use crate::world::calls::{self, DELAYED_CLIENT, LOCAL_CLIENT};
-use crate::world::tasks::{Task, written_key};
+use crate::world::calls::{self, DELAYED_CLIENT, FrontendCall, LOCAL_CLIENT};
+use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::auth::Action;
-use henge::message::{Manifest, Reply, Request};
+use henge::message::Manifest;
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, CheckedTime, DatabaseId, Direction, LockId, LockNeed, LockRequest,
-    LockedCall, PlainReply, PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult,
-    UpdateCall, UpdateReply,
+    Backend, BriefReply, Call, ChannelCall, ChannelReply, CheckedTime, DatabaseId, LockId, LockNeed, LockRequest, LockedCall,
+    PlainReply, PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall,
+    UpdateReply,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -86,8 +87,8 @@ impl Frontend {
     }
 
     /// Runs the request of a native client.
-    pub async fn request(&self, request: Request) -> Reply {
-        self.call(request.into()).await.into()
+    pub async fn request(&self, request: NativeRequest) -> PlainReply {
+        self.call(request.into()).await
     }
 
     /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
@@ -121,22 +122,16 @@ impl Frontend {
 impl Backend for Frontend {
     type Runtime = Frontend;
 
-    /// A request takes the path of a native client's, which may delay it, unless a released request cannot express it.
     fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
-        let released = match &request {
-            PlainRequest::Scan { delimiter, direction, .. } if !delimiter.is_empty() || *direction == Direction::Reverse => None,
-            _ => Some(Request::from(request.clone())),
-        };
-        let key = released.as_ref().and_then(written_key).cloned();
-        let response = match released {
-            Some(released) => self.task.send(self.task.listener.client, calls::Call::Request(released), |response| response),
-            None => self.task.call_locally(Call::Request(request)),
-        };
-        async move { self.observe(key, response.await.into_reply().into()) }
+        let key = written_key(&request);
+        let call = calls::Call::Frontend(FrontendCall::Request(request));
+        let reply = self.task.send(self.task.listener.client, call, calls::Response::into_reply);
+        async move { self.observe(key, reply.await) }
     }
 
     fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
-        self.task.send(self.task.listener.client, calls::Call::Frontend(transaction), calls::Response::into_transaction_result)
+        let call = calls::Call::Frontend(FrontendCall::Transaction(transaction));
+        self.task.send(self.task.listener.client, call, calls::Response::into_transaction_result)
     }
 
     fn requester(&self) -> Option<SharedRequester> {
@@ -225,8 +220,8 @@ impl RedisBackend for Frontend {
         self.task.call_locally(Call::Channels(call)).await.into_channel_reply()
     }
 
-    fn cluster_protocol(&self) -> Option<u16> {
-        self.task.cluster_protocol()
+    fn is_in_cluster(&self) -> bool {
+        self.task.is_in_cluster()
     }
 
     fn hybrid_ms(&self) -> Option<u64> {
@@ -252,8 +247,8 @@ impl RedisBackend for Frontend {
         if self.stall > 0 {
             self.task.wait(self.stall).await;
         }
-        let key = written_key(&request.clone().into()).cloned();
-        self.observe(key, self.task.call_locked(LockedCall::Run(request)).await.into_reply().into())
+        let key = written_key(&request);
+        self.observe(key, self.task.call_locked(LockedCall::Run(request)).await.into_reply())
     }
 
     fn unlock(&self, id: LockId, commands: u32) {

@@ -61,10 +61,6 @@ fn random_request(message: Message, rng: &mut SimRng) -> Request {
 
 impl World {
     pub(super) fn start_channel_turn(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
-        if !self.has_channels(node) {
-            return on_end(self);
-        }
-
         let subscribers = self.subscribers();
         match rng.weighted(&[12, 4, subscribers.len() as u32]) {
             0 => self.start_publisher(node, rng, on_end),
@@ -95,12 +91,6 @@ impl World {
     /// True if the subscriber has been disconnected since the last call.
     pub(crate) fn take_disconnection(&mut self, subscriber: SubscriberId) -> bool {
         self.redis.channels.disconnected.remove(&subscriber)
-    }
-
-    /// An older release refuses these commands.
-    fn has_channels(&self, node: usize) -> bool {
-        const PROTOCOL_CHANNELS: u16 = 6;
-        self.negotiate(node, node) >= PROTOCOL_CHANNELS
     }
 
     /// The active subscribers whose process still serves them.
@@ -208,9 +198,7 @@ impl World {
 
         self.run_to(self.time + DELIVERY_DELAY_MAX);
         for node in self.contacts() {
-            if self.has_channels(node) {
-                self.publish_to_all_channels(node);
-            }
+            self.publish_to_all_channels(node);
         }
         self.run_to(self.time + DELIVERY_DELAY_MAX);
 

@@ -33,7 +33,7 @@ use additions::SharedKey;
 use atomic::Groups;
 use channels::Channels;
 use disturbances::Disturbances;
-use henge::message::Reply;
+use henge::unstable::PlainReply;
 use henge::unstable::redis::Response;
 use numbers::Number;
 use races::Races;
@@ -136,9 +136,9 @@ impl World {
         self.start_impatient_clients();
     }
 
-    /// True if the guarantees of expiry hold. They need a cluster of protocol 6, and clocks within the tolerated minute.
+    /// True if the guarantees of expiry hold. They need clocks within the tolerated minute.
     fn has_lasting_ttls(&self) -> bool {
-        self.plan.is_upgraded && self.plan.redis.is_some_and(|redis| !redis.has_clock_faults)
+        self.plan.redis.is_some_and(|redis| !redis.has_clock_faults)
     }
 
     fn schedule_redis_client(&mut self, client: usize) {
@@ -223,11 +223,11 @@ impl World {
     }
 
     /// Reads a path of a converged key as a native client does. `None` only after a violation.
-    pub(crate) fn read_siblings(&mut self, key: &str, path: &'static str) -> Option<Reply> {
+    pub(crate) fn read_siblings(&mut self, key: &str, path: &'static str) -> Option<PlainReply> {
         self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
             let key = key.to_string();
             let reply = world.run_task(node, async move |task| native::read_siblings(&Frontend::new(task), &key, path).await)?;
-            (!matches!(reply, Reply::Failed(_))).then_some(reply)
+            (!matches!(reply, PlainReply::Failed(_))).then_some(reply)
         })
     }
 

@@ -3,11 +3,13 @@
 use super::Frontend;
 use crate::oracle::redis::Outcome;
 use crate::oracle::redis::sessions::Ending;
+use crate::request::NativeRequest;
 use bytes::Bytes;
-use henge::message::{Body, Condition, Expiry, FailureKind, Found, Get, Quorum, Reply, Request, Value};
+use henge::message::{Body, Condition, Expiry, FailureKind, Found, Get, Quorum, Value};
 use henge::unstable::redis::Response;
 use henge::unstable::{
-    Change, Guard, Lookup, Patch, PatchError, Read, RenewalError, RequestError, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
+    Change, Guard, Lookup, Patch, PatchError, PlainReply, Read, RenewalError, RequestError, Scan, ScanError, Swap, Verdict, Write,
+    WriteOptions,
 };
 use henge::vclock::Path;
 use std::collections::BTreeMap;
@@ -129,7 +131,7 @@ pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, 
 }
 
 /// Reads a whole key, with siblings resolved as for Redis commands.
-pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
+pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> PlainReply {
     let get = Get {
         key,
         path: String::new(),
@@ -139,11 +141,11 @@ pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
         deadline_ms: 0,
         wants_context: false,
     };
-    frontend.request(Request::Get(get)).await
+    frontend.request(NativeRequest::Get(get)).await
 }
 
 /// Reads a path with all its siblings, and with a context.
-pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) -> Reply {
+pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) -> PlainReply {
     let get = Get {
         key: bytes(key),
         path: path.to_string(),
@@ -153,5 +155,5 @@ pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) ->
         deadline_ms: 0,
         wants_context: true,
     };
-    frontend.request(Request::Get(get)).await
+    frontend.request(NativeRequest::Get(get)).await
 }

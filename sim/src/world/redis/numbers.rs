@@ -7,7 +7,8 @@ use crate::rng::SimRng;
 use crate::workload::redis::expiry::KeyType;
 use crate::world::World;
 use crate::world::tasks::Task;
-use henge::message::{Body, Expiry, Found, Reply, Value};
+use henge::message::{Body, Expiry, Found, Value};
+use henge::unstable::PlainReply;
 use henge::unstable::redis::Response;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -82,12 +83,12 @@ impl World {
             }
 
             let result = match &reply {
-                Reply::Found(found)
+                PlainReply::Found(found)
                     if self.plan.is_fault_free() && !matches!(found.value, Some(Value::Bytes(_) | Value::Json(_))) =>
                 {
                     Err(format!("without faults, an integer has become {found:?}"))
                 }
-                Reply::Found(found) if let Some(total) = total(found) => {
+                PlainReply::Found(found) if let Some(total) = total(found) => {
                     number.additions.borrow().check(&Response::Bulk(total.to_string().into()), self.disks_lost > 0)
                 }
                 _ => Err(format!("an integer has become {reply:?}")),

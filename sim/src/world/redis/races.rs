@@ -10,7 +10,7 @@ use crate::workload::redis::atomic::Round;
 use crate::workload::redis::races::{Group, Workload};
 use crate::world::World;
 use crate::world::redis::atomic::Recording;
-use henge::message::Reply;
+use henge::unstable::PlainReply;
 use henge::unstable::redis::Response;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -75,7 +75,7 @@ impl World {
         self.redis.races.workloads.entry(is_linearizable).or_insert_with(|| {
             let workload = Workload::new(is_linearizable, has_relative_times).with_geo(self.plan.has_geo_commands);
             let databases = if self.plan.has_web_clients { 3 } else { 1 };
-            if self.plan.is_upgraded { workload.in_databases(databases) } else { workload.without_sorted_sets() }
+            workload.in_databases(databases)
         })
     }
 
@@ -150,9 +150,9 @@ impl World {
         let reply = self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
             let key = group.database.key(key.as_bytes());
             let reply = world.run_task(node, async move |task| native::read_latest(&Frontend::new(task), key).await)?;
-            (!matches!(reply, Reply::Failed(_))).then_some(reply)
+            (!matches!(reply, PlainReply::Failed(_))).then_some(reply)
         });
-        let Some(Reply::Found(found)) = reply else { return };
+        let Some(PlainReply::Found(found)) = reply else { return };
         let earliest = if found.expiry_ms == 0 { -1 } else { found.expiry_ms as i64 };
         if found.hidden > 0 || expiry != Some(Response::Integer(earliest)) {
             let history = self.redis_history(&group.name()).borrow().to_string();

@@ -5,8 +5,8 @@ use crate::rng::SimRng;
 use crate::world::World;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::message::{Body, Reply, Value};
-use henge::unstable::{Change, Direction, Filter, PrefixDelete, Range, RequestError, Scan, Write, WriteOptions};
+use henge::message::{Body, Value};
+use henge::unstable::{Change, Direction, Filter, PlainReply, PrefixDelete, Range, RequestError, Scan, Write, WriteOptions};
 use std::collections::BTreeSet;
 
 /// Order `n` has the key `n` under the prefix, and the document `{"n":n}`.
@@ -72,7 +72,7 @@ impl World {
         for DeletedTenant { gone, neighbours } in std::mem::take(&mut self.redis.tenants) {
             for key in gone.iter().chain(&neighbours) {
                 let Some(reply) = self.read_siblings(key, "") else { return };
-                let is_right = matches!(reply, Reply::Found(_)) == neighbours.contains(key);
+                let is_right = matches!(reply, PlainReply::Found(_)) == neighbours.contains(key);
                 if !is_right && !self.has_lost_majority(self.partition_of(key.as_bytes())) {
                     self.violations.extend(violation(key, Err(format!("it is {reply:?} after the delete of a prefix"))));
                 }

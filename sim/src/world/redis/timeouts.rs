@@ -11,6 +11,7 @@ use crate::oracle::Violation;
 use crate::oracle::redis::{OK, Outcome};
 use crate::plan::ClockFault;
 use crate::plan::schedule::Kind;
+use crate::replication::has_applies;
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::workload::redis::expiry::KeyType;
@@ -20,11 +21,9 @@ use crate::world::tasks::Task;
 use crate::world::{Event, World, packets};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
-use henge::membership::PROTOCOL;
-use henge::message::{Message, Request as NativeRequest};
-use henge::unstable::PeerMessage;
 use henge::unstable::link::Priority;
 use henge::unstable::redis::Response;
+use henge::unstable::{ForwardBody, PeerMessage, PlainRequest};
 use std::collections::BTreeSet;
 
 /// A write of each kind: plain with and without a read, a transaction, and a block. `$` stands for the key.
@@ -218,10 +217,9 @@ impl World {
             return Some(HoldUp::Pause { until });
         }
 
-        // A peer notices a cut by heartbeats, which a slow clock delays and an older link may lack.
+        // A peer notices a cut by heartbeats, which a slow clock delays.
         let process = &self.plan.process;
         let has_drifting_clocks = process.clock_interval.is_some() && process.clock_faults.contains(&ClockFault::Rate);
-        let sees_cut = self.plan.is_upgraded && !has_drifting_clocks;
 
         // No write waits for a closed link, and an idle phase stretches the delay of a call before the peer even has it.
         let is_silent =
@@ -230,7 +228,7 @@ impl World {
         let is_waiting = self.time >= self.idle_until && (is_in_minority || owners.iter().any(is_silent));
 
         let heals = owners.iter().map(|owner| self.network.link(*owner, attempt.node).heals).sum();
-        (sees_cut && is_waiting && self.is_cut_off(attempt.node, &owners)).then_some(HoldUp::Cut { heals })
+        (!has_drifting_clocks && is_waiting && self.is_cut_off(attempt.node, &owners)).then_some(HoldUp::Cut { heals })
     }
 
     fn note_hold_up(&mut self, id: usize) {
@@ -299,15 +297,16 @@ impl World {
 
 /// The encodings of the writes in a message. None for reads, locks and all that is not about single keys.
 fn frames_of_writes(message: &PeerMessage) -> Vec<Bytes> {
-    let encode = |message: &PeerMessage| Some(packets::encode(message, PROTOCOL, Priority::Urgent).ok()?.pop()?.bytes);
+    let encode = |message: &PeerMessage| Some(packets::encode(message, Priority::Urgent).ok()?.pop()?.bytes);
     let carries_writes = match message {
-        PeerMessage::Data(Message::Forward(forward)) => !matches!(forward.request, NativeRequest::Get(_)),
-        PeerMessage::Data(message) => !message.applies().is_empty(),
+        PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
+            !matches!(request, PlainRequest::Read(_))
+        }
         PeerMessage::Consensus(messages) => {
             let writes = messages.iter().filter(|it| is_proposal(it) || matches!(it, ConsensusMessage::Accept { .. }));
             return writes.filter_map(|it| encode(&PeerMessage::Consensus(vec![it.clone()]))).collect();
         }
-        _ => false,
+        _ => has_applies(message),
     };
     Vec::from_iter(carries_writes.then(|| encode(message)).flatten())
 }

@@ -114,6 +114,7 @@ impl World {
 
     fn on_new_epoch(&mut self, topology: &Topology) {
         let config = topology.config();
+        self.check_raise(config);
         if let Some(previous) = self.ring.epochs.get(config.epoch - 1) {
             self.violations.extend(replication_factor::check_step(previous, topology));
             let has_switched = previous.serving().replicas() != topology.serving().replicas()

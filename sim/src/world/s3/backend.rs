@@ -41,10 +41,6 @@ impl S3Backend for Frontend {
     fn object_layer(&self) -> Task {
         self.task.clone()
     }
-
-    fn cluster_protocol(&self) -> Option<u16> {
-        self.task.cluster_protocol()
-    }
 }
 
 impl Payload<Frontend> for Incoming<'_> {

@@ -8,16 +8,12 @@ use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::object::Download;
-use henge::unstable::s3::{
-    Attributes, Bucket, Code, Content, EntityTag, Error, Expected, Headers, ListQuery, Metadata, Object, S3Backend,
-};
+use henge::unstable::s3::{Attributes, Bucket, Code, Content, EntityTag, Error, Expected, Headers, ListQuery, Metadata, Object};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The first protocol whose peers all understand attributes.
-const PROTOCOL_ATTRIBUTES: u16 = 5;
 const STAMP_HEADER: &str = "x-amz-meta-stamp";
 /// The chunks that a download fetches ahead.
 const PREFETCH: usize = 2;
@@ -60,12 +56,7 @@ impl Client {
         let buckets = task.listener.buckets.clone();
         let frontend = Frontend::new(task.clone());
         match buckets.create(&frontend, BUCKET, Default::default()).await {
-            Ok(()) => {
-                let protocol = frontend.cluster_protocol();
-                if protocol.is_some_and(|protocol| protocol < PROTOCOL_ATTRIBUTES) {
-                    task.violate("attributes were written to a cluster that admits older releases".into());
-                }
-            }
+            Ok(()) => {}
             Err(error) if error.code == Code::BucketAlreadyOwnedByYou => {}
             Err(error) => return Err(error),
         }

@@ -56,7 +56,7 @@ impl World {
         let prefix = format!("{}/", self.s3.operations / OPERATIONS_PER_PREFIX);
         self.s3.operations += 1;
         let is_healthy = self.plan.transactions.is_some_and(|plan| plan.is_healthy);
-        let has_lifecycle = self.plan.has_web_clients && self.plan.is_upgraded;
+        let has_lifecycle = self.plan.has_web_clients;
         let operation = async move |task: Task| {
             let lease = 1_000 * task.settings.lease_ms;
             let stall = if rng.chance(0.01) { rng.below(2 * lease) } else { rng.log_uniform(1, 100_000) };

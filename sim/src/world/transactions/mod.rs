@@ -6,9 +6,11 @@ use super::World;
 use super::calls::{Call, Response};
 use crate::oracle::Violation;
 use crate::oracle::transactions::{Invocation, TransactionHistory};
+use crate::request::NativeRequest;
 use clients::Clients;
-use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
+use henge::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionReply};
 use henge::ring::{MemberId, PartitionId};
+use henge::unstable::PlainReply;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of the workload.
@@ -41,11 +43,11 @@ impl World {
     }
 
     /// Sends a plain write for a scripted run, which must be acknowledged. The history allows it to have `effect` at most once.
-    pub(crate) fn write_among_transactions(&mut self, client: u64, node: usize, request: Request, effect: Transaction) {
+    pub(crate) fn write_among_transactions(&mut self, client: u64, node: usize, request: NativeRequest, effect: Transaction) {
         let deadline_ms = self.record_invocation(effect).transaction.deadline_ms;
-        self.call(client, node, &Call::Request(request), deadline_ms, |world, response| {
+        self.call(client, node, &Call::Request(request.into()), deadline_ms, |world, response| {
             world.transactions.in_flight -= 1;
-            if !matches!(response, Response::Request(Reply::Written(_))) {
+            if !matches!(response, Response::Request(PlainReply::Written(_))) {
                 world.violations.push(Violation::new("scenario", format!("a scripted write ended with {response:?}")));
             }
         });
