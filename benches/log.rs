@@ -6,9 +6,9 @@
 //!
 //! Run with `cargo bench --bench log`. `HENGE_BENCH_DIR` selects the directory in which a scratch directory is created.
 
-use henge::message::Lsn;
-use henge::server::file_disk::FileDisk;
-use henge::storage::{Disk, DiskDone, DiskJob, Log, Mode, OpenFiles, OpenOptions, PrepareSegment, Record, execute, open};
+use henge::unstable::message::Lsn;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{Disk, DiskDone, DiskJob, Log, Mode, OpenFiles, OpenOptions, PrepareSegment, Record, execute, open};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};

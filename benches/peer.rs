@@ -5,15 +5,15 @@
 //! sockets and threads are excluded.
 
 use bytes::{Bytes, BytesMut};
-use henge::membership::PROTOCOL;
-use henge::message::{Body, Form, Get, Lsn, Put, Quorum, Reply, Request, SyncMode};
-use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
-use henge::ring::{Change, ClusterId, MemberId, MemberInfo};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
+use henge::message::{Body, ClusterId, Get, MemberId, MemberInfo, Put, Quorum, SyncMode};
 use henge::unstable::link::{Decoded, Decoder};
-use henge::unstable::{Call, Effect, Event, Response};
-use henge::wire;
+use henge::unstable::membership::PROTOCOL;
+use henge::unstable::message::{Form, Lsn, Reply, Request};
+use henge::unstable::peer::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig, Response};
+use henge::unstable::ring::Change;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
+use henge::unstable::wire;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

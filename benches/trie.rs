@@ -5,7 +5,7 @@
 //! reuses another's memory. Rates are per second of user plus system CPU time, which is least affected by other load. Results are
 //! medians across rounds; ratios are computed within a round.
 
-use henge::storage::trie::{Slot, Trie};
+use henge::unstable::storage::trie::{Slot, Trie};
 use std::collections::BTreeMap;
 use std::process::Command;
 

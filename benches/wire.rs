@@ -4,12 +4,14 @@
 //! on a deeply pipelined connection.
 
 use bytes::{Bytes, BytesMut};
-use henge::limits::FRAME_BYTES_MAX;
 use henge::message::*;
-use henge::ring::MemberId;
-use henge::unstable::PeerMessage;
-use henge::vclock::{Actor, Dot, Dots, Generation};
-use henge::wire::{Frame, decode_message, decode_reply, decode_request, encode_message, encode_reply, encode_request, take_frame};
+use henge::unstable::limits::FRAME_BYTES_MAX;
+use henge::unstable::message::{Applied, Apply, DotReport, Fetch, FetchMode, Fetched, OperationId, Reply, Request};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::{Actor, Dot, Dots, Generation};
+use henge::unstable::wire::{
+    Frame, decode_message, decode_reply, decode_request, encode_message, encode_reply, encode_request, take_frame,
+};
 use std::hint::black_box;
 use std::time::Instant;
 

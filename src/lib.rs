@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Start with [`connect()`] and [`Db`]. Concurrent writes to a key are kept as [`Siblings`], which [`Db::update`] resolves.
-//! [`Db::compare_and_swap`] and other conditional writes prevent them. [`client`] and [`message`] expose the full protocol.
+//! [`Db::compare_and_swap`] and other conditional writes prevent them. [`client`] has the less common operations.
 //!
 //! The default features add the server and the `henge` command. With `default-features = false` only the client is built, with TLS.
 
@@ -21,14 +21,10 @@
 
 // Modules are declared in layer order. Each may import only earlier ones, which `tests/layers.rs` enforces. `vclock` through
 // `peer` form the sans-I/O core, with no clock, socket, thread, file, async or randomness of its own. See `ARCHITECTURE.md`.
-//
-// Internals are hidden only under rustdoc, because a plain `doc(hidden)` would turn off `missing_docs` for them.
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod limits;
+mod limits;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod broken;
+mod broken;
 
 #[cfg(test)]
 #[path = "../tests/harness/long.rs"]
@@ -38,21 +34,17 @@ mod manual;
 
 mod base;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod hedging;
+mod hedging;
 
 mod abandonment;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod vclock;
+mod vclock;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod ring;
+mod ring;
 
 mod activity;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod membership;
+mod membership;
 
 pub mod message;
 
@@ -65,70 +57,55 @@ mod rdb;
 #[cfg(feature = "server")]
 mod evaluate;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod consensus;
+mod consensus;
 
 mod peer_message;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod storage;
+mod storage;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod gossip;
+mod gossip;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod coordinator;
+mod coordinator;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod hinted_handoff;
+mod hinted_handoff;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod anti_entropy;
+mod anti_entropy;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod peer;
+mod peer;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod object;
+mod object;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod backup;
+mod backup;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod auth;
+mod auth;
 
 mod ops;
 mod system;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod wire;
+mod wire;
 
 #[cfg(feature = "server")]
 mod link;
 
-#[cfg_attr(doc, doc(hidden))]
-pub mod transport;
+mod transport;
 
 pub mod client;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod server;
+mod server;
 
 #[cfg(feature = "server")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod gateway;
+mod gateway;
 
 #[cfg(feature = "cli")]
-#[cfg_attr(doc, doc(hidden))]
-pub mod cli;
+mod cli;
 
 #[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]

@@ -5,8 +5,9 @@ use crate::harness::s3::{S3, pattern};
 use crate::harness::values::{bytes, put};
 use crate::harness::{Cluster, Frontend, Peer, until};
 use crate::resp_client::{Redis, encoded};
-use henge::client::{Connection, Options};
-use henge::limits::VALUE_BYTES_MAX;
+use henge::client::Options;
+use henge::unstable::client::Connection;
+use henge::unstable::limits::VALUE_BYTES_MAX;
 use rustix::process::Signal;
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -142,7 +143,9 @@ async fn a_peer_that_wakes_runs_nothing_of_a_native_pipeline_that_hides_its_clos
 
     for (connection, key) in [(&mut abandoned, "abandoned"), (&mut patient, "awaited")] {
         for number in 0..REQUESTS {
-            connection.send(&henge::message::Request::from(put(&format!("{key}{number}"), bytes(&[b'x'; 2_000])))).unwrap();
+            connection
+                .send(&henge::unstable::message::Request::from(put(&format!("{key}{number}"), bytes(&[b'x'; 2_000]))))
+                .unwrap();
         }
     }
     // The sockets may not hold all of it.
@@ -152,7 +155,7 @@ async fn a_peer_that_wakes_runs_nothing_of_a_native_pipeline_that_hides_its_clos
     tokio::join!(patient.flush(), async { cluster.peers[0].signal(Signal::CONT) }).0.unwrap();
     for _ in 0..REQUESTS {
         let (_, reply) = patient.recv().await.unwrap();
-        assert!(matches!(reply, henge::message::Reply::Written(_)), "{reply:?}");
+        assert!(matches!(reply, henge::unstable::message::Reply::Written(_)), "{reply:?}");
     }
     assert_eq!(Redis::connect(cluster.peers[0].resp()).await.call("KEYS abandoned*").await, "[]");
 }
@@ -168,7 +171,7 @@ async fn a_peer_that_wakes_runs_no_http_s3_or_native_write_whose_client_has_clos
     let http = cluster.peers[0].address_of(Frontend::Http).to_string();
     freeze(&mut cluster.peers[0]).await;
 
-    native.send(&henge::message::Request::from(put("native", bytes(b"old")))).unwrap();
+    native.send(&henge::unstable::message::Request::from(put("native", bytes(b"old")))).unwrap();
     native.flush().await.unwrap();
     drop(native);
 

@@ -4,11 +4,14 @@ use crate::errors::RawConnection;
 use crate::harness::{Folder, Peer, TIMEOUT, assert_contains, free_address, henge, until};
 use crate::stale_data_dir::copy_dir;
 use bytes::BytesMut;
-use henge::client::{Client, ClientError, Connection, Options};
-use henge::message::{Reply, Request, Status};
-use henge::vclock::Generation;
-use henge::wire::{
-    Authenticate, Hello, Identity, RefusalCode, Refused, Role, Secret, Versions, WireError, decode_hello, encode_authenticate,
+use henge::client::{Client, ClientError, Options, Secret};
+use henge::message::Status;
+use henge::unstable::client::Connection;
+use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply, Request};
+use henge::unstable::vclock::Generation;
+use henge::unstable::wire::{
+    Authenticate, Hello, Identity, RefusalCode, Refused, Role, Versions, WireError, decode_hello, encode_authenticate,
     encode_hello, encode_refused, encode_request,
 };
 use tokio::net::TcpListener;
@@ -126,7 +129,7 @@ async fn a_caller_without_the_secret_changes_nothing() {
         let mut raw = RawConnection::open(&acceptor.address).await;
         raw.send(&attempt).await;
         while let Some(frame) = raw.frame().await {
-            assert!(decode_hello(&frame).is_ok() || henge::wire::decode_refused(&frame).is_ok(), "{frame:?}");
+            assert!(decode_hello(&frame).is_ok() || henge::unstable::wire::decode_refused(&frame).is_ok(), "{frame:?}");
         }
     }
     let log = acceptor.stderr().split_off(before);

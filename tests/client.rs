@@ -180,7 +180,9 @@ async fn connect_authenticates() -> TestResult {
 
 #[tokio::test]
 async fn glob_imports_and_inferred_arguments_compile() -> TestResult {
-    use henge::{client::*, message::*, *};
+    use henge::client::*;
+    use henge::message::*;
+    use henge::*;
     let cluster = Cluster::formed("client-globs", 1).await;
     let client = Client::connect(&[cluster.peers[0].address.as_str().into()], Options::default()).await?;
     let written: Result<Receipt, Failure> = client.update(Update::increment("key".into(), "", 1)).await;

@@ -3,7 +3,7 @@
 use crate::harness;
 use crate::harness::values::{bytes, document, key, put, read_all, value, write};
 use crate::harness::{Cluster, Folder, Frontend, Peer, assert_contains, henge, until};
-use henge::ring::partition_of;
+use henge::unstable::ring::partition_of;
 use std::path::PathBuf;
 
 const DOCUMENTS: usize = 300;

@@ -9,11 +9,12 @@ use crate::harness::{
 };
 use bytes::{Bytes, BytesMut};
 use henge::client::{Client, Read};
-use henge::limits;
-use henge::message::{Body, Failure, FailureKind, Get, List, PatchBody, Put, Quorum, Request, Update};
-use henge::ring::{ClusterId, MemberId};
-use henge::vclock::{Actor, Generation};
-use henge::wire::{
+use henge::message::{Body, ClusterId, Failure, FailureKind, Get, List, MemberId, PatchBody, Put, Quorum, Update};
+use henge::unstable::client::RawClient;
+use henge::unstable::limits;
+use henge::unstable::message::Request;
+use henge::unstable::vclock::{Actor, Generation};
+use henge::unstable::wire::{
     Frame, Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_refused, decode_reply, encode_hello,
     encode_request, take_frame,
 };
@@ -250,7 +251,7 @@ async fn assert_unaffected(client: &Client, address: &str, round: usize) {
     let key = format!("undisturbed:{round}");
     let one = Put { w: Quorum::All, ..put(&key, bytes(b"value")) };
     let written = client.request_at(address, Request::from(one)).await;
-    assert!(matches!(written, henge::message::Reply::Written(_)), "{written:?}");
+    assert!(matches!(written, henge::unstable::message::Reply::Written(_)), "{written:?}");
     assert_eq!(read(client, &key).await.value, Some(henge::message::Value::Bytes("value".into())));
 }
 
@@ -310,10 +311,10 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
         let response = invalid.frame().await.expect("a response");
         assert_eq!(response.id(), id);
         match (decode_reply(&response).expect("a reply"), expected) {
-            (henge::message::Reply::Failed(Failure { kind: FailureKind::BadRequest, message, .. }), Some(expected)) => {
+            (henge::unstable::message::Reply::Failed(Failure { kind: FailureKind::BadRequest, message, .. }), Some(expected)) => {
                 assert_contains(&message, &[expected]);
             }
-            (henge::message::Reply::Status(_), None) => {}
+            (henge::unstable::message::Reply::Status(_), None) => {}
             (other, _) => panic!("{other:?}"),
         }
     }

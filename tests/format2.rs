@@ -1,12 +1,13 @@
 //! Pins storage format 2. tests/fixtures/format-2/README.md describes the fixture.
 
 use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, formed, key, log_options, members};
-use henge::membership::paxos::Ballot;
-use henge::membership::{Agent, Command, Control, Phase, RingConfig, RingState, Snapshot};
-use henge::ring::{MemberId, PartitionId};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, check, replace_in};
-use henge::vclock::{Actor, Generation, pack};
+use henge::message::MemberId;
+use henge::unstable::membership::paxos::Ballot;
+use henge::unstable::membership::{Agent, Command, Control, Phase, RingConfig, RingState, Snapshot};
+use henge::unstable::ring::PartitionId;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoreBounds, check, replace_in};
+use henge::unstable::vclock::{Actor, Generation, pack};
 
 const FIXTURE: Fixture = Fixture { format: 2, name: "peer", write: write_directory, assert: assert_directory };
 const EVICTED: MemberId = MemberId(3);

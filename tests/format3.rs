@@ -2,14 +2,15 @@
 
 use crate::harness::fixture::{Driver, Fixture, ME, entry, formed, key, log_options};
 use bytes::Bytes;
-use henge::consensus::{Batch, Delta, Register};
-use henge::membership::paxos::Ballot;
-use henge::message::{Manifest, ObjectId};
-use henge::object::Record;
-use henge::ring::{PartitionId, partition_of};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, check, replace};
-use henge::vclock::{Actor, DotSet, Entry, Generation, Kind, Version, pack};
+use henge::message::ObjectId;
+use henge::unstable::consensus::{Batch, Delta, Register};
+use henge::unstable::membership::paxos::Ballot;
+use henge::unstable::message::Manifest;
+use henge::unstable::object::Record;
+use henge::unstable::ring::{PartitionId, partition_of};
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoreBounds, check, replace};
+use henge::unstable::vclock::{Actor, DotSet, Entry, Generation, Kind, Version, pack};
 
 const FIXTURE: Fixture = Fixture { format: 3, name: "peer", write: write_directory, assert: assert_directory };
 const KEYS: u64 = 10;

@@ -1,10 +1,10 @@
 //! Pins storage format 4. tests/fixtures/format-4/README.md describes the fixture.
 
 use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, formed, key, log_options};
-use henge::ring::PartitionId;
-use henge::server::file_disk::FileDisk;
-use henge::storage::{DedupEntry, StoreBounds, check, replace};
-use henge::vclock::{Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Selection, Version, pack};
+use henge::unstable::ring::PartitionId;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{DedupEntry, StoreBounds, check, replace};
+use henge::unstable::vclock::{Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Selection, Version, pack};
 use std::ops::Range;
 
 const FIXTURE: Fixture = Fixture { format: 4, name: "peer", write: write_directory, assert: assert_directory };

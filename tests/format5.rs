@@ -1,10 +1,11 @@
 //! Pins storage format 5. tests/fixtures/format-5/README.md describes the fixture.
 
 use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, formed, key, log_options};
-use henge::ring::{MemberId, PartitionId};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, check, replace};
-use henge::vclock::{Entry, Generation, Kind, Path, Version, pack};
+use henge::message::MemberId;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoreBounds, check, replace};
+use henge::unstable::vclock::{Entry, Generation, Kind, Path, Version, pack};
 use std::ops::Range;
 
 const FIXTURE: Fixture = Fixture { format: 5, name: "peer", write: write_directory, assert: assert_directory };

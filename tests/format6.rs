@@ -6,8 +6,8 @@ use crate::harness::process::run;
 use crate::harness::s3::{Credentials, S3};
 use crate::harness::{Folder, henge, tools, until};
 use crate::s3::contents;
-use henge::server::file_disk::FileDisk;
-use henge::storage::check;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::check;
 use std::process::Command;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-6");

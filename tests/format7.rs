@@ -5,8 +5,8 @@ use crate::harness::process::run;
 use crate::harness::{Cluster, Folder, Frontend, Peer, tools};
 use crate::resp_client::Redis;
 use henge::message::Update;
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, check};
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoreBounds, check};
 use std::process::Command;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-7/peer.tar.gz");

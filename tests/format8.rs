@@ -4,10 +4,10 @@ use crate::harness::fixture::Driver;
 use crate::harness::process::run;
 use crate::harness::{Cluster, Folder, Frontend, Peer, assert_contains, henge, tools, until};
 use crate::resp_client::Redis;
-use henge::message::INTERNAL_PREFIX;
-use henge::ring::PartitionId;
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoppedStore, StoreBounds, check};
+use henge::unstable::message::INTERNAL_PREFIX;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoppedStore, StoreBounds, check};
 use std::process::Command;
 
 /// The name of each archive, and whether its register is in a checkpoint.

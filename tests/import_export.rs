@@ -4,7 +4,9 @@ use crate::harness::process::{CommandOutput, PROGRAM, command, run};
 use crate::harness::{Cluster, Frontend, assert_contains, bytes, henge, json, put, read, tools, value};
 use crate::resp_client::Redis;
 use henge::client::Client;
-use henge::message::{Body, Expire, PatchBody, Put, Reply, Request, TTL_ABSOLUTE, Typed, Update};
+use henge::message::{Body, Expire, PatchBody, Put, TTL_ABSOLUTE, Typed, Update};
+use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply, Request};
 use serde_json::{Value as Json, json};
 use std::fs;
 

@@ -2,9 +2,12 @@
 
 use crate::harness::process::run;
 use crate::harness::{Cluster, TIMEOUT, connect, free_address, free_ports, read_all, tools, until, write};
-use henge::client::{Connection, Options};
-use henge::membership::PROTOCOL;
-use henge::ring::{Change, ClusterId, MemberInfo};
+use henge::client::Options;
+use henge::message::{ClusterId, MemberInfo};
+use henge::unstable::client::Connection;
+use henge::unstable::client::RawClient;
+use henge::unstable::membership::PROTOCOL;
+use henge::unstable::ring::Change;
 use std::process::Command;
 use tokio::net::TcpListener;
 

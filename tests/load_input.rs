@@ -2,8 +2,8 @@
 
 use crate::harness::assert_contains;
 use clap::Parser;
-use henge::cli::load_input::{Content, Options, Reader};
 use henge::message::Body;
+use henge::unstable::cli::load_input::{Content, Options, Reader};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use std::collections::BTreeSet;

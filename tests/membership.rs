@@ -7,8 +7,9 @@ use crate::harness::process::CommandOutput;
 use crate::harness::{
     Cluster, Folder, Peer, Process, assert_contains, connect, free_base_port, free_ports, henge, read_all, until, write,
 };
-use henge::client::{Admin, Options};
-use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal};
+use henge::client::Options;
+use henge::unstable::client::Admin;
+use henge::unstable::membership::{AdminReply, AdminRequest, Command, Consent, Proposal};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -255,5 +256,5 @@ async fn bad_requests_and_dry_runs_change_nothing() {
     assert_contains(&run(&at[0], &format!("cluster join {spare} -y --dry-run"), 0).await.stdout, &["0 -> 16", "Dry run"]);
     assert_eq!(membership(&at[0]).await["epoch"], 0);
 
-    assert_eq!(membership(&at[0]).await["protocol"], henge::membership::PROTOCOL);
+    assert_eq!(membership(&at[0]).await["protocol"], henge::unstable::membership::PROTOCOL);
 }

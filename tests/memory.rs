@@ -4,8 +4,9 @@ use crate::harness::budget::Budget;
 use crate::harness::http::{JSON, Request, Response, begin};
 use crate::harness::{Frontend, get};
 use crate::negotiation::{call, client, frame};
-use henge::message::{self, Reply};
-use henge::wire;
+use henge::message;
+use henge::unstable::message::Reply;
+use henge::unstable::wire;
 
 const VALUE_BYTES: usize = 1_000_000;
 
@@ -21,7 +22,7 @@ async fn a_native_client_that_is_late_to_read_holds_few_replies() {
     const READS: u64 = 400;
     let budget = with_large_value("memory-native").await;
     let peer = &budget.cluster.peers[0];
-    let read = |id| frame(|out| wire::encode_request(id, &message::Request::from(get("k")), out));
+    let read = |id| frame(|out| wire::encode_request(id, &henge::unstable::message::Request::from(get("k")), out));
 
     let load = async {
         let (mut late, _) = client(peer).await;

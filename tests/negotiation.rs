@@ -4,10 +4,13 @@ use crate::authentication::{peer_with_secret, start};
 use crate::errors::RawConnection;
 use crate::harness::{Cluster, Folder, Peer, TIMEOUT, assert_contains, get, henge, until};
 use bytes::BytesMut;
-use henge::client::{Admin, Options};
-use henge::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, PROTOCOL_MIN, Proposal, RingReport};
-use henge::message::{FailureKind, KeyOperation, Reply, Request, Transaction};
-use henge::wire::{self, Hello, RefusalCode, Refused, Role, Versions, WireError};
+use henge::client::Options;
+use henge::message::{FailureKind, KeyOperation, Transaction};
+use henge::unstable::client::Admin;
+use henge::unstable::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, PROTOCOL_MIN, Proposal, RingReport};
+use henge::unstable::message::{Reply, Request};
+use henge::unstable::wire;
+use henge::unstable::wire::{Hello, RefusalCode, Refused, Role, Versions, WireError};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
 use crate::harness::{Cluster, assert_contains, get, put, until};
-use henge::limits::{OBJECT_BYTES_MAX, VALUE_BYTES_MAX};
 use henge::message::{Body, FailureKind, KeyOperation, Mutation, ObjectId, Typed};
+use henge::unstable::limits::{OBJECT_BYTES_MAX, VALUE_BYTES_MAX};
 use henge::{Db, Error, Uploaded, ValueReader};
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
@@ -206,7 +206,7 @@ async fn the_command_line_reports_errors(cluster: &Cluster) {
 async fn streams_survive_the_death_of_one_peer(cluster: &mut Cluster, db: &Db) -> TestResult {
     let ring = db.client().ring_table().await?;
     let coordinator = |key: &str| {
-        let partition = henge::ring::partition_of(key.as_bytes(), ring.owners.len() as u16);
+        let partition = henge::unstable::ring::partition_of(key.as_bytes(), ring.owners.len() as u16);
         &ring.members[usize::from(ring.owners[usize::from(partition.0)][0])].address
     };
     let elsewhere = (0..1_000).map(|number| format!("key-{number}")).find(|key| coordinator(key) != coordinator("old")).unwrap();

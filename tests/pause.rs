@@ -2,9 +2,11 @@
 
 use crate::harness::values::{bytes, found, get, json, put, value};
 use crate::harness::{Cluster, TIMEOUT, until};
-use henge::client::{Connection, Options};
-use henge::limits::{CLIENT_IN_FLIGHT_MAX, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX, SLOW_MS_MAX};
-use henge::message::{Failure, FailureKind, Put, Reply, Request};
+use henge::client::Options;
+use henge::message::{Failure, FailureKind, Put};
+use henge::unstable::client::Connection;
+use henge::unstable::limits::{CLIENT_IN_FLIGHT_MAX, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX, SLOW_MS_MAX};
+use henge::unstable::message::{Reply, Request};
 use rustix::process::Signal;
 use serde_json::json as text;
 use std::time::Duration;

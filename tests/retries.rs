@@ -1,9 +1,11 @@
 //! Retries of the native protocol: a coordinator tells them from first attempts and from other writes.
 
 use crate::harness::{Cluster, read, value};
-use henge::client::{Connection, Options};
-use henge::limits::DEDUP_SESSION_ENTRIES_MAX;
-use henge::message::{Attempt, FailureKind, PatchBody, Reply, Request, Retry, Update};
+use henge::client::Options;
+use henge::message::{Attempt, FailureKind, PatchBody, Retry, Update};
+use henge::unstable::client::Connection;
+use henge::unstable::limits::DEDUP_SESSION_ENTRIES_MAX;
+use henge::unstable::message::{Reply, Request};
 use serde_json::json;
 
 async fn open(cluster: &Cluster) -> Connection {

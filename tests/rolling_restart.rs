@@ -3,9 +3,11 @@
 use crate::harness::process::{PROGRAM, command};
 use crate::harness::{Cluster, Frontend, Peer, Process, assert_contains, henge, until};
 use henge::Db;
-use henge::client::{Admin, ClientError, Options};
-use henge::membership::AdminRequest;
+use henge::client::{ClientError, Options};
 use henge::message::{KeyOperation, Mutation};
+use henge::unstable::client::Admin;
+use henge::unstable::client::RawClient;
+use henge::unstable::membership::AdminRequest;
 use std::io::{self, Cursor, Read, SeekFrom};
 use std::pin::Pin;
 use std::process::Stdio;

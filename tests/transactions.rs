@@ -2,8 +2,8 @@
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
 use crate::harness::{Cluster, assert_contains, henge, read};
-use henge::limits::VALUE_BYTES_MAX;
 use henge::message::{Condition, FailureKind, KeyOperation, Mutation};
+use henge::unstable::limits::VALUE_BYTES_MAX;
 use henge::{Db, Error, Quorum};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -115,7 +115,7 @@ async fn count_up(cluster: &mut Cluster, from: u32) -> Vec<u64> {
 async fn swaps_need_a_majority_and_survive_crashes() -> TestResult {
     let (mut cluster, db) = start("transactions-crashes").await;
     let ring = db.client().ring_table().await?;
-    let owners = &ring.owners[usize::from(henge::ring::partition_of(b"count", ring.owners.len().try_into()?).0)];
+    let owners = &ring.owners[usize::from(henge::unstable::ring::partition_of(b"count", ring.owners.len().try_into()?).0)];
     cluster.peers.sort_by_key(|peer| owners.iter().position(|owner| ring.members[usize::from(*owner)].address == peer.address));
 
     let mut tokens = count_up(&mut cluster, 0).await;

@@ -1,7 +1,7 @@
 //! The replicated writes in a message between peers.
 
-use henge::message::Apply;
-use henge::unstable::PeerMessage;
+use henge::unstable::message::Apply;
+use henge::unstable::peer_message::PeerMessage;
 
 /// The writes that a message asks its recipient to store, as an owner or as hints.
 pub fn applies(message: &PeerMessage) -> Vec<&Apply> {

@@ -1,12 +1,12 @@
 //! The WAL on a simulated disk: normal operation and error reporting.
 
-use henge::limits::RECORD_BYTES_MAX;
-use henge::message::Lsn;
-use henge::storage::{
+use henge::unstable::limits::RECORD_BYTES_MAX;
+use henge::unstable::message::Lsn;
+use henge::unstable::storage::{
     DiskDone, DiskJob, Log, OpenError, OpenFiles, OpenOptions, Opened, ReadError, Record, RecoveryError, execute, open,
     segment_path,
 };
-use henge::vclock::Generation;
+use henge::unstable::vclock::Generation;
 use sim::disk::{Faults, SimDisk, WriteFate};
 
 fn options(wall_ms: u64) -> OpenOptions {
@@ -288,7 +288,7 @@ fn unknown_files_are_kept_and_temporary_files_removed() {
     let mut log = open_at(&disk, 0).0.log;
     log.append(&entry(b"a", b"1")).expect("the record fits");
     run_disk_jobs(&disk, &mut log, true);
-    use henge::storage::{Disk, Mode};
+    use henge::unstable::storage::{Disk, Mode};
     disk.open("log/notes.txt", Mode::Create).expect("the file is created");
     disk.open("tmp/half", Mode::Create).expect("the file is created");
     let (opened, found) = open_at(&disk, 0);

@@ -1,8 +1,8 @@
 //! The quick model-checking cases. `cargo sim model` runs all of them.
 
-use henge::consensus::Batch;
-use henge::membership::paxos::Ballot;
-use henge::vclock::Actor;
+use henge::unstable::consensus::Batch;
+use henge::unstable::membership::paxos::Ballot;
+use henge::unstable::vclock::Actor;
 
 #[test]
 fn quick_models_hold() {

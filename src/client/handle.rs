@@ -26,6 +26,18 @@ use tokio::time::{Instant, sleep};
 /// It follows ring changes while it is in use. After an idle period, one member that it knows or one seed must still be running.
 ///
 /// It must be used inside a tokio runtime and performs best on a single-threaded one.
+///
+/// A request with a key goes to the nearest reachable owner that is not stalled, then to any other peer. Other requests go to any
+/// peer. A write without a `retry` token gets one from this client's session.
+///
+/// # Errors
+/// Besides the peer's own failures, expect:
+///
+/// * `Unavailable` if no peer answered a read, or a write could not be sent.
+/// * `Unknown` if a write may have been applied and its coordinator cannot confirm it. The caller may reissue it as a new
+///   write.
+/// * `Overloaded` only once there is no time left to back off and retry.
+/// * `TooLarge` if a read finds a large object. Use [`Db::get_stream`](crate::Db::get_stream).
 #[derive(Clone)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
@@ -55,8 +67,6 @@ pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(1_000);
 
 impl Client {
     /// Connects to the first reachable peer in `addresses` (each `HOST:PORT`) and fetches the ring.
-    ///
-    /// The cluster need not be formed yet: [`Client::describe_at`] and [`Client::form_at`] work before that.
     ///
     /// # Errors
     /// Fails if `addresses` is empty or no peer accepts the connection.
@@ -90,19 +100,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Sends a request and waits for the response.
-    ///
-    /// A request with a key goes to the nearest reachable owner that is not stalled, then to any other peer. Other requests go to any
-    /// peer. A write without a `retry` token gets one from this client's session.
-    ///
-    /// All errors are returned as `Reply::Failed`. Besides the peer's own failures, expect:
-    ///
-    /// * `Unavailable` if no peer answered a read, or a write could not be sent.
-    /// * `Unknown` if a write may have been applied and its coordinator cannot confirm it. The caller may reissue it as a new
-    ///   write.
-    /// * `Overloaded` only once there is no time left to back off and retry.
-    /// * `TooLarge` if a read finds a large object. Use [`Db::get_stream`](crate::Db::get_stream).
-    pub async fn request(&self, mut request: Request) -> Reply {
+    /// Sends a request and waits for the response. Errors are returned as `Reply::Failed`.
+    pub(crate) async fn request(&self, mut request: Request) -> Reply {
         refuse_objects(self.request_with_manifests(&mut request).await)
     }
 
@@ -112,17 +111,17 @@ impl Client {
         self.route(request, timeout).await.unwrap_or_else(Reply::Failed)
     }
 
-    /// Writes a whole value. Fails as described for [`Client::request`].
+    /// Writes a whole value. Fails as described for [`Client`].
     pub async fn put(&self, put: Put) -> Result<Receipt, Failure> {
         into_receipt(self.request(put.into()).await)
     }
 
-    /// Deletes a key, or a subtree of its document. Fails as described for [`Client::request`].
+    /// Deletes a key, or a subtree of its document. Fails as described for [`Client`].
     pub async fn remove(&self, remove: Remove) -> Result<Receipt, Failure> {
         into_receipt(self.request(remove.into()).await)
     }
 
-    /// Changes some paths of a document, a counter or a set. Fails as described for [`Client::request`].
+    /// Changes some paths of a document, a counter or a set. Fails as described for [`Client`].
     ///
     /// An increment of an integer that is not a counter runs as a transaction, as in [`Db::increment`](crate::Db::increment). If
     /// it has a `retry` token, it is refused instead, because a transaction cannot recognize the caller's retries.
@@ -140,12 +139,12 @@ impl Client {
         }
     }
 
-    /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
+    /// Reads a key, or a subtree of its document. Fails as described for [`Client`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
         Ok(Read::of(self.request(get.into()).await.into())?)
     }
 
-    /// Lists a page of keys. Fails as described for [`Client::request`].
+    /// Lists a page of keys. Fails as described for [`Client`].
     pub async fn list(&self, list: List) -> Result<Listed, Failure> {
         match self.request(list.into()).await {
             Reply::Listed(listed) => Ok(listed),
@@ -199,7 +198,7 @@ impl Client {
 
     /// Sends a request to the peer at `address`, without failover or retries. A write whose connection is lost in flight fails with
     /// `Unknown`.
-    pub async fn request_at(&self, address: &str, mut request: Request) -> Reply {
+    pub(crate) async fn request_at(&self, address: &str, mut request: Request) -> Reply {
         let timeout = resolve_deadline(&mut request, self.options().deadline) + RESPONSE_GRACE;
         self.assign_retry_id(&mut request);
         let endpoint = self.by_address(address);
@@ -232,7 +231,7 @@ impl Client {
     }
 
     /// Returns the identity of the peer at `address`.
-    pub async fn describe_at(&self, address: &str) -> Result<Description, Failure> {
+    pub(crate) async fn describe_at(&self, address: &str) -> Result<Description, Failure> {
         match self.request_at(address, Request::Describe).await {
             Reply::Description(description) => Ok(description),
             other => Err(unexpected(other).into()),
@@ -240,7 +239,7 @@ impl Client {
     }
 
     /// Installs the initial membership (change 0) on the peer at `address`. Idempotent.
-    pub async fn form_at(&self, address: &str, change: Change) -> Result<(), Failure> {
+    pub(crate) async fn form_at(&self, address: &str, change: Change) -> Result<(), Failure> {
         match self.request_at(address, Request::Form(Form { change })).await {
             Reply::Formed => Ok(()),
             other => Err(unexpected(other).into()),

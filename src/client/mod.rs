@@ -1,13 +1,12 @@
 //! The protocol-level client. Most programs need only [`Db`](crate::Db), which is built on it.
 //!
 //! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the nearest owner of
-//! its key. Concurrent requests are multiplexed, and those queued together are sent in one write. [`Connection`] is a single TCP
-//! connection with no background tasks, intended for load generators. [`Admin`] manages the membership and the tokens.
+//! its key. Concurrent requests are multiplexed, and those queued together are sent in one write.
 
-mod admin;
+pub(crate) mod admin;
 mod changes;
 mod channel;
-mod connection;
+pub(crate) mod connection;
 mod connector;
 pub(crate) mod db;
 mod dial;
@@ -35,8 +34,9 @@ pub(crate) mod upload;
 pub use crate::auth::{Token, TokenError};
 pub use crate::ops::Lookup as Read;
 pub use crate::transport::{ClientTls, TlsError};
-pub use admin::Admin;
-pub use connection::Connection;
+pub use crate::wire::Secret;
+pub(crate) use admin::Admin;
+pub(crate) use connection::Connection;
 pub use connector::Connector;
 pub use error::ClientError;
 pub use handle::Client;

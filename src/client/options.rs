@@ -8,7 +8,6 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The cluster's shared secret, if it has one. The handshake proves knowledge of it without sending it.
-    /// Create it with `henge::wire::Secret::new`.
     pub secret: Option<Secret>,
     /// Timeout for requests whose `deadline_ms` is 0.
     pub deadline: Duration,

@@ -68,7 +68,7 @@ impl Client {
     ///
     /// # Errors
     /// `Unavailable` if the peer does not respond.
-    pub async fn object_usage_at(&self, address: &str) -> Result<ObjectUsage, Failure> {
+    pub(crate) async fn object_usage_at(&self, address: &str) -> Result<ObjectUsage, Failure> {
         let reason = match self.open_stream(address, &StreamRequest::Usage, self.options().deadline).await {
             Ok((_, StreamReply::Usage(usage))) => return Ok(usage),
             Ok((_, StreamReply::Failed(failure))) => return Err(failure),

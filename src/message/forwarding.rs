@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Debug)]
 pub struct ForwardMessage {
     /// The forwarding peer's operation. A drain notice has none.
-    pub(crate) id: OperationId,
+    pub id: OperationId,
     /// The sender's hybrid clock, if the request runs under a lock. Timestamps must follow the order of its holders.
-    pub(crate) clock: Option<Timestamp>,
-    pub(crate) body: ForwardBody,
+    pub clock: Option<Timestamp>,
+    pub body: ForwardBody,
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum ForwardBody {
+pub enum ForwardBody {
     /// A request is forwarded at most once.
     Request(Request, Option<LockUse>),
     Reply(Reply),
@@ -28,7 +28,7 @@ pub(crate) enum ForwardBody {
 
 /// The use that a forwarded request makes of its key's lock.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum LockUse {
+pub enum LockUse {
     /// The sender holds the lock, and the recipient coordinates in its place. `digest` is the lock server's, from its grant.
     Held { digest: Option<(MemberId, u64)> },
     /// The recipient takes the lock.

@@ -11,18 +11,18 @@ const SAMPLE_BYTES_MAX: usize = 64 << 10;
 /// A quorum read of one key. The options are those of a [`Get`](super::Get).
 #[derive(Clone, PartialEq, Debug)]
 pub struct PlainRead {
-    pub(crate) key: Bytes,
-    pub(crate) part: Part,
-    pub(crate) r: Quorum,
-    pub(crate) session: Bytes,
-    pub(crate) last_writer_wins: bool,
-    pub(crate) deadline_ms: u32,
-    pub(crate) wants_context: bool,
+    pub key: Bytes,
+    pub part: Part,
+    pub r: Quorum,
+    pub session: Bytes,
+    pub last_writer_wins: bool,
+    pub deadline_ms: u32,
+    pub wants_context: bool,
 }
 
 /// The part of a value that is read or tested.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) enum Part {
+pub enum Part {
     #[default]
     Whole,
     /// The subtree at a dotted path; the whole value if that is empty.

@@ -10,17 +10,17 @@ use std::hash::Hasher;
 /// An unconditional write of one key. The options are those of a [`Put`](super::Put).
 #[derive(Clone, PartialEq, Debug)]
 pub struct PlainWrite {
-    pub(crate) key: Bytes,
-    pub(crate) change: Change,
-    pub(crate) expiry: WriteExpiry,
-    pub(crate) context: Bytes,
-    pub(crate) w: Quorum,
-    pub(crate) strict: bool,
-    pub(crate) deadline_ms: u32,
-    pub(crate) retry: Option<Retry>,
-    pub(crate) wants_context: bool,
+    pub key: Bytes,
+    pub change: Change,
+    pub expiry: WriteExpiry,
+    pub context: Bytes,
+    pub w: Quorum,
+    pub strict: bool,
+    pub deadline_ms: u32,
+    pub retry: Option<Retry>,
+    pub wants_context: bool,
     /// True if its client has read a majority and sees only winners, so that no hidden sibling may appear through this edit.
-    pub(crate) last_writer_wins: bool,
+    pub last_writer_wins: bool,
 }
 
 /// The hashes of a write's contents.
@@ -67,7 +67,7 @@ pub enum Change {
 
 /// The expiry that a write asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum WriteExpiry {
+pub enum WriteExpiry {
     /// The write mentions none.
     Unset,
     /// After this many milliseconds, by the coordinator's clock.
@@ -85,7 +85,7 @@ pub(crate) enum WriteExpiry {
 /// The state in which a command found its key. Its reply depends on that, so its write must apply to the same state, also if a TTL
 /// ends in between.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct KeyRead {
+pub struct KeyRead {
     /// The key's expiry. `None` if it had no live value.
     pub expires_at: Option<ExpiresAt>,
     /// True if a majority of the owners responded.

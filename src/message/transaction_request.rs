@@ -48,7 +48,7 @@ pub enum Detail {
 pub struct KeyStep {
     pub key: Bytes,
     /// The part that is tested and returned. A sample counts as the whole key, but its tag covers only its paths.
-    pub(crate) part: Part,
+    pub part: Part,
     /// All must hold.
     pub conditions: Vec<Condition>,
     pub write: Option<StepWrite>,

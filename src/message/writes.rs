@@ -50,8 +50,8 @@ pub(crate) struct MergedWrite<'a> {
 /// A replica's response to a write that it has not stored.
 #[derive(Clone, PartialEq, Debug)]
 pub struct WriteRefusal {
-    pub(crate) operation: OperationId,
-    pub(crate) error: Failure,
+    pub operation: OperationId,
+    pub error: Failure,
 }
 
 impl MergeResult {

@@ -3,11 +3,12 @@
 use crate::harness::values::found;
 use crate::harness::{Cluster, bytes, conflict, get, json, put, read};
 use henge::client::Client;
-use henge::limits::VALUE_BYTES_MAX;
 use henge::message::{
-    Body, Condition, Expire, Get, KeyOperation, Members, PatchBody, Put, Reply, Request, TTL_ABSOLUTE, Transaction, Typed, Update,
-    Value,
+    Body, Condition, Expire, Get, KeyOperation, Members, PatchBody, Put, TTL_ABSOLUTE, Transaction, Typed, Update, Value,
 };
+use henge::unstable::client::RawClient;
+use henge::unstable::limits::VALUE_BYTES_MAX;
+use henge::unstable::message::{Reply, Request};
 use henge::{Bytes, Db, ValueReader};
 use serde_json::json;
 use std::time::Duration;

@@ -5,11 +5,12 @@ use super::{restore, sh, sh_json, start};
 use crate::harness::fixture::{Driver, ME, entry, formed, log_options};
 use crate::harness::values::key;
 use crate::harness::{Cluster, assert_contains, bytes, put, read, read_all, tools, write};
-use henge::message::{Manifest, ObjectId, Put, Quorum, Value};
-use henge::ring::{PartitionId, partition_of};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, replace};
-use henge::vclock::{DotSet, Entry, Generation, Kind, Version, pack};
+use henge::message::{ObjectId, Put, Quorum, Value};
+use henge::unstable::message::Manifest;
+use henge::unstable::ring::{PartitionId, partition_of};
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoreBounds, replace};
+use henge::unstable::vclock::{DotSet, Entry, Generation, Kind, Version, pack};
 use std::path::Path;
 
 const CHECKSUMS: &str = "find copies -type f -exec cksum {} + | sort; find copies | sort";

@@ -4,7 +4,7 @@ use super::contents::{self, KEYS, connect, object, read_to_end};
 use super::{restore, sh, sh_json, start};
 use crate::harness::process::{PROGRAM, command};
 use crate::harness::{Cluster, assert_contains, read_all, write};
-use henge::backup::{BlockWriter, Encoder, Losses, Reader, Record};
+use henge::unstable::backup::{BlockWriter, Encoder, Losses, Reader, Record};
 use rand::{RngExt, SeedableRng};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -2,8 +2,7 @@
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};
 use crate::harness::{Folder, Peer, assert_contains, until};
-use henge::client::{Client, Options};
-use henge::wire::Secret;
+use henge::client::{Client, Options, Secret};
 use std::fs;
 
 /// Two lines, as `base64` writes a long one.

@@ -1,12 +1,13 @@
 //! Pins ring states whose N differs from that of the formation, which is 3.
 
 use crate::harness::fixture::{Driver, Fixture, ME, entry, formed, key, log_options, members};
-use henge::membership::paxos::Ballot;
-use henge::membership::{Agent, Command, Control, Phase, RingConfig, RingState, Snapshot, Topology};
-use henge::ring::{MemberId, PartitionId};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{StoreBounds, check, replace_in};
-use henge::vclock::{Actor, Generation, pack};
+use henge::message::MemberId;
+use henge::unstable::membership::paxos::Ballot;
+use henge::unstable::membership::{Agent, Command, Control, Phase, RingConfig, RingState, Snapshot, Topology};
+use henge::unstable::ring::PartitionId;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{StoreBounds, check, replace_in};
+use henge::unstable::vclock::{Actor, Generation, pack};
 
 const CHANGED: Fixture = Fixture { format: 6, name: "replicas-changed", write: write_changed, assert: assert_changed };
 const CHANGING: Fixture = Fixture { format: 6, name: "replicas-changing", write: write_changing, assert: assert_changing };

@@ -2,7 +2,7 @@
 
 use super::{Cluster, Frontend, machine};
 use crate::resp_client::Redis;
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -3,7 +3,9 @@
 use super::http::Endpoint;
 use super::{Folder, Frontend, Peer, connect, henge, until};
 use henge::client::{Client, Options};
-use henge::ring::{Change, ClusterId};
+use henge::message::ClusterId;
+use henge::unstable::client::RawClient;
+use henge::unstable::ring::Change;
 
 /// Peers and their directory.
 pub struct Cluster {

@@ -3,11 +3,11 @@
 use super::process::run;
 use super::{Folder, tools};
 use bytes::Bytes;
-use henge::message::SyncMode;
-use henge::ring::{Change, ClusterId, MemberId, MemberInfo};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
-use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version};
+use henge::message::{ClusterId, MemberId, MemberInfo, SyncMode};
+use henge::unstable::ring::Change;
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
+use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version};
 
 pub const WALL_MS: u64 = 1_700_000_000_000;
 pub const ME: MemberId = MemberId(1);

@@ -3,9 +3,10 @@
 use super::http::Endpoint;
 use super::process::Process;
 use super::{free_address, until};
-use henge::client::{Admin, Client, Options};
-use henge::membership::{AdminReply, AdminRequest, PROTOCOL_MIN};
+use henge::client::{Client, Options};
 use henge::message::Status;
+use henge::unstable::client::Admin;
+use henge::unstable::membership::{AdminReply, AdminRequest, PROTOCOL_MIN};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,8 @@
 use super::cluster::linked;
 use super::{Cluster, henge};
 use bytes::BytesMut;
-use henge::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
-use henge::wire::{Role, decode_hello, take_frame};
+use henge::unstable::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
+use henge::unstable::wire::{Role, decode_hello, take_frame};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};

@@ -1,15 +1,16 @@
 //! Two owners of one partition on one thread. Every message passes through the codec, to measure anti-entropy traffic.
 
 use bytes::{Bytes, BytesMut};
-use henge::membership::PROTOCOL;
-use henge::message::{Apply, DotReport, ExchangeMessage, Form, OperationId, Request, SyncMode};
-use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
-use henge::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
-use henge::server::file_disk::FileDisk;
-use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
-use henge::unstable::{Call, Effect, Event, PeerMessage};
-use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
-use henge::wire;
+use henge::message::{ClusterId, MemberId, MemberInfo, SyncMode};
+use henge::unstable::membership::PROTOCOL;
+use henge::unstable::message::{Apply, DotReport, ExchangeMessage, Form, OperationId, Request};
+use henge::unstable::peer::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::ring::{Change, PartitionId};
+use henge::unstable::server::file_disk::FileDisk;
+use henge::unstable::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
+use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
+use henge::unstable::wire;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
@@ -138,7 +139,15 @@ impl TwoOwners {
         self.dots += 1;
         let dot = Dot { actor: Actor(0x1122_3344_5566_7788), counter: Generation(1_700_000_000).base() + self.dots };
         let value = Bytes::copy_from_slice(value.as_bytes());
-        let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1 << 40), expiry_ms: 0 };
+        let version = Version {
+            dot,
+            path: Path::ROOT,
+            kind: Kind::Bytes,
+            value,
+            time: Timestamp(1 << 40),
+            expires_at: ExpiresAt::NEVER,
+            life: Default::default(),
+        };
         self.write(owners, key, vec![version]);
     }
 

@@ -2,7 +2,7 @@
 
 use crate::harness::http::{Endpoint, JSON};
 use crate::harness::{Cluster, Folder, Frontend, free_address, tools, until};
-use henge::limits::HTTP_CONTEXT_CHARS_MAX;
+use henge::unstable::limits::HTTP_CONTEXT_CHARS_MAX;
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
 use tokio::io::AsyncReadExt;

@@ -2,7 +2,7 @@
 
 use crate::harness::http::{JSON, Request};
 use crate::harness::{Cluster, Frontend, assert_contains, process, tools};
-use henge::limits::BATCH_RESPONSE_BYTES_MAX;
+use henge::unstable::limits::BATCH_RESPONSE_BYTES_MAX;
 use serde_json::{Value, json};
 use std::process::Command;
 

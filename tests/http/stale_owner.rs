@@ -11,7 +11,7 @@ async fn with_one_stale_owner() -> (Cluster, [usize; 3], Endpoint, String) {
     let mut cluster = Cluster::new("stale-owner", 5).serving(&[Frontend::Http, Frontend::Resp]).form().await;
     let client = cluster.client().await;
     let ring = client.ring_table().await.unwrap();
-    let partition = henge::ring::partition_of(b"k", ring.owners.len() as u16);
+    let partition = henge::unstable::ring::partition_of(b"k", ring.owners.len() as u16);
     let position = |owner: &u16| cluster.peers.iter().position(|peer| peer.address == ring.members[usize::from(*owner)].address);
     let owners: [usize; 3] =
         ring.owners[usize::from(partition.0)].iter().filter_map(position).collect::<Vec<_>>().try_into().unwrap();

@@ -4,7 +4,7 @@ use super::{DOCUMENTS, check_documents, json_lines, membership, run, start};
 use crate::harness::values::{document, key};
 use crate::harness::{Cluster, Process, assert_contains, connect, json, put, read_all, until};
 use crate::negotiation::{admin, inspect};
-use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal};
+use henge::unstable::membership::{AdminReply, AdminRequest, Command, Consent, Proposal};
 use std::cell::Cell;
 
 /// Runs a command while a client adds documents to the `count` existing ones, and reads each back. Returns its output.

@@ -3,7 +3,9 @@
 use super::assert_replies;
 use crate::harness::{Cluster, Frontend, connect};
 use crate::resp_client::Redis;
-use henge::message::{Quorum, Reply, Request, Update, Why};
+use henge::message::{Quorum, Update};
+use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply, Request, Why};
 use std::cell::Cell;
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use super::serial::{connect, start};
 use super::valkey::Valkey;
 use crate::harness::{Cluster, Frontend, assert_contains, machine};
 use crate::resp_client::Redis;
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 

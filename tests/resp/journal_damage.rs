@@ -3,7 +3,8 @@
 use super::serial::{connect, run, start};
 use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, assert_contains, until};
-use henge::message::{INTERNAL_PREFIX, KeyOperation, Mutation};
+use henge::message::{KeyOperation, Mutation};
+use henge::unstable::message::INTERNAL_PREFIX;
 
 /// Three peers, of which the first has a copy of the jobs a, b and c. The entry of b is lost.
 async fn start_damaged(name: &str) -> Cluster {

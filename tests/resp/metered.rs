@@ -91,7 +91,7 @@ impl Metered {
     /// The indexes of the peers that own `key`, starting with its first owner.
     pub async fn owners(&self, key: &str) -> Vec<usize> {
         let ring = self.cluster.client().await.ring_table().await.expect("a ring");
-        let partition = henge::ring::partition_of(key.as_bytes(), ring.owners.len() as u16);
+        let partition = henge::unstable::ring::partition_of(key.as_bytes(), ring.owners.len() as u16);
         let index =
             |owner: &u16| self.cluster.peers.iter().position(|peer| peer.address == ring.members[usize::from(*owner)].address);
         ring.owners[usize::from(partition.0)].iter().filter_map(index).collect()

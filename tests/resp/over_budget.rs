@@ -4,7 +4,7 @@ use super::serial::{connect, integer_reply};
 use super::{assert_replies, info_number};
 use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::Redis;
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 
 #[tokio::test]
 async fn three_peers_over_their_budget_refuse_only_growth_and_recover_by_deletes() {

@@ -6,7 +6,7 @@ use crate::harness::cgroup::Cgroup;
 use crate::harness::{Cluster, Frontend, assert_contains, machine, sized};
 use crate::resp_client::Redis;
 use futures_util::future::join_all;
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 

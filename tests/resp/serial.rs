@@ -3,8 +3,9 @@
 use super::{assert_replies, info_number, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, henge, machine, until};
 use crate::resp_client::{Redis, encoded};
-use henge::limits::DOCUMENT_BYTES_MAX;
-use henge::message::{INTERNAL_PREFIX, KeyOperation, Mutation};
+use henge::message::{KeyOperation, Mutation};
+use henge::unstable::limits::DOCUMENT_BYTES_MAX;
+use henge::unstable::message::INTERNAL_PREFIX;
 use std::collections::BTreeSet;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

@@ -8,8 +8,9 @@ use crate::harness::{Cluster, Frontend, assert_contains, get, henge, machine, si
 use crate::resp_client::Redis;
 use futures_util::future::join_all;
 use henge::client::{Client, Read};
-use henge::limits::{MEMORY_BYTES_BASELINE, MEMORY_BYTES_MIN};
-use henge::message::{Get, INTERNAL_PREFIX, Value};
+use henge::message::{Get, Value};
+use henge::unstable::limits::{MEMORY_BYTES_BASELINE, MEMORY_BYTES_MIN};
+use henge::unstable::message::INTERNAL_PREFIX;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use serde::Deserialize;

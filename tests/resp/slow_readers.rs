@@ -6,7 +6,7 @@ use super::info_number;
 use crate::harness::{Cluster, Frontend, Peer, is_long, machine, until};
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::join_all;
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 use socket2::SockRef;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

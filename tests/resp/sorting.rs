@@ -5,7 +5,7 @@ use super::valkey::Valkey;
 use super::{assert_replies, last_reply};
 use crate::harness::{Cluster, assert_contains};
 use crate::resp_client::{Redis, encoded};
-use henge::message::INTERNAL_PREFIX;
+use henge::unstable::message::INTERNAL_PREFIX;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

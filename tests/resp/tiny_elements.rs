@@ -6,7 +6,7 @@ use super::serial::{connect, integer_reply, start};
 use super::{assert_replies, last_reply};
 use crate::harness::{Frontend, henge, machine, sized};
 use crate::resp_client::{Redis, encoded};
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 use std::collections::BTreeSet;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

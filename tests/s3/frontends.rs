@@ -3,8 +3,8 @@
 use super::contents;
 use crate::harness::s3::{Request, S3, pattern};
 use crate::harness::{Cluster, Frontend, assert_contains, bytes, henge, put, until};
-use henge::backup::{Reader, Record};
 use henge::message::Put;
+use henge::unstable::backup::{Reader, Record};
 use serde_json::Value as Json;
 use tokio::io::AsyncReadExt;
 

@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Frontend, machine};
 use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use henge::limits::MEMORY_BYTES_MIN;
+use henge::unstable::limits::MEMORY_BYTES_MIN;
 use std::io::Write;
 use std::net::TcpStream;
 

@@ -5,7 +5,7 @@ use super::{Site, expire_at, fails, json_lines, succeeds};
 use crate::harness::http::Request;
 use crate::harness::process::{command, run};
 use crate::harness::{Frontend, TIMEOUT, assert_contains, henge, machine, tools, until};
-use henge::limits::TLS_HANDSHAKE_BYTES_MAX;
+use henge::unstable::limits::TLS_HANDSHAKE_BYTES_MAX;
 use rcgen::ExtendedKeyUsagePurpose;
 use rustix::process::Signal;
 use std::io::{Read, Write};

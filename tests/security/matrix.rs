@@ -6,10 +6,11 @@ use super::{Site, expire_at, succeeds};
 use crate::harness::s3::Credentials;
 use crate::harness::{Frontend, assert_contains, http};
 use crate::resp_client::encoded;
-use henge::membership::{AdminReply, AdminRequest};
-use henge::message::{Reply, Request};
-use henge::ring::Change;
-use henge::wire::{self, Role};
+use henge::unstable::membership::{AdminReply, AdminRequest};
+use henge::unstable::message::{Reply, Request};
+use henge::unstable::ring::Change;
+use henge::unstable::wire;
+use henge::unstable::wire::Role;
 use std::time::{Duration, SystemTime};
 
 fn attempt(site: &Site, operation: &Operation, identity: &Identity) -> Result<Vec<u8>, Refusal> {
@@ -194,8 +195,8 @@ async fn a_token_yields_neither_the_signing_key_nor_a_link() {
     // Claims a later generation of the other member, which would stop the real one as an old copy.
     let Change::Formed { cluster, founders, .. } = describe(&peer).changes.remove(0);
     let other = founders.into_iter().find(|founder| founder.address == site.peers[1].address).unwrap();
-    let start = henge::vclock::Generation(u32::MAX - 9);
-    let (member, address, name, actor) = (other.member, other.address, other.name, henge::vclock::Actor(1));
+    let start = henge::unstable::vclock::Generation(u32::MAX - 9);
+    let (member, address, name, actor) = (other.member, other.address, other.name, henge::unstable::vclock::Actor(1));
     let role = Role::Peer(wire::Identity {
         cluster: Some(cluster),
         member,

@@ -2,9 +2,11 @@
 
 use super::release_files::{await_hint_delivery, pending_hints, settle, unpack_fixture};
 use crate::harness::{Cluster, Peer, bytes, conflict, connect, get, henge, put, read, until, value};
-use henge::client::{Connection, Options};
-use henge::message::{Found, Get, Members, Put, Quorum, Reply, Request, RingTable, Typed, Value};
-use henge::ring::partition_of;
+use henge::client::Options;
+use henge::message::{Found, Get, Members, Put, Quorum, RingTable, Typed, Value};
+use henge::unstable::client::Connection;
+use henge::unstable::message::{Reply, Request};
+use henge::unstable::ring::partition_of;
 use serde_json::{Value as Json, json};
 
 const YEAR_2100_MS: u64 = 4_102_444_800_000;

@@ -4,11 +4,13 @@
 use super::release_0_2::contents::{self, Expected, GROUPS, STAGES};
 use crate::harness::process::run;
 use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools, until};
-use henge::auth::{AccessReply, AccessRequest, Grant};
-use henge::client::{Admin, Connection, Options};
-use henge::membership::{AdminReply, AdminRequest, RingConfig};
-use henge::message::{FailureKind, Get, Quorum, Reply, Request};
-use henge::ring::partition_of;
+use henge::client::Options;
+use henge::message::{FailureKind, Get, Quorum};
+use henge::unstable::auth::{AccessReply, AccessRequest, Grant};
+use henge::unstable::client::{Admin, Connection};
+use henge::unstable::membership::{AdminReply, AdminRequest, RingConfig};
+use henge::unstable::message::{Reply, Request};
+use henge::unstable::ring::partition_of;
 use henge::{CausalContext, Db, Error};
 use serde_json::Value as Json;
 use std::process::Command;

@@ -2,7 +2,9 @@
 
 use super::Store;
 use crate::harness::{assert_contains, failed};
-use henge::message::{FailureKind, Reply, Request, Update};
+use henge::message::{FailureKind, Update};
+use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply, Request};
 use std::time::Duration;
 use tokio::task::JoinSet;
 

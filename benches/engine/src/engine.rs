@@ -1,12 +1,12 @@
 //! Drives henge's store with the same disk threads as a peer.
 
 use bytes::Bytes;
-use henge::message::SyncMode;
-use henge::ring::{Change, ClusterId, MemberInfo, PartitionId};
-use henge::server::disk::DiskThreads;
-use henge::server::file_disk::FileDisk;
-use henge::storage::{DiskDone, DiskEvent, DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
-use henge::vclock::{DotSet, Kind, Path, Timestamp, Version};
+use henge::message::{SyncMode, ClusterId, MemberInfo};
+use henge::unstable::ring::{Change, PartitionId};
+use henge::unstable::server::disk::{DiskThreads};
+use henge::unstable::server::file_disk::{FileDisk};
+use henge::unstable::storage::{DiskDone, DiskEvent, DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
+use henge::unstable::vclock::{ExpiresAt, DotSet, Kind, Path, Timestamp, Version};
 use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -109,7 +109,7 @@ impl Engine {
         let partition = partition_of(key);
         let dot = self.store.issue_dots(partition, 1);
         let time = Timestamp(dot.counter);
-        let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expiry_ms: 0 };
+        let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expires_at: ExpiresAt::NEVER, life: Default::default() };
         // Act as a coordinator whose client has seen all current versions.
         let context = match self.store.read_dots(partition, key) {
             Ok((entry, _)) => entry.dots().collect(),
@@ -246,12 +246,12 @@ impl Engine {
 
 /// Packs a plain version for replication, with the context that it supersedes.
 fn pack_with(version: &Version, context: DotSet) -> Bytes {
-    henge::vclock::pack(&henge::vclock::Entry::new(vec![version.clone()], context))
+    henge::unstable::vclock::pack(&henge::unstable::vclock::Entry::new(vec![version.clone()], context))
 }
 
 /// The partition of a key.
 pub fn partition_of(key: &[u8]) -> PartitionId {
-    henge::ring::partition_of(key, PARTITIONS)
+    henge::unstable::ring::partition_of(key, PARTITIONS)
 }
 
 pub fn wall_ms() -> u64 {

@@ -3,8 +3,8 @@
 use crate::engine::{Engine, wall_ms};
 use crate::{Args, fill, median};
 use bytes::Bytes;
-use henge::message::SyncMode;
-use henge::storage::{OpenOptions, StoreOptions};
+use henge::message::{SyncMode};
+use henge::unstable::storage::{OpenOptions, StoreOptions};
 use std::path::Path;
 
 const COUNTS: [usize; 2] = [400, 40_000];

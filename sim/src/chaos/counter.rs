@@ -6,7 +6,8 @@
 use super::partition::HEALTHY_DEADLINE_MS;
 use super::recorder::Recorder;
 use bytes::Bytes;
-use henge::message::{FailureKind, Get, Quorum, Reply, Request, Update, Value};
+use henge::message::{FailureKind, Get, Quorum, Update, Value};
+use henge::unstable::message::{Reply, Request};
 use tokio::task::JoinSet;
 
 /// Distinct from all keys in the recorded history.
@@ -59,7 +60,7 @@ pub(super) async fn add(clients: &[Recorder], times: u64, deadline_ms: u32) -> V
 }
 
 async fn add_once(client: &Recorder, amount: i64, deadline_ms: u32) -> Count {
-    let request = Request::Update(Update { deadline_ms, ..Update::increment(KEY, "", amount) });
+    let request = Request::from(Update { deadline_ms, ..Update::increment(KEY, "", amount) });
     match client.send(request).await {
         Reply::Written(_) => Count { acked: 1, ..Count::default() },
         Reply::Failed(failure) if failure.kind != FailureKind::Unknown => Count { refused: 1, ..Count::default() },
@@ -85,7 +86,7 @@ async fn read_total(client: &Recorder) -> Option<i64> {
     let (key, path, session) = (KEY, String::new(), Bytes::new());
     let get =
         Get { key, path, r: Quorum::All, session, last_writer_wins: false, deadline_ms: HEALTHY_DEADLINE_MS, wants_context: true };
-    match client.send(Request::Get(get)).await {
+    match client.send(Request::from(get)).await {
         Reply::Missing(_) => Some(0),
         Reply::Found(found) => match found.value {
             Some(Value::Counter(text)) => std::str::from_utf8(&text).ok()?.parse().ok(),

@@ -13,8 +13,7 @@ use super::proxy::Link;
 use super::recorder::{Context, Recorder, SharedHistory};
 use super::wait_until;
 use crate::history::{KeyId, Outcome, ValueId, Values};
-use henge::message::{ComparisonStatus, Quorum, Status, ViewState};
-use henge::ring::MemberId;
+use henge::message::{ExchangeStatus, MemberId, Quorum, Status, ViewState};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -434,7 +433,7 @@ pub(super) fn convergence_blocker(status: &Status, fresh_with: &[MemberId], heal
         return Some(reason);
     }
 
-    let is_fresh = |exchange: &ComparisonStatus| {
+    let is_fresh = |exchange: &ExchangeStatus| {
         !fresh_with.contains(&exchange.member) || exchange.all_within_ms.is_some_and(|ms| u128::from(ms) < healed.as_millis())
     };
     let exchange = status.comparisons.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange))?;
@@ -458,7 +457,7 @@ pub(super) fn delivery_blocker(status: &Status) -> Option<String> {
 
     let no_link = links.iter().find(|link| !link.up).map(|link| format!("has no link to {}", link.name));
     let dead = gossip.others.iter().find(|view| view.state != ViewState::Alive);
-    let hint_target = member.debts.iter().find(|hint_target| hint_target.hints > 0);
+    let hint_target = member.hints.iter().find(|hint_target| hint_target.hints > 0);
     let reason = no_link
         .or_else(|| dead.map(|view| format!("has marked {} as {:?}", member_name(status, view.member), view.state)))
         .or_else(|| hint_target.map(|hint_target| format!("holds {} hints for {}", hint_target.hints, hint_target.name)));

@@ -3,7 +3,7 @@
 use super::disks::Disks;
 use super::namespaces::Namespaces;
 use crate::tooling::build::Build;
-use henge::broken::Rule;
+use henge::unstable::broken::Rule;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -25,7 +25,7 @@ impl Program {
         Program { path: path.to_path_buf(), temp_root: std::env::temp_dir(), environment: Vec::new(), injected: None }
     }
 
-    /// Enables the named mutant (`henge::broken`) in a binary that has mutants. Builds one unless `prebuilt` is given.
+    /// Enables the named mutant (`henge::unstable::broken`) in a binary that has mutants. Builds one unless `prebuilt` is given.
     ///
     /// # Errors
     /// The mutant is unknown, or cargo cannot be started or fails.

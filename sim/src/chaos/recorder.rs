@@ -10,10 +10,12 @@ use crate::oracle::receipts::{Participants, check_acks};
 use bytes::Bytes;
 use henge::client::{Client, Options};
 use henge::message::{
-    Body, Failure, FailureKind, Found, Get, List, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, RingTable, Update, Value,
+    Body, Failure, FailureKind, Found, Get, List, MemberId, PatchBody, Put, Quorum, Receipt, Remove, RingTable, Update, Value,
 };
-use henge::ring::{MemberId, partition_of};
-use henge::vclock::{Dot, Path};
+use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply, Request};
+use henge::unstable::ring::partition_of;
+use henge::unstable::vclock::{Dot, Path};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
@@ -419,7 +421,7 @@ impl Recorder {
             deadline_ms,
             wants_context: true,
         };
-        let reply = self.send(Request::Get(get)).await;
+        let reply = self.send(Request::from(get)).await;
         self.shared_history.on_read(read, reply)
     }
 
@@ -428,7 +430,7 @@ impl Recorder {
         let (mut keys, mut after) = (Vec::new(), Bytes::new());
         loop {
             let list = List { prefix: Bytes::new(), after, limit: 1_000, r: Quorum::All, deadline_ms };
-            let Reply::Listed(listed) = self.send(Request::List(list)).await else { return None };
+            let Reply::Listed(listed) = self.send(Request::from(list)).await else { return None };
             keys.extend(listed.keys);
             if !listed.more {
                 return Some(keys);
@@ -451,7 +453,7 @@ pub fn parse_key(name: &[u8]) -> Option<KeyId> {
 fn request(key: KeyId, op: WriteOp, values: &[(String, ValueId)], context: Bytes, deadline_ms: u32) -> Request {
     let (key, w, retry, strict, ttl_ms) = (name(key), Quorum::Default, None, false, 0);
     let put =
-        |key, context, body| Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context: true });
+        |key, context, body| Request::from(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context: true });
     match op {
         WriteOp::Put => put(key, context, Body::Bytes(values[0].1.to_string().into())),
         WriteOp::PutLarge(bytes) => put(key, context, Body::Bytes(format!("{}{}", values[0].1, " ".repeat(bytes)).into())),
@@ -461,9 +463,9 @@ fn request(key: KeyId, op: WriteOp, values: &[(String, ValueId)], context: Bytes
         }
         WriteOp::Set(path) => {
             let patch = PatchBody::Set { path: path.to_string(), json: format!("\"{}\"", values[0].1).into() };
-            Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
+            Request::from(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
         }
-        WriteOp::Remove => Request::Remove(Remove { key, path: String::new(), context, w, deadline_ms, retry, strict }),
+        WriteOp::Remove => Request::from(Remove { key, path: String::new(), context, w, deadline_ms, retry, strict }),
     }
 }
 
@@ -485,7 +487,7 @@ fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, 
 /// The members that a receipt treats as owners.
 fn claimed_owners(receipt: &Receipt) -> BTreeSet<MemberId> {
     let is_owner = |member: &MemberId| receipt.stood_in.iter().all(|fallback| fallback.member != *member);
-    let hint_targets = receipt.stood_in.iter().flat_map(|fallback| fallback.owed.iter().copied());
+    let hint_targets = receipt.stood_in.iter().flat_map(|fallback| fallback.hint_targets.iter().copied());
     receipt.acks.iter().map(|ack| ack.member).filter(is_owner).chain(hint_targets).collect()
 }
 

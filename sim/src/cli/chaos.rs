@@ -1,8 +1,8 @@
 //! The commands that test real processes: `chaos` and `soak`.
 
 use clap::{Args, ValueEnum};
-use henge::limits::SYNC_INTERVAL_MS_MAX;
 use henge::message::SyncMode;
+use henge::unstable::limits::SYNC_INTERVAL_MS_MAX;
 use sim::chaos::capabilities::{namespaces, reexec_in_user_namespace};
 use sim::chaos::cluster::ClusterConfig;
 use sim::chaos::nemesis::faults::{KINDS, Kind};

@@ -1,4 +1,4 @@
-//! `cargo sim mutants`: mutation testing. Each mutant in `henge::broken` breaks one rule of the store and must be detected by its
+//! `cargo sim mutants`: mutation testing. Each mutant in `henge::unstable::broken` breaks one rule of the store and must be detected by its
 //! model or directed run, or by a random seed if it has neither; the report states which.
 //!
 //! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::tooling::build`) and forwards
@@ -67,7 +67,7 @@ mod forwarding {
 mod enabled {
     use super::{ExitCode, MutantOptions};
     use crate::cli::seeds::{cores, finish};
-    use henge::broken::{Rule, Suite, break_rule};
+    use henge::unstable::broken::{Rule, Suite, break_rule};
     use rustix::process::Signal;
     use sim::model::{self, Failure};
     use sim::plan::EnvBug;

@@ -9,13 +9,14 @@ use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
 use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
 use crate::disk::{Faults, SimDisk, WriteFate};
 use bytes::Bytes;
-use henge::message::{Lsn, SyncMode};
-use henge::ring::PartitionId;
-use henge::storage::{
+use henge::message::SyncMode;
+use henge::unstable::message::Lsn;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::storage::{
     Call, Disk, DiskEvent, DiskJob, Mode, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
     check, execute,
 };
-use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Selection, Timestamp, Version, pack};
+use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Selection, Timestamp, Version, pack};
 
 /// Number of partitions written to. The others have no checkpoint file.
 const PARTITIONS_USED: u64 = 3;
@@ -209,16 +210,16 @@ impl StoreRun {
             7 => drop(self.store.raise_fence(Actor(number % 3), OTHER, Generation(number as u32))),
             8 => {
                 let dot = Dot { actor: Actor(8), counter: Generation(2).base() | number };
-                let entry = pack(&Entry::of(vec![version(dot)], DotSet::new()));
+                let entry = pack(&Entry::new(vec![version(dot)], DotSet::new()));
                 self.with_records(|store| store.store_hint(partition, &key, &entry, &[OTHER], 5));
             }
             6 => {
-                let removal = pack(&Entry::of(Vec::new(), self.store.clock(partition).clone()));
+                let removal = pack(&Entry::new(Vec::new(), self.store.clock(partition).clone()));
                 self.with_records(|store| store.apply(partition, &key, &removal, None));
             }
             _ => {
                 let dot = self.store.issue_dots(partition, 1);
-                let entry = pack(&Entry::of(vec![version(dot)], self.store.clock(partition).clone()));
+                let entry = pack(&Entry::new(vec![version(dot)], self.store.clock(partition).clone()));
                 if let Some(applied) = self.with_records(|store| store.apply(partition, &key, &entry, None)) {
                     self.pending.push((applied.position, partition, dot));
                 }
@@ -245,7 +246,7 @@ impl StoreRun {
                 life: Default::default(),
             }
         };
-        let patch = pack(&Entry::of(added.iter().map(member).collect::<Vec<_>>(), removed));
+        let patch = pack(&Entry::new(added.iter().map(member).collect::<Vec<_>>(), removed));
         let reported = Selection::default();
         if let Some(applied) = self.with_records(|store| store.apply_patch(partition, (&key, &reported), &patch, None, 0)) {
             self.collection.push((applied.position, [live, added].concat()));

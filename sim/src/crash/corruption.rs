@@ -4,8 +4,8 @@ use super::power_cuts::BATCHES;
 use super::wal_run::{Halt, History, RecoveryFailure, Step, Violation, WalRun, check_recovery, script};
 use super::{Counts, CrashConfig, run_parallel};
 use crate::disk::{SECTOR_BYTES, SimDisk, WriteFate};
-use henge::message::Lsn;
-use henge::storage::{OpenError, RecoveryError};
+use henge::unstable::message::Lsn;
+use henge::unstable::storage::{OpenError, RecoveryError};
 use std::ops::Range;
 
 const SECTOR: usize = SECTOR_BYTES as usize;

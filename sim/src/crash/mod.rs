@@ -12,7 +12,8 @@ mod wal_run;
 
 pub use wal_run::{History, Violation};
 
-use henge::ring::{Change, ClusterId, Founder, MemberId};
+use henge::message::{ClusterId, MemberId, MemberInfo};
+use henge::unstable::ring::Change;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -22,7 +23,7 @@ const OTHER: MemberId = MemberId(77);
 /// The bootstrap membership change of that cluster.
 fn bootstrap_change(me: MemberId) -> Change {
     let founder =
-        |member, name: &str| Founder { member, name: name.into(), address: format!("{name}:1"), zone: String::new(), weight: 1 };
+        |member, name: &str| MemberInfo { member, name: name.into(), address: format!("{name}:1"), zone: String::new(), weight: 1 };
     Change::Formed {
         cluster: ClusterId(5),
         secret: *b"sixteen byte key",

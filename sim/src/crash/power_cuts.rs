@@ -3,7 +3,7 @@
 use super::wal_run::{Halt, History, Step, Violation, WalRun, must_open, script, second_script};
 use super::{Counts, CrashConfig, run_parallel};
 use crate::disk::{Faults, SimDisk, WriteFate};
-use henge::storage::Call;
+use henge::unstable::storage::Call;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
 

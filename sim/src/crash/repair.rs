@@ -9,9 +9,9 @@ use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
 use crate::disk::{Faults, SimDisk, WriteFate};
 use bytes::Bytes;
 use henge::message::SyncMode;
-use henge::ring::PartitionId;
-use henge::storage::{DiskEvent, OpenFiles, OpenOptions, Store, StoreOptions, execute};
-use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
+use henge::unstable::ring::PartitionId;
+use henge::unstable::storage::{DiskEvent, OpenFiles, OpenOptions, Store, StoreOptions, execute};
+use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
 use std::collections::BTreeMap;
 
 const PARTITION: PartitionId = PartitionId(1);
@@ -21,7 +21,7 @@ const HINTED: &str = "for another";
 fn hinted() -> Entry {
     let dot = Dot { actor: Actor(8), counter: Generation(2).base() | 1 };
     let value = Bytes::from("hinted");
-    Entry::of(
+    Entry::new(
         vec![Version {
             dot,
             path: Path::ROOT,
@@ -144,7 +144,7 @@ impl CorruptStore {
             }
             Corruption::Delete => {
                 let context = fixture.store.clock(PARTITION).clone();
-                let removal = pack(&Entry::of(Vec::new(), context));
+                let removal = pack(&Entry::new(Vec::new(), context));
                 fixture.store.apply(PARTITION, &Bytes::from("removed"), &removal, None).expect("the record is cached");
                 fixture.entries.remove("removed".as_bytes());
             }
@@ -170,7 +170,7 @@ impl CorruptStore {
     fn put(&mut self, key: &str) {
         let dot = self.store.issue_dots(PARTITION, 1);
         let (value, time) = (Bytes::from(format!("value of {key}")), Timestamp(self.entries.len() as u64));
-        let entry = Entry::of(
+        let entry = Entry::new(
             vec![Version {
                 dot,
                 path: Path::ROOT,

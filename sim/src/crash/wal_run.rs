@@ -1,12 +1,12 @@
 //! A scripted run of the WAL from open to crash, and the recovery oracle.
 
 use crate::disk::SimDisk;
-use henge::message::Lsn;
-use henge::storage::{
+use henge::unstable::message::Lsn;
+use henge::unstable::storage::{
     DedupRecord, DiskDone, DiskError, DiskJob, Location, Log, LogWrite, OpenError, OpenFiles, OpenOptions, Opened, Record, execute,
     open,
 };
-use henge::vclock::Generation;
+use henge::unstable::vclock::Generation;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;

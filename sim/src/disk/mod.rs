@@ -9,7 +9,7 @@
 //! As on Linux, a failed sync discards the pending writes but leaves them visible, and the next sync succeeds (Rebello et al., ATC
 //! 2020).
 
-use henge::storage::{Call, Disk, DiskError, Mode, Reason};
+use henge::unstable::storage::{Call, Disk, DiskError, Mode, Reason};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -1,7 +1,7 @@
 //! Measures gossip bandwidth, failure detection time and false positives.
 
 use super::world::World;
-use henge::gossip::GossipConfig;
+use henge::unstable::gossip::GossipConfig;
 
 /// The size of the experiment.
 #[derive(Clone, Debug)]

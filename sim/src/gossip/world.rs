@@ -2,12 +2,12 @@
 
 use crate::rng::SimRng;
 use bytes::BytesMut;
-use henge::gossip::{ClockReading, Event as SwimEvent, GossipConfig, GossipOutput, Swim};
-use henge::message::{Gossip, MemberRecord};
-use henge::ring::MemberId;
-use henge::unstable::PeerMessage;
-use henge::vclock::{Actor, Generation};
-use henge::wire::encode_message;
+use henge::message::MemberId;
+use henge::unstable::gossip::{ClockReading, Event as SwimEvent, GossipConfig, GossipOutput, Swim};
+use henge::unstable::message::{Gossip, MemberRecord};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::{Actor, Generation};
+use henge::unstable::wire::encode_message;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum message delay; the minimum is 1 ms.

@@ -7,7 +7,7 @@ use super::{KeyId, WriteId};
 use crate::request::NativeRequest;
 use bytes::Bytes;
 use henge::message::{PatchBody, Value};
-use henge::vclock::Dot;
+use henge::unstable::vclock::Dot;
 use std::collections::BTreeSet;
 
 /// Number of clients in this workload.

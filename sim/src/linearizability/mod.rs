@@ -16,7 +16,8 @@ mod workload;
 pub use workload::Workload;
 
 use bytes::Bytes;
-use henge::message::{FailureKind, Transaction, TransactionOutcome, TransactionReply};
+use henge::message::{FailureKind, Transaction, TransactionOutcome};
+use henge::unstable::message::TransactionResult;
 use search::{Operation, STEPS_MAX, Verdict};
 use spec::State;
 use std::collections::BTreeMap;
@@ -117,7 +118,7 @@ impl Recorder {
     }
 
     /// Records a reply that has arrived.
-    pub fn reply(&mut self, call: CallId, reply: &TransactionReply) {
+    pub fn reply(&mut self, call: CallId, reply: &TransactionResult) {
         self.clock += 1;
         self.calls[call.0].status = match reply {
             Ok(outcome) => Status::Returned { at: self.clock, outcome: outcome.clone() },

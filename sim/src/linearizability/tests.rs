@@ -26,18 +26,18 @@ fn outcome(versions: &[(u64, u64)], token: u64) -> TransactionOutcome {
     outcome
 }
 
-fn rejected(versions: &[(u64, u64)]) -> TransactionReply {
+fn rejected(versions: &[(u64, u64)]) -> TransactionResult {
     let mut outcome = outcome(versions, 0);
     outcome.failed_condition = Some(0);
     Ok(outcome)
 }
 
-fn failure(kind: FailureKind) -> TransactionReply {
+fn failure(kind: FailureKind) -> TransactionResult {
     Err(Failure { kind, message: String::new(), retry_after_ms: 0 })
 }
 
 impl Recorder {
-    fn call<const N: usize>(mut self, operations: [KeyOperation; N], reply: TransactionReply) -> Recorder {
+    fn call<const N: usize>(mut self, operations: [KeyOperation; N], reply: TransactionResult) -> Recorder {
         let call = self.invoke(&Transaction::new(operations));
         self.reply(call, &reply);
         self

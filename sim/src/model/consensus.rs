@@ -5,8 +5,8 @@
 //! aside, each to arrive at any later time or never. Unless busy, peers finish each phase as early as the agent allows.
 
 use super::{Case, Counts, Failure, Id, PEERS_MAX, Scenario, Set, initial, layout, search, summary};
-use henge::membership::{Agent, Command, Control, Phase, RingConfig, RingState};
-use henge::vclock::Actor;
+use henge::unstable::membership::{Agent, Command, Control, Phase, RingConfig, RingState};
+use henge::unstable::vclock::Actor;
 use stateright::{Model, Property};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -18,9 +18,10 @@ mod rounds;
 mod tokens;
 mod transfer;
 
-use henge::broken::Rule;
-use henge::membership::{PROTOCOL, RingConfig};
-use henge::ring::{Change, ClusterId, Founder, MemberId};
+use henge::message::{ClusterId, MemberId, MemberInfo};
+use henge::unstable::broken::Rule;
+use henge::unstable::membership::{PROTOCOL, RingConfig};
+use henge::unstable::ring::Change;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use std::fmt::{self, Debug};
 use std::hash::Hash;
@@ -238,8 +239,8 @@ impl Debug for Set {
 }
 
 /// The strings are empty, so that cloning a member does not allocate.
-fn layout(letters: &str) -> Vec<Founder> {
-    let founder = |member| Founder { member, name: String::new(), address: String::new(), zone: String::new(), weight: 1 };
+fn layout(letters: &str) -> Vec<MemberInfo> {
+    let founder = |member| MemberInfo { member, name: String::new(), address: String::new(), zone: String::new(), weight: 1 };
     Set::named(letters).iter().map(Id::member).map(founder).collect()
 }
 

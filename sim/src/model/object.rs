@@ -1,4 +1,4 @@
-//! The publication of one large object against garbage collection. The rules of `henge::object` are restated here.
+//! The publication of one large object against garbage collection. The rules of `henge::unstable::object` are restated here.
 //!
 //! As in `lock`, rounds are ordered, read any majority, and decide again what has expired. Here a chosen batch may also reach the
 //! replicas one key at a time. The collector's reads only select candidates, so it may try either of its steps at any moment.

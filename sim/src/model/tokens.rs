@@ -2,7 +2,7 @@
 //! peer that crashes returns with the table that it last stored. The driver's part (when to send and store) is restated here.
 
 use super::{Case, Counts, Failure, Scenario, search};
-use henge::auth::{Grant, Rights, TokenHash, TokenRecord, TokenSync, TokenTable};
+use henge::unstable::auth::{Grant, Rights, TokenHash, TokenRecord, TokenSync, TokenTable};
 use stateright::{Model, Property};
 use std::collections::VecDeque;
 

@@ -5,8 +5,8 @@
 //! because waiting only holds the barrier back. A pull from one source is atomic. The owners of a layout are its first N members.
 
 use super::{Case, Counts, Failure, Id, PEERS_MAX, Scenario, Set, initial, layout, search, summary};
-use henge::membership::{Command, Phase, RingConfig, Route};
-use henge::ring::{Founder, MemberId};
+use henge::message::{MemberId, MemberInfo};
+use henge::unstable::membership::{Command, Phase, RingConfig, Route};
 use stateright::{Model, Property};
 
 pub(super) fn cases() -> Vec<Case> {
@@ -194,7 +194,7 @@ impl Transfer {
         if let Some(known) = self.views.iter().position(|view| view.config == config && view.remaining == remaining) {
             return known as ViewId;
         }
-        let owners = |members: &[Founder], replicas: Option<u8>| {
+        let owners = |members: &[MemberInfo], replicas: Option<u8>| {
             members.iter().take(replicas.unwrap_or(plan.replicas).into()).map(|member| member.member).collect()
         };
         let target_replicas = config.transition.as_ref().map_or(config.replicas, |transition| transition.replicas);

@@ -1,7 +1,7 @@
 //! A machine's clocks: a monotonic clock for timers, and a wall clock that may jump or freeze.
 
 use crate::plan::EPOCH_MS;
-use henge::peer::Now;
+use henge::unstable::peer::Now;
 
 /// The rate of an accurate clock, in thousandths.
 pub const TRUE_RATE: u64 = 1_000;

@@ -5,13 +5,14 @@ use crate::disk::{Faults, SimDisk, WriteFate};
 use crate::oracle::durability::Shadow;
 use crate::rng::SimRng;
 use bytes::Bytes;
-use henge::membership::Snapshot;
-use henge::message::{Lsn, SyncMode};
-use henge::ring::PartitionId;
-use henge::storage::{
+use henge::message::SyncMode;
+use henge::unstable::membership::Snapshot;
+use henge::unstable::message::Lsn;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::storage::{
     DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace_in, segment_path, store_refusal,
 };
-use henge::vclock::{Actor, Generation};
+use henge::unstable::vclock::{Actor, Generation};
 use std::ops::Range;
 
 /// Size of a segment header.

@@ -11,16 +11,15 @@ use crate::oracle::views::ViewTracker;
 use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
 use clock::MachineClock;
-use henge::broken::{Rule, is_broken};
-use henge::membership::{RingConfig, RingState};
-use henge::message::{Lsn, SyncMode};
-use henge::peer::{Now, Peer, PeerConfig};
-use henge::ring::{Founder, MemberId};
-use henge::storage::{
+use henge::message::{MemberId, MemberInfo, SyncMode};
+use henge::unstable::broken::{Rule, is_broken};
+use henge::unstable::membership::{RingConfig, RingState};
+use henge::unstable::message::Lsn;
+use henge::unstable::peer::{DurabilityQueue, Effect, Event, EvictionPolicy, Now, Peer, PeerConfig};
+use henge::unstable::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
-use henge::unstable::{DurabilityQueue, Effect, Event, EvictionPolicy};
-use henge::vclock::{Actor, Generation};
+use henge::unstable::vclock::{Actor, Generation};
 use pace::Pace;
 use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
@@ -270,8 +269,8 @@ impl Node {
     }
 
     /// The peer's entry in a member list.
-    pub fn founder(&self) -> Founder {
-        Founder { member: self.member, name: self.name.clone(), address: self.address(), zone: self.zone.clone(), weight: 1 }
+    pub fn founder(&self) -> MemberInfo {
+        MemberInfo { member: self.member, name: self.name.clone(), address: self.address(), zone: self.zone.clone(), weight: 1 }
     }
 
     /// Whether it is running and keeps a link to `member`.

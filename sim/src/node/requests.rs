@@ -3,10 +3,11 @@
 use crate::replication::applies;
 use crate::request::read_key;
 use bytes::Bytes;
-use henge::message::{Apply, OperationId};
-use henge::ring::MemberId;
-use henge::unstable::{ForwardBody, PeerMessage};
-use henge::vclock::{Entry, unpack};
+use henge::message::MemberId;
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::{Apply, OperationId};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::{Entry, unpack};
 use std::collections::{BTreeMap, VecDeque};
 use std::slice;
 
@@ -82,9 +83,9 @@ impl PendingRequests {
 
 fn apply_request(apply: &Apply) -> Option<(OperationId, PeerRequest)> {
     let entry = unpack(&apply.entry).ok()?;
-    let request = match apply.owed.is_empty() {
+    let request = match apply.hint_targets.is_empty() {
         true => PeerRequest::Apply(apply.key.clone(), entry),
-        false => PeerRequest::StoreHint(apply.key.clone(), entry, apply.owed.clone()),
+        false => PeerRequest::StoreHint(apply.key.clone(), entry, apply.hint_targets.clone()),
     };
     Some((apply.operation, request))
 }
@@ -103,8 +104,9 @@ fn read_request(message: &PeerMessage) -> Option<(OperationId, PeerRequest)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::message::{Applied, DotReport, SyncMode};
-    use henge::vclock::{Dots, pack};
+    use henge::message::SyncMode;
+    use henge::unstable::message::{Applied, DotReport};
+    use henge::unstable::vclock::{Dots, pack};
 
     const KEY: Bytes = Bytes::from_static(b"k");
 

@@ -144,7 +144,7 @@ mod tests {
     use crate::history::crdt::{PLAIN, may_count_twice, read};
     use crate::history::{Expiry, Scope, Values, Write};
     use henge::message::{Members, Value};
-    use henge::vclock::{Actor, Dot, Generation};
+    use henge::unstable::vclock::{Actor, Dot, Generation};
     use std::collections::BTreeSet;
 
     const GUARANTEES: Guarantees = Guarantees { replicas: 3, min_acks: 1, no_disk_lost: true, reads_are_regular: true };

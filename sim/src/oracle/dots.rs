@@ -5,7 +5,7 @@
 
 use super::Violation;
 use crate::history::{History, KeyId, ValueId, Values, Write, typed_values, values_in};
-use henge::vclock::{Dot, Kind, Path, Typed, Version};
+use henge::unstable::vclock::{Dot, Kind, Path, Typed, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The global mapping between dots and values.
@@ -116,7 +116,7 @@ pub fn check_response(key: KeyId, shown: &Values, named: &Values, hides: bool) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::vclock::Actor;
+    use henge::unstable::vclock::Actor;
 
     #[test]
     fn a_reused_dot_and_a_value_applied_twice_are_refused() {

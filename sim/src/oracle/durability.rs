@@ -6,8 +6,8 @@
 use super::Violation;
 use super::promises::Promises;
 use bytes::Bytes;
-use henge::ring::MemberId;
-use henge::vclock::{Dot, DotSet, Entry, ExpiresAt};
+use henge::message::MemberId;
+use henge::unstable::vclock::{Dot, DotSet, Entry, ExpiresAt};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The data that one peer must recover.
@@ -161,7 +161,7 @@ impl Shadow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::vclock::{Actor, Kind, Path, Timestamp, Version};
+    use henge::unstable::vclock::{Actor, Kind, Path, Timestamp, Version};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }
@@ -177,7 +177,7 @@ mod tests {
             expires_at: ExpiresAt::NEVER,
             life: Default::default(),
         };
-        Entry::of(live.iter().map(version).collect::<Vec<_>>(), superseded.iter().map(|n| dot(*n)).collect())
+        Entry::new(live.iter().map(version).collect::<Vec<_>>(), superseded.iter().map(|n| dot(*n)).collect())
     }
 
     #[test]

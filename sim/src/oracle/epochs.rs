@@ -1,8 +1,8 @@
 //! Ring oracle, for configurations: there is one per epoch, and a phase ends only when every participant has entered it.
 
 use super::Violation;
-use henge::membership::{RingConfig, Topology};
-use henge::ring::MemberId;
+use henge::message::MemberId;
+use henge::unstable::membership::{RingConfig, Topology};
 use std::collections::BTreeMap;
 
 /// Every configuration that a peer has used.
@@ -71,13 +71,19 @@ impl Epochs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::membership::Command;
-    use henge::ring::{Change, ClusterId, Founder};
+    use henge::message::{ClusterId, MemberInfo};
+    use henge::unstable::membership::Command;
+    use henge::unstable::ring::Change;
 
     /// The topology after `phases` phases of a change from members 1 and 2 to `target`.
     fn topology(target: u128, phases: usize) -> Topology {
-        let founder =
-            |id| Founder { member: MemberId(id), name: format!("p{id}"), address: format!("p{id}:1"), zone: "z".into(), weight: 1 };
+        let founder = |id| MemberInfo {
+            member: MemberId(id),
+            name: format!("p{id}"),
+            address: format!("p{id}:1"),
+            zone: "z".into(),
+            weight: 1,
+        };
         let (cluster, founders) = (ClusterId(1), vec![founder(1), founder(2)]);
         let formed = Change::Formed { cluster, secret: [7; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
         let first = RingConfig::initial(&formed).after(&Command::Reshape(vec![founder(target)])).ok();

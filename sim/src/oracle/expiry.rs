@@ -5,8 +5,8 @@
 use super::{Violation, explained};
 use crate::history::{History, KeyId, Outcome, Values, Write};
 use crate::plan::EPOCH_MS;
-use henge::limits::EXPIRY_GRACE_MS;
-use henge::vclock::{Entry, Kind, Version};
+use henge::unstable::limits::EXPIRY_GRACE_MS;
+use henge::unstable::vclock::{Entry, Kind, Version};
 
 /// Checks the values in a response sent when the peer's clock read `wall_ms` (Unix milliseconds).
 pub fn check_response(history: &History, (peer, wall_ms): (&str, u64), key: KeyId, values: &Values) -> Vec<Violation> {

@@ -2,9 +2,8 @@
 
 use super::Violation;
 use crate::history::{History, KeyId, ValueId, Values};
-use henge::limits::EXPIRY_GRACE_MS;
-use henge::storage::has_expired;
-use henge::vclock::{Entry, Version};
+use henge::unstable::limits::EXPIRY_GRACE_MS;
+use henge::unstable::vclock::{Entry, Version};
 
 /// One owner's state of a key.
 #[derive(Clone, Debug)]
@@ -44,5 +43,6 @@ pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerSt
 
 /// The versions not yet due for purging.
 fn unpurged(entry: &Entry, wall_ms: u64) -> Vec<&Version> {
-    entry.live().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRY_GRACE_MS))).collect()
+    let expiries = entry.expiries();
+    entry.live().iter().filter(|version| !expiries.has_expired(version, wall_ms.saturating_sub(EXPIRY_GRACE_MS))).collect()
 }

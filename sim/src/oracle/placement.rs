@@ -2,7 +2,7 @@
 //! owner.
 
 use super::Violation;
-use henge::ring::{MemberIndex, PartitionId, Placement};
+use henge::unstable::ring::{MemberIndex, PartitionId, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the preference lists of all partitions.
@@ -39,10 +39,11 @@ fn check_partition(placement: &Placement, partition: PartitionId) -> Vec<Violati
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::ring::{Change, ClusterId, Founder, MemberId};
+    use henge::message::{ClusterId, MemberId, MemberInfo};
+    use henge::unstable::ring::Change;
 
     fn placement(zones: &[&str], replicas: u8) -> Placement {
-        let founder = |(n, zone): (usize, &&str)| Founder {
+        let founder = |(n, zone): (usize, &&str)| MemberInfo {
             member: MemberId(n as u128 + 1),
             name: format!("peer {n}"),
             address: format!("peer-{n}:7400"),

@@ -1,8 +1,8 @@
 //! Durability oracle, for consensus: a peer recovers every vote that it has sent, in every sync mode.
 
-use henge::consensus::ConsensusMessage;
-use henge::membership::paxos::Ballot;
-use henge::ring::PartitionId;
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::membership::paxos::Ballot;
+use henge::unstable::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// The highest ballot that one peer has promised, by partition.
@@ -34,7 +34,7 @@ impl Promises {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::vclock::Actor;
+    use henge::unstable::vclock::Actor;
 
     #[test]
     fn the_highest_vote_must_be_recovered() {

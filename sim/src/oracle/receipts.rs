@@ -2,8 +2,7 @@
 
 use super::Violation;
 use crate::history::{History, Write};
-use henge::message::StoodIn;
-use henge::ring::MemberId;
+use henge::message::{FallbackAck, MemberId};
 use std::collections::BTreeSet;
 
 /// The members involved in a write.
@@ -14,15 +13,16 @@ pub struct Participants<'a> {
     /// The members that acknowledged it.
     pub acked: &'a BTreeSet<MemberId>,
     /// The fallback nodes and their hint targets.
-    pub stood_in: &'a [StoodIn],
+    pub stood_in: &'a [FallbackAck],
 }
 
 impl Participants<'_> {
     /// The number of copies that survive hint delivery. A hint adds none if all its targets have acknowledged the write themselves.
     fn copies(&self) -> usize {
         let Participants { owners, acked, stood_in } = self;
-        let adds_copy =
-            |stood_in: &&StoodIn| acked.contains(&stood_in.member) && !stood_in.owed.iter().all(|owner| acked.contains(owner));
+        let adds_copy = |stood_in: &&FallbackAck| {
+            acked.contains(&stood_in.member) && !stood_in.hint_targets.iter().all(|owner| acked.contains(owner))
+        };
         acked.intersection(owners).count() + stood_in.iter().filter(adds_copy).count()
     }
 }
@@ -34,7 +34,7 @@ pub fn check_acks(write: &Write, w: usize, participants: &Participants<'_>) -> O
     let is_participant = |member| owners.contains(member) || stood_in.iter().any(|stood_in| stood_in.member == *member);
     let is_distinct = stood_in
         .iter()
-        .all(|stood_in| !owners.contains(&stood_in.member) && stood_in.owed.iter().all(|targets| owners.contains(targets)));
+        .all(|stood_in| !owners.contains(&stood_in.member) && stood_in.hint_targets.iter().all(|targets| owners.contains(targets)));
     let is_for_owners = write.is_removal() && write.context.is_none();
     let counted = if is_for_owners { acked.intersection(owners).count() } else { participants.copies() };
     let is_valid = counted >= w && acked.iter().all(is_participant) && is_distinct;

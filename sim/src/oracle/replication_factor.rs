@@ -1,7 +1,7 @@
 //! Ring oracle, for N: it changes only on request, and reads see the new value only from a switch on.
 
 use super::Violation;
-use henge::membership::{Command, Phase, Topology};
+use henge::unstable::membership::{Command, Phase, Topology};
 
 /// N in the old and the target layout.
 fn factors(topology: &Topology) -> [u8; 2] {

@@ -8,7 +8,8 @@ use super::Violation;
 use crate::linearizability::{CallId, Recorder};
 use crate::workload::leases::lease_of;
 use bytes::Bytes;
-use henge::message::{Body, Condition, Expiry, KeyOperation, Mutation, Transaction, TransactionReply, Value};
+use henge::message::{Body, Condition, Expiry, KeyOperation, Mutation, Transaction, Value};
+use henge::unstable::message::TransactionResult;
 use std::collections::BTreeMap;
 
 /// The resolution of the peers' clocks, plus the error of setting one (microseconds).
@@ -56,7 +57,7 @@ impl TransactionHistory {
     }
 
     /// Records a reply.
-    pub fn reply(&mut self, invocation: &Invocation, reply: &TransactionReply, time: u64) {
+    pub fn reply(&mut self, invocation: &Invocation, reply: &TransactionResult, time: u64) {
         for (_, expiry) in self.expiries.extract_if(.., |(earliest, _)| self.has_clock_faults || *earliest <= time) {
             self.recorder.invoke(&expiry);
         }
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
     use henge::message::{ETag, Found, KeyResult, TransactionOutcome};
 
-    fn outcome(was_held: bool, is_held: bool) -> TransactionReply {
+    fn outcome(was_held: bool, is_held: bool) -> TransactionResult {
         let found = Found {
             value: Some(Value::Bytes("holder".into())),
             conflicts: Vec::new(),

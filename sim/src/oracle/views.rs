@@ -1,8 +1,8 @@
 //! Membership oracle: membership views never go backwards, and converge after healing.
 
 use super::Violation;
-use henge::message::{MemberRecord, Rank};
-use henge::ring::MemberId;
+use henge::message::MemberId;
+use henge::unstable::message::{MemberRecord, Rank};
 use std::collections::BTreeMap;
 
 /// One peer's view of one member.

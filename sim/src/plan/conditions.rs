@@ -2,8 +2,8 @@
 
 use super::Plan;
 use crate::rng::SimRng;
-use henge::membership::PROTOCOL_MIN;
 use henge::message::SyncMode;
+use henge::unstable::membership::PROTOCOL_MIN;
 
 const SKEW_STREAM: u64 = 1 << 46;
 const HEARTBEAT_STREAM: u64 = SKEW_STREAM + 1;

@@ -3,7 +3,7 @@
 use super::Plan;
 use super::transactions::TransactionPlan;
 use crate::rng::SimRng;
-use henge::object::Settings;
+use henge::unstable::object::Settings;
 
 const STREAM: u64 = 43;
 

@@ -2,8 +2,9 @@
 
 use super::{Plan, SECOND};
 use crate::rng::SimRng;
+use henge::unstable::ops::JournalSettings;
 use henge::unstable::redis::{MaxmemoryPolicy, SerialEviction};
-use henge::unstable::{DatabaseId, JournalSettings};
+use henge::unstable::ring::DatabaseId;
 
 /// The start of the keys that the clients of a cache write.
 pub(crate) const CACHE_PREFIX: &str = "cache:";

@@ -1,8 +1,8 @@
 //! Randomized store and peer settings, scaled down so that a run of seconds reaches their limits.
 
 use crate::rng::SimRng;
-use henge::limits::COLLECTION_BYTES_MIN;
-use henge::storage::StoreBounds;
+use henge::unstable::limits::COLLECTION_BYTES_MIN;
+use henge::unstable::storage::StoreBounds;
 
 /// RNG stream for settings that have no stream of their own.
 const STREAM: u64 = 21;

@@ -12,11 +12,14 @@ use crate::world::redis::{Connection, Frontend};
 use crate::world::serial::journal_prefix;
 use crate::world::tasks::{Promise, Task};
 use crate::world::{Action, World};
-use henge::backup::Copies;
-use henge::consensus::ConsensusMessage::{self, Accept, PeekResult, Read, Survey};
-use henge::storage::StoppedStore;
-use henge::unstable::redis::Response::{self, Integer};
-use henge::unstable::{DatabaseId, JournalSettings, saved_serial_keys};
+use henge::unstable::backup::{Copies, saved_serial_keys};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::consensus::ConsensusMessage::{Accept, PeekResult, Read, Survey};
+use henge::unstable::ops::JournalSettings;
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::Integer;
+use henge::unstable::ring::DatabaseId;
+use henge::unstable::storage::StoppedStore;
 
 /// Ample for a few rounds, and too short for a resend or a delayed commit (microseconds).
 pub(super) const INSTANT: u64 = SECOND / 40;

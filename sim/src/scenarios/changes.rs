@@ -9,10 +9,11 @@ use crate::plan::ring::RingPlan;
 use crate::rng::SimRng;
 use crate::world::World;
 use crate::world::redis::Frontend;
-use henge::membership::Command;
 use henge::message::{Body, Expiry};
 use henge::unstable::changes::{Follower, Subject};
-use henge::unstable::{Change, DRAIN_TIMEOUT, Write, WriteOptions};
+use henge::unstable::membership::Command;
+use henge::unstable::ops::{Change, Write, WriteOptions};
+use henge::unstable::server::DRAIN_TIMEOUT;
 
 fn plan(seed: u64, peers: usize) -> Plan {
     Plan { idles_after_healing: false, ..quiet_plan(seed, peers, 20) }

@@ -9,8 +9,9 @@ use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::{Action, World};
+use henge::unstable::message::{ChannelCall, ChannelMessage, Published, SubscriberId, Topic};
+use henge::unstable::peer::{Call, Event};
 use henge::unstable::redis::Response;
-use henge::unstable::{Call, ChannelCall, ChannelMessage, Event, Published, SubscriberId, Topic};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 

@@ -9,7 +9,8 @@ use crate::plan::Plan;
 use crate::plan::redis::RedisPlan;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
-use henge::unstable::redis::Response::{self, Bulk, Integer, Null};
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::{Bulk, Integer, Null};
 
 const PEERS: [usize; 5] = [0, 1, 2, 3, 4];
 const HOUR_MS: i64 = 3_600_000;

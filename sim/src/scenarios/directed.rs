@@ -17,11 +17,12 @@ use crate::runner::case::run_plan;
 use crate::workload::crdt::{compacting_increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
 use crate::world::{Action, World};
-use henge::broken::Rule;
-use henge::message::{ExchangeMessage, Quorum};
-use henge::ring::PartitionId;
-use henge::unstable::PeerMessage;
-use henge::vclock::{Dot, Entry, unpack};
+use henge::message::Quorum;
+use henge::unstable::broken::Rule;
+use henge::unstable::message::ExchangeMessage;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::vclock::{Dot, Entry, unpack};
 
 /// A scripted run.
 pub struct Directed {
@@ -74,7 +75,7 @@ fn wipe_and_restore(world: &mut World, n: usize) {
 
 /// The partition of an anti-entropy request.
 pub(super) fn exchange_partition(message: &PeerMessage) -> Option<PartitionId> {
-    let PeerMessage::Comparing(exchange) = message else { return None };
+    let PeerMessage::Exchange(exchange) = message else { return None };
     match &**exchange {
         ExchangeMessage::Compare(compare) => Some(PartitionId(compare.partition)),
         ExchangeMessage::Walk(walk) => Some(PartitionId(walk.partition)),
@@ -127,7 +128,7 @@ fn late_arrival(seed: u64, print_trace: bool) -> Vec<Violation> {
     wait(&mut world, SECOND);
 
     world.intercept(move |from, to, message| match message {
-        PeerMessage::Comparing(exchange) if (from, to) == (a, b) && matches!(**exchange, ExchangeMessage::Entries(_)) => {
+        PeerMessage::Exchange(exchange) if (from, to) == (a, b) && matches!(**exchange, ExchangeMessage::Entries(_)) => {
             Action::Hold
         }
         message if is_blocked(from, to, message) => Action::Drop,
@@ -259,7 +260,7 @@ fn source_wiped_during_exchange(seed: u64, print_trace: bool) -> Vec<Violation> 
     let (a, b, c, key) = (0, 1, 2, KeyId(0));
     let partition = world.partition(key);
     let client = world.add_scripted_client();
-    let is_walk = |message: &PeerMessage| matches!(message, PeerMessage::Comparing(exchange) if matches!(**exchange, ExchangeMessage::Walk(_)));
+    let is_walk = |message: &PeerMessage| matches!(message, PeerMessage::Exchange(exchange) if matches!(**exchange, ExchangeMessage::Walk(_)));
     let is_blocked = move |from: usize, to: usize, message: &PeerMessage| {
         (to == a && is_apply_of(message, key)) || ((from == c || to == c) && exchange_partition(message) == Some(partition))
     };

@@ -15,9 +15,10 @@ use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use crate::world::objects::{UploadSpec, object_key};
 use crate::world::{Action, World};
-use henge::consensus::ConsensusMessage;
 use henge::message::{Body, Expiry, Put};
-use henge::unstable::{Call, EvictionPolicy, PlainReply};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::message::Reply;
+use henge::unstable::peer::{Call, EvictionPolicy};
 
 const MEMORY_BYTES: usize = 128 << 20;
 const DAY_MS: u64 = 86_400_000;
@@ -146,7 +147,7 @@ pub(super) fn persist_races(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.intercept_consensus(|_, _, _| Action::Send);
     world.deliver_held(held);
 
-    let is_acked = matches!(world.join(reply), Some(PlainReply::Written(_)));
+    let is_acked = matches!(world.join(reply), Some(Reply::Written(_)));
     wait(&mut world, SECOND);
     expect_kept(&mut world, X, is_acked);
     world.violations

@@ -7,7 +7,8 @@ use super::transactions::block_applies;
 use crate::oracle::Violation;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::{LOCAL, Loss};
-use henge::message::{FetchMode, Quorum};
+use henge::message::Quorum;
+use henge::unstable::message::FetchMode;
 use henge::unstable::redis::Quorums;
 use henge::unstable::redis::Response::{Bulk, Integer};
 

@@ -10,7 +10,7 @@ use crate::plan::redis::RedisPlan;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
-use henge::consensus::ConsensusMessage;
+use henge::unstable::consensus::ConsensusMessage;
 
 fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     let world = start(Plan { redis: Some(RedisPlan::default()), ..plan(seed, 3) }, print_trace);

@@ -14,7 +14,7 @@ use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::{Promise, Task};
 use crate::world::turns::long_increment;
-use henge::unstable::Stage;
+use henge::unstable::message::Stage;
 use henge::unstable::redis::Response;
 
 const KEY: &str = "{busy}count";

@@ -13,10 +13,11 @@ use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
-use henge::message::{Apply, Body, FailureKind, Get, Quorum};
+use henge::message::{Body, FailureKind, Get, Quorum};
+use henge::unstable::message::{Apply, Reply};
+use henge::unstable::ops::{Change, Scan, Write, WriteOptions};
 use henge::unstable::redis::{Quorums, Response};
-use henge::unstable::{Change, PlainReply, Scan, Write, WriteOptions};
-use henge::vclock::unpack;
+use henge::unstable::vclock::unpack;
 
 /// Less than the delay between any two sites (microseconds).
 const STEP: u64 = 15_000;
@@ -113,7 +114,7 @@ fn read_context(world: &mut World, peer: usize, key: &str) -> Bytes {
         wants_context: true,
     });
     match world.run_task(peer, async move |task| Frontend::new(task).request(get).await) {
-        Some(PlainReply::Found(found)) => found.context,
+        Some(Reply::Found(found)) => found.context,
         other => {
             expect(world, "scenario", false, &format!("the read of {key} has returned {other:?}"));
             Bytes::new()

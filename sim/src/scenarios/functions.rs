@@ -5,7 +5,8 @@ use super::serial::{bulk, check, expect_reply, start_owners};
 use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::tasks::Promise;
-use henge::unstable::redis::Response::{self, Integer};
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::Integer;
 
 fn source(version: i64) -> String {
     format!("#!lua name=shop\nredis.register_function('version', function() return {version} end)")

@@ -6,7 +6,7 @@ use super::transactions::MOMENT;
 use crate::oracle::Violation;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::{Action, World};
-use henge::unstable::ChannelMessage;
+use henge::unstable::message::ChannelMessage;
 use henge::unstable::redis::Response;
 
 const LOAD: &str = "SCRIPT LOAD return";

@@ -42,7 +42,8 @@ pub(super) fn results_at_a_differing_owner(seed: u64, print_trace: bool) -> Vec<
         let held = world.take_held_messages();
         world.deliver_held(held);
         wait(&mut world, MOMENT);
-        let compared: u64 = world.nodes.iter().filter_map(|node| node.peer.as_ref()).map(henge::unstable::compared_installs).sum();
+        let compared: u64 =
+            world.nodes.iter().filter_map(|node| node.peer.as_ref()).map(henge::unstable::peer::compared_installs).sum();
         expect(&mut world, "install", compared > 0, "no installed record was compared with a merge");
         violations.extend(finish(world));
     }

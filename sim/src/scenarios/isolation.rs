@@ -13,8 +13,8 @@ use crate::world::calls::{Call, Response};
 use crate::world::objects::{DownloadSpec, UploadEnd, object_key};
 use bytes::Bytes;
 use henge::message::{Body, Expiry, Get, KeyOperation, List, Mutation, Put, Quorum, Remove, Transaction};
-use henge::ring::PartitionId;
-use henge::unstable::{PlainReply, Stage};
+use henge::unstable::message::{Reply, Stage};
+use henge::unstable::ring::PartitionId;
 use std::collections::BTreeMap;
 
 const PEERS: usize = 5;
@@ -72,7 +72,7 @@ fn expect_prompt(world: &mut World, what: &str, request: impl FnOnce(&mut World)
 fn expect_service(world: &mut World, peer: usize) {
     for request in keys(world).iter().flat_map(calls) {
         expect_prompt(world, &format!("{request:?} at peer {peer}"), |world| match call(world, peer, request.clone()) {
-            Response::Request(reply) => matches!(reply, PlainReply::Written(_) | PlainReply::Found(_) | PlainReply::Listed(_)),
+            Response::Request(reply) => matches!(reply, Reply::Written(_) | Reply::Found(_) | Reply::Listed(_)),
             Response::Transaction(reply) => reply.is_ok(),
             _ => false,
         });

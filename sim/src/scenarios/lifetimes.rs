@@ -13,10 +13,11 @@ use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::LOCAL;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::{Expire, FetchMode, PatchBody, Quorum, Update};
+use henge::message::{Expire, PatchBody, Quorum, Update};
+use henge::unstable::limits::EXPIRY_GRACE_MS;
+use henge::unstable::message::{FetchMode, Reply};
+use henge::unstable::peer_message::PeerMessage;
 use henge::unstable::redis::Quorums;
-use henge::unstable::{PeerMessage, PlainReply};
 
 const KEY: Bytes = Bytes::from_static(b"k");
 /// Long enough for everything that has expired to be reclaimed (microseconds).
@@ -41,7 +42,7 @@ fn add_members(world: &mut World, key: &str, count: usize) {
     run(world, &format!("a SADD {key}{}", String::from_iter((0..count).map(|member| format!(" {member:x<80}")))));
 }
 
-fn call(world: &mut World, peer: usize, request: NativeRequest) -> Option<PlainReply> {
+fn call(world: &mut World, peer: usize, request: NativeRequest) -> Option<Reply> {
     world.run_task(peer, async move |task| Frontend::new(task).request(request).await)
 }
 
@@ -221,7 +222,7 @@ pub(super) fn deadline_of_uncached_set_is_declined(seed: u64, print_trace: bool)
 
     block(&mut world, move |_, to, message| is_missed(to, message));
     let reply = world.join(pending);
-    expect(&mut world, "liveness", matches!(reply, Some(PlainReply::Written(_))), &format!("the change of expiry got {reply:?}"));
+    expect(&mut world, "liveness", matches!(reply, Some(Reply::Written(_))), &format!("the change of expiry got {reply:?}"));
     finish(world)
 }
 
@@ -249,7 +250,7 @@ pub(super) fn stale_replica_gets_a_committed_deadline(seed: u64, print_trace: bo
     block_applies(&mut world, |_, to, _| to == SITE);
     add_members(&mut world, &key, 100);
 
-    block(&mut world, |_, to, message| to == SITE && !applies(message).iter().any(|apply| apply.relief));
+    block(&mut world, |_, to, message| to == SITE && !applies(message).iter().any(|apply| apply.needs_sync));
     world.intercept_consensus(|_, to, _| if to == SITE { Action::Drop } else { Action::Send });
     run(&mut world, &format!("a EXPIRE {key} 9000 & EXISTS {key}"));
     expect_no_lone_deadline(&mut world, &key);
@@ -288,7 +289,7 @@ pub(super) fn extension_stays_at_one_owner(seed: u64, print_trace: bool) -> Vec<
     world.stop_intercepting();
     wait(&mut world, RECLAIMED + 9 * SECOND);
     heal(&mut world);
-    run(&mut world, if matches!(reply, Some(PlainReply::Written(_))) { "a EXISTS k -> 1" } else { "a EXISTS k -> 0" });
+    run(&mut world, if matches!(reply, Some(Reply::Written(_))) { "a EXISTS k -> 1" } else { "a EXISTS k -> 0" });
     finish(world)
 }
 

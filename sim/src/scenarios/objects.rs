@@ -16,9 +16,10 @@ use crate::world::objects::{DownloadSpec, UploadEnd, UploadSpec, object_key};
 use crate::world::tasks::Promise;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
-use henge::message::{Failure, InternalKey, KeyOperation, Quorum, SyncMode, Transaction};
-use henge::object::Settings;
+use henge::message::{Failure, KeyOperation, Quorum, SyncMode, Transaction};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::message::InternalKey;
+use henge::unstable::object::Settings;
 use std::fmt::Debug;
 
 const LEASE: u64 = 6 * SECOND;

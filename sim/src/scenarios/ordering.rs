@@ -20,10 +20,10 @@ use crate::workload::redis::scripts::{FAIL, MIRROR, TRESPASS};
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::Promise;
-use henge::limits::VALUE_BYTES_MAX;
-use henge::object::Settings;
-use henge::unstable::DatabaseId;
+use henge::unstable::limits::VALUE_BYTES_MAX;
+use henge::unstable::object::Settings;
 use henge::unstable::redis::Response;
+use henge::unstable::ring::DatabaseId;
 use std::cell::Cell;
 use std::rc::Rc;
 

@@ -14,10 +14,11 @@ use crate::world::World;
 use crate::world::serial::journal_prefix;
 use crate::world::tasks::Promise;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage::{Accept, Peek, PeekResult, Propose};
-use henge::limits::HEDGE_MS_UNKNOWN;
-use henge::membership::Command;
-use henge::unstable::redis::Response::{self, Array, Integer, Null};
+use henge::unstable::consensus::ConsensusMessage::{Accept, Peek, PeekResult, Propose};
+use henge::unstable::limits::HEDGE_MS_UNKNOWN;
+use henge::unstable::membership::Command;
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::{Array, Integer, Null};
 
 fn hold_writes(world: &mut World, node: usize) {
     hold(world, move |from, _, message| from == node && is_write(message));

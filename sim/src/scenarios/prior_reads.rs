@@ -11,9 +11,9 @@ use crate::world::calls::{Call, Response};
 use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
 use henge::message::{Body, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Put, Quorum, Transaction, Update, Value};
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
 use henge::unstable::redis::Response as RedisResponse;
-use henge::vclock::Selection;
+use henge::unstable::vclock::Selection;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -30,7 +30,7 @@ pub(super) fn call(world: &mut World, peer: usize, call: Call) -> Response {
     response.take().unwrap_or(Response::Lost)
 }
 
-fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> PlainReply {
+fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> Reply {
     let update = Update { ttl_ms, deadline_ms: DEADLINE_MS, ..Update::of(KEY, PatchBody::Merge { json: json.into() }) };
     let reply = call(world, peer, Call::Request(NativeRequest::Update(update).into())).into_reply();
     // A write without a context supersedes only older timestamps.
@@ -38,7 +38,7 @@ fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> Pla
     reply
 }
 
-fn read(world: &mut World, peer: usize, path: String) -> PlainReply {
+fn read(world: &mut World, peer: usize, path: String) -> Reply {
     let (r, session) = (Quorum::Default, Bytes::new());
     let get = Get { key: KEY, path, r, session, last_writer_wins: true, deadline_ms: DEADLINE_MS, wants_context: false };
     call(world, peer, Call::Request(NativeRequest::Get(get).into())).into_reply()
@@ -46,7 +46,7 @@ fn read(world: &mut World, peer: usize, path: String) -> PlainReply {
 
 fn expect_value(world: &mut World, peer: usize, json: &str) {
     match read(world, peer, String::new()) {
-        PlainReply::Found(found) if found.value == Some(Value::Json(json.to_string().into())) => {}
+        Reply::Found(found) if found.value == Some(Value::Json(json.to_string().into())) => {}
         other => {
             world.violations.push(Violation::new("quorum-read", format!("{json} was acknowledged, but peer {peer} read {other:?}")))
         }
@@ -96,7 +96,7 @@ pub(crate) fn read_at_a_starting_owner(seed: u64, print_trace: bool) -> Vec<Viol
         world.nodes[owners[0]].peer.is_some() && world.network.link(owners[0], other).is_up
     });
     wait(&mut world, SECOND / 4);
-    if let PlainReply::Found(found) = read(&mut world, owners[0], String::new())
+    if let Reply::Found(found) = read(&mut world, owners[0], String::new())
         && found.value != Some(Value::Json(r#"{"n":2}"#.into()))
     {
         world.violations.push(Violation::new("quorum-read", format!("an owner that had just started read {found:?}")));
@@ -110,7 +110,7 @@ pub(crate) fn field_beside_a_short_lived_one(seed: u64, print_trace: bool) -> Ve
     merge(&mut world, 0, r#"{"name":"a"}"#, 0);
     merge(&mut world, 0, r#"{"otp":"1"}"#, 3_000);
     match read(&mut world, 1, Selection::sample_path([])) {
-        PlainReply::Found(found) if found.expiry_ms == 0 => {}
+        Reply::Found(found) if found.expiry_ms == 0 => {}
         other => {
             world.violations.push(Violation::new("collection", format!("the sample of a key that never expires is {other:?}")))
         }
@@ -200,7 +200,7 @@ fn change_large_hint(seed: u64, print_trace: bool) -> World {
         expect(
             &mut world,
             "liveness",
-            matches!(reply, PlainReply::Written(_)),
+            matches!(reply, Reply::Written(_)),
             &format!("a sloppy quorum was reachable, but: {reply:?}"),
         );
     }
@@ -215,7 +215,7 @@ pub(crate) fn replacement_meets_a_newer_field(seed: u64, print_trace: bool) -> V
     merge(&mut world, 0, r#"{"a":1,"b":1}"#, 0);
     let (path, r, session) = (String::new(), Quorum::Default, Bytes::new());
     let get = Get { key: KEY, path, r, session, last_writer_wins: false, deadline_ms: DEADLINE_MS, wants_context: true };
-    let PlainReply::Found(Found { context, .. }) = call(&mut world, 0, Call::Request(NativeRequest::Get(get).into())).into_reply()
+    let Reply::Found(Found { context, .. }) = call(&mut world, 0, Call::Request(NativeRequest::Get(get).into())).into_reply()
     else {
         return vec![Violation::new("quorum-read", "the document was acknowledged, but is not found".to_string())];
     };

@@ -11,7 +11,8 @@ use crate::world::redis::Frontend;
 use crate::world::redis::ranges::{delete_prefix, entries_of};
 use bytes::Bytes;
 use henge::message::{Body, FailureKind, Quorum};
-use henge::unstable::{Backend, Change, Direction, Filter, Operation, Range, Scan, TransactionRequest, Write, WriteOptions};
+use henge::unstable::message::{Direction, Operation, TransactionRequest};
+use henge::unstable::ops::{Backend, Change, Filter, Range, Scan, Write, WriteOptions};
 
 fn start_cluster(seed: u64, peers: usize, print_trace: bool) -> World {
     start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)

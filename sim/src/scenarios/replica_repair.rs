@@ -11,8 +11,8 @@ use crate::plan::Plan;
 use crate::workload::remove;
 use crate::world::{Action, World};
 use henge::message::Quorum;
-use henge::storage::Store;
-use henge::unstable::PeerMessage;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::storage::Store;
 
 /// Few partitions keep the runs short, and make keys share them.
 fn start_small(seed: u64, print_trace: bool, peers: usize) -> World {

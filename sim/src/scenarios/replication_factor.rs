@@ -7,9 +7,9 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
 use crate::world::World;
-use henge::membership::{Command, Phase};
 use henge::message::Quorum;
-use henge::unstable::PeerMessage;
+use henge::unstable::membership::{Command, Phase};
+use henge::unstable::peer_message::PeerMessage;
 
 /// Forms a cluster of five, and writes every key to all of its owners.
 fn start_five(seed: u64, print_trace: bool) -> World {

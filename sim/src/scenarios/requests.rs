@@ -4,15 +4,15 @@ use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
 use henge::message::{Body, Expire, Get, Put, Quorum, Remove};
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
 
 /// `None` if it failed.
-pub(super) fn send(world: &mut World, peer: usize, request: NativeRequest) -> Option<PlainReply> {
+pub(super) fn send(world: &mut World, peer: usize, request: NativeRequest) -> Option<Reply> {
     world.run_task(peer, async |task| task.request(request).await)?.ok()
 }
 
 pub(super) fn is_written(world: &mut World, peer: usize, request: NativeRequest) -> bool {
-    matches!(send(world, peer, request), Some(PlainReply::Written(_)))
+    matches!(send(world, peer, request), Some(Reply::Written(_)))
 }
 
 pub(super) fn is_found(world: &mut World, peer: usize, key: &str) -> bool {
@@ -25,7 +25,7 @@ pub(super) fn is_found(world: &mut World, peer: usize, key: &str) -> bool {
         deadline_ms: 0,
         wants_context: false,
     };
-    matches!(send(world, peer, NativeRequest::Get(get)), Some(PlainReply::Found(_)))
+    matches!(send(world, peer, NativeRequest::Get(get)), Some(Reply::Found(_)))
 }
 
 pub(super) fn put(key: &str, ttl_ms: u64) -> Put {

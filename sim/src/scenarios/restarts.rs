@@ -10,7 +10,7 @@ use crate::oracle::Violation;
 use crate::oracle::redis::OK;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
-use henge::unstable::Runtime;
+use henge::unstable::ops::Runtime;
 use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;

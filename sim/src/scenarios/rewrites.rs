@@ -7,10 +7,11 @@ use crate::replication::has_applies;
 use crate::request::NativeRequest;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use henge::message::{Expire, FetchMode, PatchBody, Update, Value};
-use henge::peer::Origin;
-use henge::unstable::PeerMessage;
-use henge::vclock::{Path, render};
+use henge::message::{Expire, PatchBody, Update, Value};
+use henge::unstable::message::FetchMode;
+use henge::unstable::peer::Origin;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::{Path, render};
 
 /// Outside the workload's key space, so only these runs check its value.
 const KEY: Bytes = Bytes::from_static(b"array");
@@ -21,7 +22,7 @@ pub(crate) fn array_edits_at_stale_owners(seed: u64, print_trace: bool) -> Vec<V
     for (step, (path, json)) in [("a", "[0,0,0]"), ("a.0", "1"), ("a.1", "2"), ("a.2", "3")].into_iter().enumerate() {
         let next = (step + 1) % 3;
         world.intercept(move |_, to, message| {
-            let is_lost = matches!(message, PeerMessage::Comparing(..)) || (to == next && has_applies(message));
+            let is_lost = matches!(message, PeerMessage::Exchange(..)) || (to == next && has_applies(message));
             if is_lost { Action::Drop } else { Action::Send }
         });
         let update = Update::of(KEY, PatchBody::Set { path: path.into(), json: json.into() });
@@ -51,7 +52,7 @@ pub(crate) fn expiry_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violati
     world.send_request(1, stale, Origin { client: 900, request: 3 }, NativeRequest::Update(short_lived));
     wait(&mut world, 2 * SECOND);
     world.intercept(move |_, to, message| {
-        let is_lost = matches!(message, PeerMessage::Comparing(..)) || (to == stale && has_applies(message));
+        let is_lost = matches!(message, PeerMessage::Exchange(..)) || (to == stale && has_applies(message));
         if is_lost { Action::Drop } else { Action::Send }
     });
     world.send_request(1, owners[1], Origin { client: 900, request: 1 }, merge(r#"{"removed":null}"#));

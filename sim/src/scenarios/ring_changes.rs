@@ -11,10 +11,10 @@ use crate::plan::Plan;
 use crate::plan::ring::RingPlan;
 use crate::workload::crdt::increment;
 use crate::world::{Action, World};
-use henge::membership::{Command, Phase};
-use henge::message::{FetchMode, Quorum};
-use henge::ring::MemberId;
-use henge::unstable::PeerMessage;
+use henge::message::{MemberId, Quorum};
+use henge::unstable::membership::{Command, Phase};
+use henge::unstable::message::FetchMode;
+use henge::unstable::peer_message::PeerMessage;
 
 pub(super) fn start_ring(seed: u64, print_trace: bool, founders: usize) -> World {
     let ring = Some(RingPlan::scripted(founders));

@@ -14,7 +14,7 @@ use crate::plan::s3::S3Plan;
 use crate::world::World;
 use crate::world::s3::{Client, Data, Multipart, key_of};
 use crate::world::tasks::Promise;
-use henge::object::Settings;
+use henge::unstable::object::Settings;
 use henge::unstable::s3::{Code, Error, Sizes};
 use std::rc::Rc;
 

@@ -11,11 +11,12 @@ use crate::plan::ring::RingPlan;
 use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
-use henge::limits::EXPIRY_GRACE_MS;
-use henge::membership::Command;
 use henge::message::{KeyOperation, List, Put, Quorum, Transaction};
-use henge::object::Backend;
-use henge::unstable::{Call, Direction, PlainReply, PlainRequest};
+use henge::unstable::limits::EXPIRY_GRACE_MS;
+use henge::unstable::membership::Command;
+use henge::unstable::message::{Direction, Reply, Request};
+use henge::unstable::object::Backend;
+use henge::unstable::peer::Call;
 use std::num::NonZeroU64;
 
 /// Longer than a link stays busy.
@@ -90,10 +91,9 @@ pub(super) fn stale_owner_lists_folders(seed: u64, print_trace: bool) -> Vec<Vio
     let keys = world.run_task(0, async |task| {
         let mut list = List { prefix: "{f}".into(), after: Bytes::new(), limit: 10, r: Quorum::Default, deadline_ms: 0 };
         let mut keys = Vec::new();
-        let folders = |list: &List| {
-            Call::Request(PlainRequest::Scan { list: list.clone(), delimiter: "/".into(), direction: Direction::Forward })
-        };
-        while let PlainReply::Listed(page) = task.call_locally(folders(&list)).await.into_reply() {
+        let folders =
+            |list: &List| Call::Request(Request::Scan { list: list.clone(), delimiter: "/".into(), direction: Direction::Forward });
+        while let Reply::Listed(page) = task.call_locally(folders(&list)).await.into_reply() {
             keys.extend(page.keys);
             list.after = page.resume_after;
             if !page.more {
@@ -118,7 +118,7 @@ pub(super) fn fallbacks_span_zones(seed: u64, print_trace: bool) -> Vec<Violatio
         wait(&mut world, 2 * SECOND);
 
         let fallbacks = match send(&mut world, owners[0], NativeRequest::Put(put(&key, 0))) {
-            Some(PlainReply::Written(receipt)) => receipt.stood_in.iter().filter_map(|it| world.index_of(it.member)).collect(),
+            Some(Reply::Written(receipt)) => receipt.stood_in.iter().filter_map(|it| world.index_of(it.member)).collect(),
             _ => Vec::new(),
         };
         let spans_zones = fallbacks.iter().any(|n| world.nodes[*n].founder().zone != world.nodes[owners[0]].founder().zone);

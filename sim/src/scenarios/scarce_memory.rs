@@ -8,10 +8,10 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::request::NativeRequest;
 use crate::world::{Action, World};
-use henge::limits::PULL_REQUESTS_MAX;
-use henge::message::{ExchangeMessage, OperationId};
-use henge::storage::Store;
-use henge::unstable::PeerMessage;
+use henge::unstable::limits::PULL_REQUESTS_MAX;
+use henge::unstable::message::{ExchangeMessage, OperationId};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::storage::Store;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -143,7 +143,7 @@ pub(super) fn many_partitions_lag(seed: u64, print_trace: bool) -> Vec<Violation
 }
 
 fn requesting_pull(message: &PeerMessage) -> Option<OperationId> {
-    let PeerMessage::Comparing(exchange) = message else { return None };
+    let PeerMessage::Exchange(exchange) = message else { return None };
     match &**exchange {
         ExchangeMessage::Compare(compare) => Some(compare.pull),
         ExchangeMessage::Walk(walk) => Some(walk.pull),

@@ -13,9 +13,11 @@ use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::serial::{HOLD_TIMEOUT, journal_prefix};
 use crate::world::tasks::Promise;
-use henge::consensus::ConsensusMessage;
-use henge::unstable::redis::Response::{self, Integer};
-use henge::unstable::{JournalSettings, SubscriberId, Topic};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::message::{SubscriberId, Topic};
+use henge::unstable::ops::JournalSettings;
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::Integer;
 use std::time::Duration;
 
 pub(super) fn serial_plan(seed: u64) -> Plan {

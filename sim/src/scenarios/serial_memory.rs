@@ -13,8 +13,8 @@ use crate::plan::serial::CacheScope;
 use crate::workload::redis::Request;
 use crate::world::World;
 use crate::world::serial::cache::pad;
-use henge::unstable::redis::MeasuredMemory;
-use henge::unstable::redis::Response::{self, Integer};
+use henge::unstable::redis::Response::Integer;
+use henge::unstable::redis::{MeasuredMemory, Response};
 
 const LIMIT_BYTES: usize = 32 << 10;
 /// Eviction starts at 85% of the limit. An allocator rounds this size up to seven eighths, which leaves room for a few short keys.

@@ -10,7 +10,8 @@ use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::serial::HOLD_TIMEOUT;
 use crate::world::tasks::Promise;
-use henge::unstable::redis::Response::{self, Integer};
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::Integer;
 
 /// Longer than the deadline of a commit.
 const OUTAGE: u64 = 7 * SECOND;

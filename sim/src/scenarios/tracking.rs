@@ -11,7 +11,8 @@ use crate::world::World;
 use crate::world::serial::cache::pad;
 use crate::world::serial::tracking::{HEALTHY_STALE_MAX, STALE_MAX};
 use crate::world::tasks::Promise;
-use henge::unstable::redis::Response::{self, Array, Integer, Null};
+use henge::unstable::redis::Response;
+use henge::unstable::redis::Response::{Array, Integer, Null};
 
 /// The time that a client gives each of its pipelines.
 const PAUSE: u64 = SECOND / 10;

@@ -14,11 +14,12 @@ use crate::replication::{applies, has_applies};
 use crate::request::NativeRequest;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
-use henge::membership::{Command, Phase};
-use henge::message::{Body, Condition, DotReport, Expiry, KeyOperation, Mutation, Put, Quorum, Remove, Transaction};
-use henge::ring::PartitionId;
-use henge::unstable::PeerMessage;
+use henge::message::{Body, Condition, Expiry, KeyOperation, Mutation, Put, Quorum, Remove, Transaction};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::membership::{Command, Phase};
+use henge::unstable::message::DotReport;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::ring::PartitionId;
 
 pub(super) const X: &str = "{tag}x";
 const Y: &str = "{tag}y";
@@ -288,7 +289,9 @@ pub(super) fn reading_proposer_loses_power(seed: u64, print_trace: bool) -> Vec<
 /// A plain write reaches only a. Once a transaction has read it, every later one must.
 pub(super) fn minority_write_is_read(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, b, _]) = start_owners(seed, print_trace);
-    block(&mut world, |_, _, message| exchange_partition(message).is_some() || applies(message).iter().any(|apply| !apply.relief));
+    block(&mut world, |_, _, message| {
+        exchange_partition(message).is_some() || applies(message).iter().any(|apply| !apply.needs_sync)
+    });
     put_on_one_owner(&mut world, a);
     run(&mut world, a, [read(X)]);
     sever(&mut world, a, b);
@@ -313,7 +316,7 @@ pub(super) fn lease_under_skew(seed: u64, print_trace: bool) -> Vec<Violation> {
 pub(super) fn slow_unlock(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [a, ..]) = start_owners(seed, print_trace);
     run(&mut world, a, [create("holder")]);
-    let is_first_round = |message: &PeerMessage| applies(message).iter().any(|apply| apply.naming != DotReport::Nothing);
+    let is_first_round = |message: &PeerMessage| applies(message).iter().any(|apply| apply.report != DotReport::Nothing);
     world.intercept(move |_, _, message| if is_first_round(message) { Action::Hold } else { Action::Send });
     let request = NativeRequest::Remove(Remove {
         key: X.into(),

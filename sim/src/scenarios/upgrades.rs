@@ -13,13 +13,14 @@ use crate::plan::ring::RingPlan;
 use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
-use henge::membership::{Command, PROTOCOL_MIN, Phase};
-use henge::message::{Apply, DotReport, OperationId, Put, Quorum};
-use henge::peer::Peer;
+use henge::message::{Put, Quorum};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::membership::{Command, PROTOCOL_MIN, Phase};
+use henge::unstable::message::{Apply, DotReport, OperationId};
+use henge::unstable::peer::{Event, Peer};
+use henge::unstable::peer_message::PeerMessage;
 use henge::unstable::redis::Response::{Bulk, Integer};
-use henge::unstable::{Event, PeerMessage};
-use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
+use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
 
 /// Forms a cluster at an old level, which its founders raise at once.
 fn start_at_old_level(mut plan: Plan, print_trace: bool) -> World {
@@ -207,7 +208,7 @@ fn plant(world: &mut World, owners: [usize; 3], name: &str, versions: Vec<Versio
     let apply = Apply {
         operation: OperationId(0),
         key: format!("{TAG}{name}").into(),
-        entry: pack(&Entry::of(versions, DotSet::new())),
+        entry: pack(&Entry::new(versions, DotSet::new())),
         naming: DotReport::Nothing,
         owed: Default::default(),
         relief: false,

@@ -12,7 +12,8 @@ use crate::world::World;
 use crate::world::calls::Call;
 use crate::world::redis::{Frontend, native};
 use henge::message::{Body, Expiry, KeyOperation, Mutation, Transaction, Value};
-use henge::unstable::{Change, PlainReply, Write, WriteOptions};
+use henge::unstable::message::Reply;
+use henge::unstable::ops::{Change, Write, WriteOptions};
 
 const KEY: &str = "k";
 /// The owner that misses writes.
@@ -46,9 +47,7 @@ fn renew(world: &mut World, patch: &'static str, ttl_ms: u64, expected: Ending) 
 /// Expects these siblings, in any order.
 fn expect_values(world: &mut World, expected: &[Value]) {
     let values = match world.read_siblings(KEY, "") {
-        Some(PlainReply::Found(found)) => {
-            found.value.into_iter().chain(found.conflicts.into_iter().flat_map(|it| it.values)).collect()
-        }
+        Some(Reply::Found(found)) => found.value.into_iter().chain(found.conflicts.into_iter().flat_map(|it| it.values)).collect(),
         _ => Vec::new(),
     };
     let holds = values.len() == expected.len() && expected.iter().all(|value| values.contains(value));
@@ -81,7 +80,7 @@ pub(super) fn stale_owner_has_a_deleted_string(seed: u64, print_trace: bool) -> 
 /// The transaction of an increment finds a counter that its coordinator had not seen beside the integer.
 pub(super) fn sum_meets_a_hidden_counter(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace);
-    let Some(PlainReply::Missing(before)) = world.read_siblings(KEY, "") else { return world.violations };
+    let Some(Reply::Missing(before)) = world.read_siblings(KEY, "") else { return world.violations };
     increment(&mut world, 0);
     wait(&mut world, SECOND / 10);
     write(&mut world, Change::Put(Body::Json("10".into())), WriteOptions { context: before.context, ..WriteOptions::default() });

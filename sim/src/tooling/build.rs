@@ -33,7 +33,7 @@ impl Build {
         self.cargo_into(subcommand, &self.target)
     }
 
-    /// Like `cargo`, but with the mutants of `henge::broken` compiled in. Output goes to [`with_mutants`](Build::with_mutants).
+    /// Like `cargo`, but with the mutants of `henge::unstable::broken` compiled in. Output goes to [`with_mutants`](Build::with_mutants).
     ///
     /// Only workspace crates are recompiled; dependencies are shared with the normal build.
     pub fn cargo_with_mutants(&self, subcommand: &str) -> Command {

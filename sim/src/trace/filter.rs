@@ -4,9 +4,10 @@ use crate::history::{History, KeyId, Outcome, Write, key_name};
 use crate::replication::{applies, has_applies};
 use crate::request::{read_key, written_key};
 use bytes::Bytes;
-use henge::message::ExchangeMessage;
-use henge::peer::Origin;
-use henge::unstable::{ForwardBody, PeerMessage, PlainRequest};
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::{ExchangeMessage, Request};
+use henge::unstable::peer::Origin;
+use henge::unstable::peer_message::PeerMessage;
 use std::collections::BTreeSet;
 
 /// The category of an event, for filtering.
@@ -20,7 +21,7 @@ pub enum Category<'a> {
     /// A transaction, its response or a consensus message. Not printed in the trace of one key.
     Consensus,
     /// A client's request.
-    Request(Origin, &'a PlainRequest),
+    Request(Origin, &'a Request),
     /// The response to a client's request.
     Response(Origin),
 }
@@ -77,7 +78,7 @@ impl TraceFilter {
 }
 
 impl KeyFilter {
-    fn targets_key(&self, request: &PlainRequest) -> bool {
+    fn targets_key(&self, request: &Request) -> bool {
         read_key(request).or_else(|| written_key(request)).is_some_and(|key| key == self.name)
     }
 
@@ -94,7 +95,7 @@ impl KeyFilter {
             PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
                 (self.targets_key(request), forward.id.0)
             }
-            PeerMessage::Comparing(exchange) => match &**exchange {
+            PeerMessage::Exchange(exchange) => match &**exchange {
                 ExchangeMessage::FetchEntries(fetch) => (fetch.keys.contains(&self.name), fetch.pull.0),
                 ExchangeMessage::Entries(entries) => return self.operations.contains(&entries.pull.0),
                 _ => return false,
@@ -142,8 +143,9 @@ fn describe_write(write: &Write) -> String {
 mod tests {
     use super::*;
     use crate::request::NativeRequest;
-    use henge::message::{Applied, Fetch, FetchMode, Get, OperationId, Quorum, SyncMode};
-    use henge::vclock::Dots;
+    use henge::message::{Get, Quorum, SyncMode};
+    use henge::unstable::message::{Applied, Fetch, FetchMode, OperationId};
+    use henge::unstable::vclock::Dots;
 
     fn fetch(operation: u64, key: u16) -> PeerMessage {
         PeerMessage::Fetch(Fetch { operation: OperationId(operation), key: key_name(KeyId(key)), mode: FetchMode::Full, hash: 0 })
@@ -162,7 +164,7 @@ mod tests {
         assert!(!filter.accepts(&Category::Message(&fetch(2, 4))) && !filter.accepts(&Category::Message(&applied(2))));
         let get = |key| {
             let (key, r) = (key_name(KeyId(key)), Quorum::Default);
-            PlainRequest::from(NativeRequest::Get(Get {
+            Request::from(NativeRequest::Get(Get {
                 key,
                 path: String::new(),
                 r,

@@ -4,12 +4,12 @@ pub mod filter;
 pub mod transactions;
 
 use crate::replication::{applies, has_applies};
-use crate::request::NativeRequest;
 use bytes::Bytes;
 use filter::{Category, TraceFilter};
-use henge::message::{Apply, DotReport, ExchangeMessage, InternalKey};
-use henge::unstable::{ForwardBody, PeerMessage, PlainReply, PlainRequest};
-use henge::vclock::{Entry, unpack};
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::{Apply, Change, DotReport, ExchangeMessage, InternalKey, Reply, Request};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::{Entry, unpack};
 use std::fmt::{self, Write};
 use std::hash::Hasher;
 use twox_hash::XxHash3_64;
@@ -100,9 +100,9 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Applied(applied) => {
             let operations: Vec<String> = applied.operations.iter().map(|operation| format!("#{}", short(operation.0))).collect();
             let operations = operations.join(" ");
-            match applied.uncovered.is_empty() {
+            match applied.unsuperseded.is_empty() {
                 true => format!("applied {operations}"),
-                false => format!("applied, siblings {:?} {operations}", applied.uncovered),
+                false => format!("applied, siblings {:?} {operations}", applied.unsuperseded),
             }
         }
         PeerMessage::Fetch(fetch) => {
@@ -134,7 +134,7 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::FencePromise(promise) => {
             format!("fenced {} below {} #{}", promise.actor, promise.below.0, short(promise.operation.0))
         }
-        PeerMessage::Comparing(exchange) => summarize_anti_entropy(exchange),
+        PeerMessage::Exchange(exchange) => summarize_anti_entropy(exchange),
         PeerMessage::ActorAsk(ask) => format!("actor query {}", ask.actor),
         PeerMessage::ActorDenial(denial) => format!("actor denial {}", denial.actor),
         other => format!("{other:?}").chars().take(160).collect(),
@@ -142,7 +142,7 @@ pub fn message(message: &PeerMessage) -> String {
 }
 
 fn summarize_apply(apply: &Apply) -> String {
-    let naming = if apply.naming == DotReport::Nothing { "" } else { ", report siblings" };
+    let naming = if apply.report == DotReport::Nothing { "" } else { ", report siblings" };
     format!("apply {} {}{naming} #{}", text(&apply.key), packed(&apply.entry), short(apply.operation.0))
 }
 
@@ -168,50 +168,35 @@ fn summarize_anti_entropy(exchange: &ExchangeMessage) -> String {
 }
 
 /// Summarizes a request.
-pub fn request(request: &PlainRequest) -> String {
+pub fn request(request: &Request) -> String {
     let context = |context: &[u8]| if context.is_empty() { " without a context" } else { " with a context" };
-    match NativeRequest::of(request) {
-        Some(NativeRequest::Put(put)) => {
-            format!("put {} {}{} w={:?} {:?}", text(&put.key), body(&put.body), context(&put.context), put.w, put.retry)
+    match request {
+        Request::Write(write) => {
+            let change = match &write.change {
+                Change::Put(value) => format!("put {} {}", text(&write.key), body(value)),
+                Change::Delete { path } => format!("remove {} `{path}`", text(&write.key)),
+                other => format!("patch {} {other:?}", text(&write.key)),
+            };
+            format!("{change}{} w={:?} {:?}", context(&write.context), write.w, write.retry)
         }
-        Some(NativeRequest::Remove(remove)) => {
-            format!(
-                "remove {} `{}`{} w={:?} {:?}",
-                text(&remove.key),
-                remove.path,
-                context(&remove.context),
-                remove.w,
-                remove.retry
-            )
-        }
-        Some(NativeRequest::Update(update)) => {
-            format!(
-                "patch {} {:?}{} w={:?} {:?}",
-                text(&update.key),
-                update.patch,
-                context(&update.context),
-                update.w,
-                update.retry
-            )
-        }
-        Some(NativeRequest::Get(get)) => format!("get {} `{}` r={:?}", text(&get.key), get.path, get.r),
+        Request::Read(read) => format!("get {} {:?} r={:?}", text(&read.key), read.part, read.r),
         _ => format!("{request:?}").chars().take(120).collect(),
     }
 }
 
 /// Summarizes a response.
-pub fn reply(reply: &PlainReply) -> String {
+pub fn reply(reply: &Reply) -> String {
     match reply {
-        PlainReply::Written(receipt) => {
+        Reply::Written(receipt) => {
             let acks: Vec<String> = receipt.acks.iter().map(|ack| format!("{:?}", ack.member)).collect();
             format!("written as {:?} over {:?}, acks of {}", receipt.dots, receipt.covered, acks.join(" "))
         }
-        PlainReply::Found(found) => {
+        Reply::Found(found) => {
             let conflicts = if found.conflicts.is_empty() { String::new() } else { format!(" conflicts {:?}", found.conflicts) };
             format!("found {:?}{conflicts} as {:?}, {} of {} agreed", found.value, found.dots, found.agreed, found.answered)
         }
-        PlainReply::Missing(missing) => format!("not found on {} replicas", missing.answered),
-        PlainReply::Failed(failure) => format!("{:?}: {}", failure.kind, failure.message),
+        Reply::Missing(missing) => format!("not found on {} replicas", missing.answered),
+        Reply::Failed(failure) => format!("{:?}: {}", failure.kind, failure.message),
         other => format!("{other:?}").chars().take(120).collect(),
     }
 }

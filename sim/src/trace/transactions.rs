@@ -1,10 +1,10 @@
 //! Summaries of transactions and consensus messages.
 
 use super::{packed, short, text};
-use henge::consensus::{Batch, ConsensusMessage};
-use henge::membership::paxos::{Acceptor, Ballot};
 use henge::message::Transaction;
-use henge::unstable::{LockMessage, TransactionResult};
+use henge::unstable::consensus::{Batch, ConsensusMessage};
+use henge::unstable::membership::paxos::{Acceptor, Ballot};
+use henge::unstable::message::{LockMessage, TransactionResult};
 
 /// Summarizes a transaction.
 pub fn request(transaction: &Transaction) -> String {

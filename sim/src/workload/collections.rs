@@ -6,7 +6,7 @@ use bytes::Bytes;
 use henge::message::{
     Expire, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Quorum, Remove, TTL_ABSOLUTE, Transaction, Update, Value,
 };
-use henge::vclock::{Path, Selection};
+use henge::unstable::vclock::{Path, Selection};
 use std::collections::BTreeMap;
 
 /// The number of member names, which fill several blocks of a packed entry.

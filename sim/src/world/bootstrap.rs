@@ -7,11 +7,11 @@ use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::{Violation, placement};
 use crate::rng::SimRng;
-use henge::membership::{PROTOCOL, PROTOCOL_MIN};
-use henge::message::Form;
-use henge::peer::Origin;
-use henge::ring::{Change, ClusterId, Placement};
-use henge::unstable::{PlainReply, PlainRequest};
+use henge::message::ClusterId;
+use henge::unstable::membership::{PROTOCOL, PROTOCOL_MIN};
+use henge::unstable::message::{Form, Reply, Request};
+use henge::unstable::peer::Origin;
+use henge::unstable::ring::{Change, Placement};
 
 /// First client id for bootstrap requests, which use one id per peer.
 const BOOTSTRAP_CLIENT: u64 = 1 << 32;
@@ -44,16 +44,16 @@ impl World {
             && self.nodes[n].peer.is_some()
         {
             let origin = Origin { client: BOOTSTRAP_CLIENT + n as u64, request: self.nodes[n].incarnation };
-            self.send_request(100, n, origin, PlainRequest::Form(Form { change }));
+            self.send_request(100, n, origin, Request::Form(Form { change }));
         }
         self.after(TIMEOUT, Event::Form { node: n });
     }
 
     /// Handles a bootstrap response. Returns false for any other response.
-    pub(crate) fn handle_bootstrap_response(&mut self, origin: Origin, reply: &PlainReply) -> bool {
+    pub(crate) fn handle_bootstrap_response(&mut self, origin: Origin, reply: &Reply) -> bool {
         let Some(n) = origin.client.checked_sub(BOOTSTRAP_CLIENT).filter(|n| *n < self.nodes.len() as u64) else { return false };
         match reply {
-            PlainReply::Formed => self.nodes[n as usize].is_bootstrapped = true,
+            Reply::Formed => self.nodes[n as usize].is_bootstrapped = true,
             other => {
                 let what = format!("{} responded to bootstrap with {other:?}", self.nodes[n as usize].name);
                 self.violations.push(Violation::new("liveness", what));

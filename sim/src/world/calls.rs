@@ -5,13 +5,12 @@ use crate::oracle::Violation;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
-use henge::message::{Failure, FailureKind, Transaction, TransactionReply};
-use henge::peer::Origin;
+use henge::message::{Failure, FailureKind, Transaction};
 use henge::unstable::changes::ChangesResult;
-use henge::unstable::{
-    BriefReply, Call as PeerCall, ChannelReply, Event as PeerEvent, LockId, LockedCall, PlainReply, PlainRequest, RequestError,
-    TransactionRequest, TransactionResult, UpdateReply,
+use henge::unstable::message::{
+    BriefReply, ChannelReply, LockId, LockedCall, Reply, Request, TransactionRequest, TransactionResult, UpdateReply,
 };
+use henge::unstable::peer::{Call as PeerCall, Event as PeerEvent, Origin};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits beyond its deadline (microseconds).
@@ -25,7 +24,7 @@ pub(super) const DELAYED_CLIENT: u64 = 750;
 /// A message from a client.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
-    Request(PlainRequest),
+    Request(Request),
     Transaction(Transaction),
     Frontend(FrontendCall),
 }
@@ -33,7 +32,7 @@ pub(crate) enum Call {
 /// A call of a frontend. It runs in its peer's process, so neither the call nor its response has a frame.
 #[derive(Clone, Debug)]
 pub(crate) enum FrontendCall {
-    Request(PlainRequest),
+    Request(Request),
     Transaction(TransactionRequest),
 }
 
@@ -47,7 +46,7 @@ pub(crate) enum Sent {
 /// The end of a [`Call`].
 #[derive(Debug)]
 pub(crate) enum Response {
-    Request(PlainReply),
+    Request(Reply),
     Transaction(TransactionResult),
     /// The wait for a lock has ended.
     Locked,
@@ -62,11 +61,11 @@ pub(crate) enum Response {
 }
 
 impl Response {
-    pub fn into_reply(self) -> PlainReply {
-        if let Response::Request(reply) = self { reply } else { PlainReply::Failed(self.failure()) }
+    pub fn into_reply(self) -> Reply {
+        if let Response::Request(reply) = self { reply } else { Reply::Failed(self.failure()) }
     }
 
-    pub fn into_transaction_reply(self) -> TransactionReply {
+    pub fn into_transaction_reply(self) -> TransactionResult {
         Ok(self.into_transaction_result()?)
     }
 
@@ -90,7 +89,7 @@ impl Response {
         if let Response::Changes(result) = self { result } else { Err(self.failure()) }
     }
 
-    fn failure(&self) -> RequestError {
+    fn failure(&self) -> Failure {
         let (kind, message) = match self {
             Response::Refused => (FailureKind::Unavailable, "the peer is down"),
             Response::Lost => (FailureKind::Unknown, "there was no response"),
@@ -101,7 +100,7 @@ impl Response {
 }
 
 /// A failure that a client finds by itself.
-pub(super) fn connection_failure(kind: FailureKind, message: &str) -> RequestError {
+pub(super) fn connection_failure(kind: FailureKind, message: &str) -> Failure {
     Failure { kind, message: message.into(), retry_after_ms: 0 }.into()
 }
 
@@ -225,7 +224,7 @@ impl World {
     }
 
     /// Sends a response to a client.
-    pub(crate) fn send_reply(&mut self, delay: u64, origin: Origin, reply: PlainReply) {
+    pub(crate) fn send_reply(&mut self, delay: u64, origin: Origin, reply: Reply) {
         if is_frontend(origin) {
             return self.after(delay, Event::FrontendResponse { origin, response: Box::new(Response::Request(reply)) });
         }

@@ -9,9 +9,9 @@ use crate::plan::EPOCH_MS;
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::collections::{Collection, Extent, Step};
-use henge::message::{FailureKind, Found};
-use henge::ring::PartitionId;
-use henge::unstable::{PlainReply, RequestError};
+use henge::message::{Failure, FailureKind, Found};
+use henge::unstable::message::Reply;
+use henge::unstable::ring::PartitionId;
 
 /// The id of the first of these clients.
 const FIRST_CLIENT: u64 = 600;
@@ -97,26 +97,26 @@ impl World {
                 self.collections[c].collection.apply(step);
                 return Ok(());
             }
-            (_, Response::Transaction(Err(failure))) => PlainReply::Failed(failure),
+            (_, Response::Transaction(Err(failure))) => Reply::Failed(failure),
             (_, response) => response.into_reply(),
         };
         match (step, reply) {
             // Fallback nodes guarantee nothing.
-            (Step::Read(..), PlainReply::Found(found)) if found.stood_in > 0 => Ok(()),
-            (Step::Read(_, extent), PlainReply::Found(found)) => self.check_members(c, extent, Some(&found)),
-            (Step::Read(_, extent), PlainReply::Missing(_)) => self.check_members(c, extent, None),
-            (Step::Expire(..) | Step::End(..), PlainReply::Missing(_)) => self.check_members(c, &Extent::Whole, None),
-            (_, PlainReply::Written(_)) => {
+            (Step::Read(..), Reply::Found(found)) if found.stood_in > 0 => Ok(()),
+            (Step::Read(_, extent), Reply::Found(found)) => self.check_members(c, extent, Some(&found)),
+            (Step::Read(_, extent), Reply::Missing(_)) => self.check_members(c, extent, None),
+            (Step::Expire(..) | Step::End(..), Reply::Missing(_)) => self.check_members(c, &Extent::Whole, None),
+            (_, Reply::Written(_)) => {
                 self.stats.expiry_changes += u64::from(matches!(step, Step::Expire(..) | Step::End(..)));
                 self.collections[c].collection.apply(step);
                 Ok(())
             }
-            (Step::Read(..), PlainReply::Failed(RequestError { kind: FailureKind::Unknown, .. })) => Ok(()),
-            (_, PlainReply::Failed(RequestError { kind: FailureKind::Unknown, .. })) => {
+            (Step::Read(..), Reply::Failed(Failure { kind: FailureKind::Unknown, .. })) => Ok(()),
+            (_, Reply::Failed(Failure { kind: FailureKind::Unknown, .. })) => {
                 self.collections[c].collection = self.new_collection(self.collections[c].id);
                 Ok(())
             }
-            (_, PlainReply::Failed(failure)) if !matches!(failure.kind, FailureKind::BadRequest | FailureKind::TooLarge) => Ok(()),
+            (_, Reply::Failed(failure)) if !matches!(failure.kind, FailureKind::BadRequest | FailureKind::TooLarge) => Ok(()),
             (_, reply) => Err(format!("{step:?} ended with {reply:?}")),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Event, World};
 use crate::plan::schedule::Kind;
-use henge::membership::{Command, PROTOCOL, PROTOCOL_MIN};
+use henge::unstable::membership::{Command, PROTOCOL, PROTOCOL_MIN};
 
 /// The time between attempts to upgrade the cluster (microseconds).
 const UPGRADE_INTERVAL: u64 = 1_000_000;

@@ -2,9 +2,9 @@
 
 use super::World;
 use crate::oracle::Violation;
-use henge::consensus::{ConsensusMessage, Register};
-use henge::peer::Peer;
-use henge::ring::PartitionId;
+use henge::unstable::consensus::{ConsensusMessage, Register};
+use henge::unstable::peer::Peer;
+use henge::unstable::ring::PartitionId;
 
 /// Time for registers to recover or settle after healing (microseconds).
 const TIMEOUT: u64 = 120_000_000;

@@ -13,7 +13,8 @@ use crate::workload::consumer::Consumer;
 use bytes::Bytes;
 use henge::message::FailureKind;
 use henge::unstable::changes::{ChangesReply, Follower, Subject};
-use henge::unstable::{Call, Lookup, Read as KeyRead};
+use henge::unstable::ops::{Lookup, Read as KeyRead};
+use henge::unstable::peer::Call;
 use std::collections::BTreeSet;
 
 /// The id of the first of these clients.

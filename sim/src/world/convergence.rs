@@ -4,12 +4,14 @@ use super::World;
 use crate::history::crdt;
 use crate::oracle::Violation;
 use crate::oracle::views::{self, MemberView};
-use henge::gossip::MemberState;
-use henge::limits::{DEDUP_ENTRIES_MAX, HINT_BYTES_MAX, HINTS_MAX, PULLS_AWAITING_SYNC_MAX, PULLS_MAX, REQUESTS_IN_FLIGHT_MAX};
-use henge::message::{FetchMode, MemberRecord, Rank};
-use henge::peer::Load;
-use henge::ring::PartitionId;
-use henge::vclock::{Actor, DotSet};
+use henge::unstable::gossip::MemberState;
+use henge::unstable::limits::{
+    DEDUP_ENTRIES_MAX, HINT_BYTES_MAX, HINTS_MAX, PULLS_AWAITING_SYNC_MAX, PULLS_MAX, REQUESTS_IN_FLIGHT_MAX,
+};
+use henge::unstable::message::{FetchMode, MemberRecord, Rank};
+use henge::unstable::peer::Load;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::vclock::{Actor, DotSet};
 use std::collections::BTreeMap;
 
 /// Maximum held outputs per peer, far above what a run of this size needs.

@@ -9,13 +9,14 @@ use crate::replication::{applies, has_applies};
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
-use henge::message::{Applied, Apply, FetchMode};
-use henge::peer::Origin;
-use henge::ring::MemberId;
+use henge::message::MemberId;
+use henge::unstable::consensus::ConsensusMessage;
 use henge::unstable::link::Priority;
-use henge::unstable::{Call as PeerCall, Event as PeerEvent, ForwardBody, Heartbeat, PeerMessage, PlainRequest};
-use henge::vclock::{DotSet, Dots, Entry, ExpiresAt, Generation, pack, unpack};
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::{Applied, Apply, FetchMode, Heartbeat, Request};
+use henge::unstable::peer::{Call as PeerCall, Event as PeerEvent, Origin};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::{DotSet, Dots, Entry, ExpiresAt, Generation, pack, unpack};
 
 impl World {
     pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &PeerMessage) {
@@ -229,7 +230,7 @@ impl World {
                 if let Ok(entry) = unpack(&fetched.entry) {
                     let (mut versions, context) = entry.split();
                     versions.iter_mut().for_each(|version| version.expires_at = ExpiresAt::NEVER);
-                    fetched.entry = pack(&Entry::of(versions, context));
+                    fetched.entry = pack(&Entry::new(versions, context));
                 }
             }
             (EnvBug::ExpiryUncovers, message) => {
@@ -242,7 +243,7 @@ impl World {
     }
 
     /// Sends a client request to the peer's current process.
-    pub(crate) fn send_request(&mut self, delay: u64, node: usize, origin: Origin, request: impl Into<PlainRequest>) {
+    pub(crate) fn send_request(&mut self, delay: u64, node: usize, origin: Origin, request: impl Into<Request>) {
         let request = request.into();
         match frames::of_request(origin.request, &request) {
             Ok(frame) => {
@@ -337,6 +338,6 @@ fn strip_context(apply: &mut Apply, predicate: impl Fn(&Entry) -> bool) {
     if let Ok(entry) = unpack(&apply.entry)
         && predicate(&entry)
     {
-        apply.entry = pack(&Entry::of(entry.split().0, DotSet::new()));
+        apply.entry = pack(&Entry::new(entry.split().0, DotSet::new()));
     }
 }

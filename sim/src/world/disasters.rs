@@ -10,11 +10,12 @@ use crate::node::{DiskDamage, Down, Node};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
 use crate::plan::schedule::{Injection, Kind, OccurrenceId};
-use henge::message::ExchangeMessage;
-use henge::ring::{MemberId, PartitionId};
-use henge::storage::Store;
-use henge::unstable::PeerMessage;
-use henge::vclock::Dot;
+use henge::message::MemberId;
+use henge::unstable::message::ExchangeMessage;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::ring::PartitionId;
+use henge::unstable::storage::Store;
+use henge::unstable::vclock::Dot;
 
 /// Polling interval while a disaster waits for the cluster to recover (microseconds).
 const POLL_INTERVAL: u64 = 250_000;
@@ -84,7 +85,7 @@ impl World {
     /// Fires an armed disaster at `source` when `puller` starts walking its Merkle trie.
     pub(super) fn fire_armed_disaster(&mut self, puller: usize, source: MemberId, message: &PeerMessage) {
         if self.armed_disaster.is_some()
-            && let PeerMessage::Comparing(exchange) = message
+            && let PeerMessage::Exchange(exchange) = message
             && matches!(**exchange, ExchangeMessage::Walk(_))
             && let Some(node) = self.index_of(source)
             && let Some((kind, mut injection)) = self.armed_disaster.take()

@@ -10,7 +10,7 @@ use crate::node::{Down, Started};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
 use crate::plan::schedule::{Injection, Kind};
-use henge::storage::{Call, DiskJob};
+use henge::unstable::storage::{Call, DiskJob};
 
 /// Failure rate multiplier for writes and syncs outside the WAL, which are rare.
 const NON_WAL_FACTOR: f64 = 10.0;

@@ -9,11 +9,12 @@ use crate::plan::EnvBug;
 use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
-use henge::membership::Control;
-use henge::message::{FetchMode, Lsn};
-use henge::peer::{LookupHints, Peer};
-use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, PlainReply, Response, link};
+use henge::unstable::link;
+use henge::unstable::membership::Control;
+use henge::unstable::message::{FetchMode, Lsn, Reply};
+use henge::unstable::peer::{Effect, Event as PeerEvent, LookupHints, Peer, Response};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::storage::DiskJob;
 use std::collections::BTreeMap;
 
 impl World {
@@ -191,7 +192,7 @@ impl World {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
                 });
                 let delay = self.client_delay(n, to.client);
-                let is_ack = matches!(reply, PlainReply::Written(_));
+                let is_ack = matches!(reply, Reply::Written(_));
                 self.send_reply(delay, to, reply);
                 self.maybe_cut_power_after_ack(n, is_ack);
             }

@@ -4,8 +4,8 @@ use super::World;
 use crate::history::{Values, key_name};
 use crate::oracle::expiry;
 use crate::plan::EPOCH_MS;
-use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::FetchMode;
+use henge::unstable::limits::EXPIRY_GRACE_MS;
+use henge::unstable::message::FetchMode;
 use std::collections::BTreeSet;
 
 /// Allowance for the expiry sweep, which runs once a second on a limited number of keys (milliseconds).

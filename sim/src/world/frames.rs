@@ -4,11 +4,13 @@ use super::calls::Call;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
-use henge::consensus::ConsensusMessage;
-use henge::limits::FRAME_BYTES_MAX;
-use henge::message::{PartialFetch, Reply, Request, Transaction};
-use henge::unstable::{Event, PeerMessage, PlainReply, PlainRequest, TransactionResult};
-use henge::wire::{
+use henge::message::Transaction;
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::limits::FRAME_BYTES_MAX;
+use henge::unstable::message::{PartialFetch, Reply, Request, TransactionResult};
+use henge::unstable::peer::Event;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::wire::{
     ExtensionKind, Frame, WireError, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_reply,
     encode_request, encode_transaction, encode_transaction_reply, take_frame,
 };
@@ -73,12 +75,12 @@ pub(super) fn describe(payload: &PeerMessage) -> String {
 }
 
 /// Encodes a request.
-pub(super) fn of_request(id: u64, request: &PlainRequest) -> Result<Bytes, String> {
+pub(super) fn of_request(id: u64, request: &Request) -> Result<Bytes, String> {
     encode(|out| encode_request(id, &Request::from(request.clone()), out))
 }
 
 /// Encodes a response.
-pub(super) fn of_reply(id: u64, reply: &PlainReply) -> Result<Bytes, String> {
+pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
     encode(|out| encode_reply(id, &Reply::from(reply.clone()), out))
 }
 
@@ -101,8 +103,8 @@ pub(super) fn call(frame: Bytes) -> Result<Call, String> {
 }
 
 /// Decodes a response.
-pub(super) fn reply(frame: Bytes) -> Result<PlainReply, String> {
-    decode_reply(&parse_frame(frame)?).map(PlainReply::from).map_err(|error| error.to_string())
+pub(super) fn reply(frame: Bytes) -> Result<Reply, String> {
+    decode_reply(&parse_frame(frame)?).map(Reply::from).map_err(|error| error.to_string())
 }
 
 /// Decodes the response to a transaction.

@@ -4,8 +4,9 @@ use super::World;
 use super::redis::{Connection, Frontend};
 use super::tasks::{Promise, Task};
 use crate::workload::redis::Request;
+use henge::unstable::abandonment::{ConnectionWatch, Interruptions};
+use henge::unstable::ops::Backend;
 use henge::unstable::redis::Response;
-use henge::unstable::{Backend, ConnectionWatch, Interruptions};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

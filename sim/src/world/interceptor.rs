@@ -2,9 +2,10 @@
 
 use super::{Event, World, frames};
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
-use henge::unstable::{ChannelMessage, PeerMessage};
-use henge::vclock::Generation;
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::message::ChannelMessage;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::vclock::Generation;
 
 /// The interceptor's action for a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

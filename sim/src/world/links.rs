@@ -3,8 +3,7 @@
 use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::Violation;
-use henge::peer::HandshakeVerdict;
-use henge::unstable::Event as PeerEvent;
+use henge::unstable::peer::{Event as PeerEvent, HandshakeVerdict};
 
 impl World {
     pub(super) fn dial_all(&mut self, n: usize) {
@@ -47,7 +46,7 @@ impl World {
         let (mine, theirs) = (left.identity(), right.identity());
         for (subject, verdict) in [(b, left.validate_handshake(&theirs)), (a, right.validate_handshake(&mine))] {
             match verdict {
-                HandshakeVerdict::Welcome => {}
+                HandshakeVerdict::Accepted => {}
                 HandshakeVerdict::Copy(reason) => return self.on_stale_copy_rejected(subject, &reason),
                 HandshakeVerdict::Refused(reason) | HandshakeVerdict::Myself(reason) => {
                     return self.violations.push(Violation::new("liveness", format!("a link is refused: {reason}")));

@@ -70,12 +70,14 @@ use crate::rng::SimRng;
 use crate::trace::Trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
-use henge::peer::Origin;
-use henge::ring::{Change, MemberId, PartitionId, Placement};
-use henge::storage::DiskJob;
-use henge::unstable::{ChannelMessage, Effect, Event as PeerEvent, PeerMessage, SubscriberId};
-use henge::vclock::{Actor, DotSet, Generation};
+use henge::message::MemberId;
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::message::{ChannelMessage, SubscriberId};
+use henge::unstable::peer::{Effect, Event as PeerEvent, Origin};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::ring::{Change, PartitionId, Placement};
+use henge::unstable::storage::DiskJob;
+use henge::unstable::vclock::{Actor, DotSet, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A run with more events is considered livelocked. Scaled up for large clusters.

@@ -8,12 +8,13 @@ use crate::oracle::{Violation, expiry};
 use crate::replication::applies;
 use crate::request::read_key;
 use bytes::Bytes;
-use henge::message::{Fetch, FetchMode, OperationId};
-use henge::peer::{LookupHints, Origin};
-use henge::ring::MemberId;
-use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent, ForwardBody, PeerMessage, PlainReply};
-use henge::vclock::{Dot, DotSet, Entry, unpack};
+use henge::message::MemberId;
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::{Fetch, FetchMode, OperationId, Reply};
+use henge::unstable::peer::{Effect, Event as PeerEvent, LookupHints, Origin};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::storage::DiskJob;
+use henge::unstable::vclock::{Dot, DotSet, Entry, unpack};
 
 /// Operation id of oracle queries.
 const AUDIT: OperationId = OperationId(u64::MAX);
@@ -70,7 +71,7 @@ impl World {
         }
     }
 
-    pub(super) fn record_receipt(&mut self, n: usize, to: Origin, reply: &PlainReply) {
+    pub(super) fn record_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
         let Some((key, epoch)) = self.key_of_request(to) else { return };
         // Only owners are checked; other peers just relay the coordinator's response.
         if !self.routes_since(epoch, key).all(|route| route.owners().contains(&self.nodes[n].member)) {
@@ -79,7 +80,7 @@ impl World {
         if !self.relayed_reads.contains(&(n, key)) {
             self.check_unexpired(n, key, reply);
         }
-        let PlainReply::Written(receipt) = reply else { return };
+        let Reply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;
         if receipt.acks.iter().any(|ack| ack.member == member) {
             self.nodes[n].shadow.on_reported(&key_name(key), receipt.dots.iter().copied());
@@ -88,8 +89,8 @@ impl World {
 
     /// Expiry oracle: a response contains no value that has expired on the responder's clock. Must be called as the response is
     /// sent.
-    fn check_unexpired(&mut self, n: usize, key: KeyId, reply: &PlainReply) {
-        let PlainReply::Found(found) = reply else { return };
+    fn check_unexpired(&mut self, n: usize, key: KeyId, reply: &Reply) {
+        let Reply::Found(found) = reply else { return };
         let wall_ms = self.nodes[n].now(self.time).wall_ms;
         let values = self.dots.values(self.partition(key).0, &found.dots);
         self.violations.extend(expiry::check_response(&self.history, (&self.nodes[n].name, wall_ms), key, &values));

@@ -7,9 +7,12 @@ use super::{Event, Stream, World, frames};
 use crate::node::{Down, Node};
 use crate::oracle::Violation;
 use crate::plan::schedule::Kind;
-use henge::consensus::ConsensusMessage;
-use henge::membership::{PROTOCOL_MIN, RingConfig, Topology};
-use henge::unstable::{Effect, ForwardBody, PeerMessage, PlainReply, Response};
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::membership::{PROTOCOL_MIN, RingConfig, Topology};
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::Reply;
+use henge::unstable::peer::{Effect, Response};
+use henge::unstable::peer_message::PeerMessage;
 use std::collections::BTreeSet;
 
 /// How often a run checks whether it can lower the level (microseconds).
@@ -143,11 +146,11 @@ fn needs_upgrade(effect: &Effect) -> bool {
     };
     match effect {
         Effect::Respond { response, .. } => {
-            matches!(response, Response::Request(PlainReply::Written(_)) | Response::Transaction(Ok(_)))
+            matches!(response, Response::Request(Reply::Written(_)) | Response::Transaction(Ok(_)))
         }
         Effect::Send { message: PeerMessage::Consensus(messages), .. } => messages.iter().any(serves_transaction),
         Effect::Send { message: PeerMessage::Forwarding(message), .. } => {
-            matches!(message.body, ForwardBody::Reply(PlainReply::Written(_)))
+            matches!(message.body, ForwardBody::Reply(Reply::Written(_)))
         }
         _ => false,
     }

@@ -4,12 +4,13 @@
 //! of a frame travel together.
 
 use bytes::{Bytes, BytesMut};
-use henge::consensus::ConsensusMessage;
-use henge::limits::FRAME_BYTES_MAX;
-use henge::ring::MemberId;
-use henge::unstable::PeerMessage;
-use henge::unstable::link::{self, BulkQueue, Decoded, Decoder, Priority, SendQueues};
-use henge::wire::{BatchRecord, OpenBatch, WireError, take_frame};
+use henge::message::MemberId;
+use henge::unstable::consensus::ConsensusMessage;
+use henge::unstable::limits::FRAME_BYTES_MAX;
+use henge::unstable::link;
+use henge::unstable::link::{BulkQueue, Decoded, Decoder, Priority, SendQueues};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::wire::{BatchRecord, OpenBatch, WireError, take_frame};
 use std::error::Error;
 
 /// Far less than the server's fragments, so that the small values of a run are split.
@@ -119,8 +120,8 @@ impl SendQueues for PacketQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::message::{Fetch, FetchMode, OperationId};
-    use henge::wire::ExtensionKind;
+    use henge::unstable::message::{Fetch, FetchMode, OperationId};
+    use henge::unstable::wire::ExtensionKind;
 
     #[test]
     fn a_message_travels_in_a_batch_or_in_fragments() {

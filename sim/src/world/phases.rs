@@ -12,8 +12,9 @@ use crate::plan::schedule::Occurrence;
 use crate::request::NativeRequest;
 use crate::trace::filter::writes_of;
 use crate::workload::Operation;
-use henge::message::{FetchMode, Get, Quorum};
-use henge::vclock::{Entry, Path, render};
+use henge::message::{Get, Quorum};
+use henge::unstable::message::FetchMode;
+use henge::unstable::vclock::{Entry, Path, render};
 use std::collections::VecDeque;
 
 /// First client id for the final reads.

@@ -5,7 +5,7 @@ use crate::plan::schedule::OccurrenceId;
 use crate::rng::SimRng;
 
 /// How long a draining peer waits before it stops regardless (microseconds).
-const DRAIN_TIMEOUT: u64 = henge::unstable::DRAIN_TIMEOUT.as_micros() as u64;
+const DRAIN_TIMEOUT: u64 = henge::unstable::server::DRAIN_TIMEOUT.as_micros() as u64;
 /// How often a rolling restart checks whether it can go on (microseconds).
 const POLL_INTERVAL: u64 = 30_000;
 
@@ -85,7 +85,7 @@ impl World {
         node.is_draining = true;
         let incarnation = node.incarnation;
         self.after(DRAIN_TIMEOUT, Event::Stop { node: n, incarnation });
-        self.step(n, henge::unstable::Event::Wake);
+        self.step(n, henge::unstable::peer::Event::Wake);
     }
 
     /// Has a peer finish its log and go down.

@@ -4,7 +4,8 @@ use super::{Event, World};
 use crate::node::pace::Slowdown;
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
-use henge::unstable::{Stage, stage_of, step_backs};
+use henge::unstable::message::Stage;
+use henge::unstable::peer::{stage_of, step_backs};
 
 const SECOND: u64 = 1_000_000;
 /// A lossy link stalls for this long in each period, as TCP does until it resends a segment (microseconds).

@@ -1,6 +1,7 @@
 //! Run statistics.
 
-use henge::message::{FailureKind, TransactionReply};
+use henge::message::FailureKind;
+use henge::unstable::message::TransactionResult;
 use std::collections::BTreeMap;
 
 /// Request and fault counts of a run.
@@ -158,7 +159,7 @@ impl TransactionCounts {
         self.evaluated() + self.unknown + self.refused
     }
 
-    pub(crate) fn count(&mut self, reply: &TransactionReply) {
+    pub(crate) fn count(&mut self, reply: &TransactionResult) {
         match reply {
             Ok(outcome) if outcome.succeeded() => self.succeeded += 1,
             Ok(_) => self.condition_failed += 1,

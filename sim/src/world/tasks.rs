@@ -8,11 +8,13 @@ use super::redis::Listener;
 use super::{Event, World};
 use crate::request::written_key;
 use crate::rng::SimRng;
-use henge::limits::REQUEST_DEADLINE_MS;
-use henge::message::{Transaction, TransactionReply};
-use henge::object::Settings;
-use henge::peer::{Now, Origin};
-use henge::unstable::{Call as PeerCall, CheckedTime, LockedCall, PlainReply, PlainRequest, SharedRequester, checked_time};
+use henge::message::Transaction;
+use henge::unstable::abandonment::SharedRequester;
+use henge::unstable::limits::REQUEST_DEADLINE_MS;
+use henge::unstable::message::{LockedCall, Reply, Request, TransactionResult};
+use henge::unstable::object::Settings;
+use henge::unstable::peer::{Call as PeerCall, Now, Origin, checked_time};
+use henge::unstable::vclock::CheckedTime;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -207,11 +209,11 @@ impl Task {
     }
 
     /// Calls take the path of any client's, so they may also be delayed and reordered.
-    pub(super) fn request_as(&self, client: u64, request: PlainRequest) -> Promise<PlainReply> {
+    pub(super) fn request_as(&self, client: u64, request: Request) -> Promise<Reply> {
         self.send(client, Call::Request(request), Response::into_reply)
     }
 
-    pub(super) fn transact_as(&self, client: u64, transaction: Transaction) -> Promise<TransactionReply> {
+    pub(super) fn transact_as(&self, client: u64, transaction: Transaction) -> Promise<TransactionResult> {
         self.send(client, Call::Transaction(transaction), Response::into_transaction_reply)
     }
 

@@ -7,9 +7,10 @@ use crate::plan::schedule::Kind;
 use crate::plan::{HINT_DELIVERY_CUT, STALL};
 use crate::replication::applies;
 use crate::rng::SimRng;
-use henge::message::Apply;
-use henge::ring::{MemberId, PartitionId};
-use henge::unstable::PeerMessage;
+use henge::message::MemberId;
+use henge::unstable::message::Apply;
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::ring::PartitionId;
 
 /// Maximum isolation of an anti-entropy pair (microseconds), long enough for the damaged peer to restart.
 const ISOLATION: u64 = 8_000_000;
@@ -57,7 +58,7 @@ impl World {
         let is_commit = |apply: &Apply| self.named_keys.contains(&apply.key);
         if self.faults_active
             && self.hint_cut_armed
-            && matches!(applies(message)[..], [apply] if apply.relief && apply.owed.is_empty() && !is_commit(apply))
+            && matches!(applies(message)[..], [apply] if apply.needs_sync && apply.hint_targets.is_empty() && !is_commit(apply))
             && let Some(to) = self.index_of(to)
             && self.schedule.chance(Kind::CutHintDelivery, self.plan.triggers.cut_before_hint_delivery)
             && let Some(mut injection) = self.schedule.next_injection(Kind::CutHintDelivery)

@@ -3,8 +3,7 @@
 use super::Trial;
 use super::testing::versions::{dot, version};
 use super::testing::{Fixture, delete, json, put, remove, set};
-use henge::message::StoodIn;
-use henge::ring::MemberId;
+use henge::message::{FallbackAck, MemberId};
 use sim::history::WriteId;
 use sim::oracle::receipts::{self, Participants};
 use std::collections::BTreeSet;
@@ -25,7 +24,7 @@ impl Fixture {
 
     /// Checks a W=2 receipt with these acks and these (fallback node, hint targets) pairs.
     fn check_acks(&mut self, id: WriteId, acked: &[u128], stood_in: &[(u128, &[u128])]) {
-        let fallback = |(member, targets): &(u128, &[u128])| StoodIn {
+        let fallback = |(member, targets): &(u128, &[u128])| FallbackAck {
             member: MemberId(*member),
             owed: members(targets).into_iter().collect(),
         };

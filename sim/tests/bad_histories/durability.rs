@@ -4,8 +4,8 @@ use super::Trial;
 use super::testing::Fixture;
 use super::testing::versions::{dot, entry};
 use bytes::Bytes;
-use henge::ring::MemberId;
-use henge::vclock::Entry;
+use henge::message::MemberId;
+use henge::unstable::vclock::Entry;
 
 const KEY: Bytes = Bytes::from_static(b"key:0");
 

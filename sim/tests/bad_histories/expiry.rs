@@ -3,7 +3,7 @@
 use super::Trial;
 use super::testing::versions::{entry, version};
 use super::testing::{Fixture, ids, put, read};
-use henge::vclock::{Entry, ExpiresAt, Version};
+use henge::unstable::vclock::{Entry, ExpiresAt, Version};
 use sim::history::KeyId;
 use sim::oracle::expiry;
 use sim::plan::EPOCH_MS;
@@ -21,7 +21,7 @@ impl Fixture {
 
     /// An owner still holds a value that expires at `expiry_ms`, when everything expired by `due_ms` must have been dropped.
     fn keeps_until(&mut self, expiry_ms: u64, due_ms: u64) {
-        let kept = Entry::of(
+        let kept = Entry::new(
             vec![Version { expires_at: ExpiresAt::from_stored(expiry_ms), ..version(1, "", "v1") }],
             entry(&[], &[]).context().clone(),
         );

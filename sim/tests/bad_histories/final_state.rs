@@ -3,7 +3,7 @@
 use super::Trial;
 use super::testing::versions::entry;
 use super::testing::{Fixture, ids, put};
-use henge::vclock::{Entry, ExpiresAt, Version};
+use henge::unstable::vclock::{Entry, ExpiresAt, Version};
 use sim::history::KeyId;
 use sim::oracle::owners::{self, OwnerState};
 
@@ -22,8 +22,8 @@ impl Fixture {
 /// Dot 1 with a later timestamp.
 fn later() -> Entry {
     let (versions, context) = entry(&[1], &[]).split();
-    let later = versions.into_iter().map(|version| Version { time: henge::vclock::Timestamp(9), ..version });
-    Entry::of(later.collect::<Vec<_>>(), context)
+    let later = versions.into_iter().map(|version| Version { time: henge::unstable::vclock::Timestamp(9), ..version });
+    Entry::new(later.collect::<Vec<_>>(), context)
 }
 
 pub const TRIALS: &[Trial] = &[
@@ -132,7 +132,7 @@ pub const TRIALS: &[Trial] = &[
 /// Dot 1 with an expiry.
 fn entry_until(expiry_ms: u64) -> Entry {
     let (versions, context) = entry(&[1], &[]).split();
-    Entry::of(
+    Entry::new(
         versions
             .into_iter()
             .map(|version| Version { expires_at: ExpiresAt::from_stored(expiry_ms), ..version })

@@ -1,9 +1,9 @@
 //! Membership oracle: a peer's view of a member regresses, or differs from that member's own record.
 
 use super::Trial;
-use henge::message::{MemberRecord, Rank};
-use henge::ring::MemberId;
-use henge::vclock::{Actor, Generation};
+use henge::message::MemberId;
+use henge::unstable::message::{MemberRecord, Rank};
+use henge::unstable::vclock::{Actor, Generation};
 use sim::oracle::views::{MemberView, ViewTracker, differs};
 
 const MEMBER: MemberId = MemberId(1);

@@ -34,7 +34,7 @@ pub(crate) struct Cardinality {
 
 /// A read that depends on all members of a collection, but returns few.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum MemberQuery {
+pub enum MemberQuery {
     Page(PageRequest),
     Ranks(Box<RankQuery>),
 }

@@ -1,8 +1,8 @@
 //! The expected contents of the fixture, as written by tests/fixtures/release_files.py. Those of later releases include them.
 
 use crate::harness::conflict;
-use henge::auth::{Grant, Rights};
 use henge::message::{Found, Members, Typed, Value};
+use henge::unstable::auth::{Grant, Rights};
 
 /// One hash tag for each of the four partitions.
 pub const GROUPS: [&str; 4] = ["{0}", "{1}", "{6}", "{2}"];

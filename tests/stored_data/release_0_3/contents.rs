@@ -2,8 +2,8 @@
 
 use super::buckets::OBJECTS;
 use crate::stored_data::release_0_2::contents::{self as earlier, Expected, GROUPS, STAGES, json, large_hash};
-use henge::auth::{Grant, Rights};
 use henge::message::Value;
+use henge::unstable::auth::{Grant, Rights};
 
 /// Every key that was ever written, with its state at the end of these stages.
 pub fn keys(stages: &[&str]) -> Vec<(String, Expected)> {

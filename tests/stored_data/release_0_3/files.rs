@@ -6,9 +6,12 @@ use crate::harness::s3::{Credentials, Request, S3, completion, pattern};
 use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools};
 use crate::stored_data::release_0_2::contents::{GROUPS, YEAR_2100_MS, large_hash};
 use crate::stored_data::release_files::{self, HINT_TARGET, Release, back_up_offline, saved, unpack};
-use henge::client::{Connection, Options};
-use henge::message::{self, Get, KeyOperation, Quorum, Reply, Value};
-use henge::ring::partition_of;
+use henge::client::Options;
+use henge::message;
+use henge::message::{Get, KeyOperation, Quorum, Value};
+use henge::unstable::client::Connection;
+use henge::unstable::message::Reply;
+use henge::unstable::ring::partition_of;
 use serde_json::Value as Json;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -47,13 +50,13 @@ async fn hints_are_delivered_with_their_deltas_to_an_owner_under_the_changed_n()
     release_files::await_hint_delivery(&cluster.peers[0]).await;
 
     let mut target = Connection::open(&cluster.peers[1].address, &Options::default()).await.unwrap();
-    let Ok(Reply::Ring(ring)) = target.request(&message::Request::Ring).await else { panic!("expected a ring") };
+    let Ok(Reply::Ring(ring)) = target.request(&henge::unstable::message::Request::Ring).await else { panic!("expected a ring") };
     assert!(ring.owners.iter().all(|owners| owners.len() == 3));
 
     let fallback = ring.members.iter().position(|member| member.name == fallback).unwrap() as u16;
     let is_hinted = |group: &&str| !ring.owners[usize::from(partition_of(group.as_bytes(), 4).0)].contains(&fallback);
     let key = format!("{}log:patched", GROUPS.into_iter().find(is_hinted).unwrap());
-    let reply = target.request(&message::Request::from(Get { r: Quorum::Exactly(1), ..get(&key) })).await;
+    let reply = target.request(&henge::unstable::message::Request::from(Get { r: Quorum::Exactly(1), ..get(&key) })).await;
     let Ok(Reply::Found(found)) = reply else { panic!("{key}: {reply:?}") };
     large_hash(true).assert(&key, Some(found));
 }

@@ -3,8 +3,8 @@
 use super::buckets::OBJECTS;
 use crate::stored_data::release_0_2::contents::{Expected, GROUPS, STAGES, json};
 use crate::stored_data::release_0_3::contents as earlier;
-use henge::auth::{Grant, Rights};
 use henge::message::Value;
+use henge::unstable::auth::{Grant, Rights};
 
 /// The prefix with which a grant covers all of database 1.
 const DATABASE_1: &[u8] = b"\xffhenge\x9c\x41\xe7\x0b\xd2\x58\xa6\x13\xf4\x8e\xdb\x01";

@@ -5,7 +5,7 @@ use crate::harness::s3::{Credentials, S3};
 use crate::harness::{Folder, Frontend, Peer, henge};
 use crate::stored_data::release_0_4::{buckets, contents, databases};
 use crate::stored_data::release_files::{self, Release, back_up_offline, saved, unpack};
-use henge::auth::{Grant, Rights};
+use henge::unstable::auth::{Grant, Rights};
 
 pub const RELEASE: Release = Release { version: "0.5.0", keys: contents::keys, grants, has_spread_chunks: true };
 pub const FRONTENDS: [Frontend; 3] = [Frontend::Resp, Frontend::Serial, Frontend::S3];

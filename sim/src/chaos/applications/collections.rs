@@ -162,7 +162,7 @@ impl Collection {
     }
 
     fn observe(&self, member: &str, found: &Why, current_at: Option<Duration>) {
-        let expiring = found.versions.iter().filter(|version| version.expiry_ms != 0 && version.fate != "replaced");
+        let expiring = found.versions.iter().filter(|version| version.expiry_ms != 0 && version.status != "replaced");
         let observations = expiring.map(|version| Observation { member: member.into(), expiry_ms: version.expiry_ms, current_at });
         self.state.lock().expiries.observations.extend(observations);
     }
@@ -244,7 +244,7 @@ struct Replica {
 #[derive(Deserialize)]
 struct Version {
     expiry_ms: u64,
-    fate: String,
+    status: String,
 }
 
 impl Why {

@@ -8,7 +8,9 @@ use crate::idioms::splits::{self, Phase, SITE};
 use crate::idioms::{self, Application, Idiom, Reply};
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
-use henge::message::{self, Get, Quorum};
+use henge::message;
+use henge::message::{Get, Quorum};
+use henge::unstable::client::RawClient;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::LocalSet;
@@ -122,7 +124,10 @@ async fn wait_for_equal_replicas(cluster: &Cluster) -> Result<(), String> {
         };
         // Each owner's read also repairs its own replica.
         for peer in 0..cluster.len() {
-            let agree = async || match client.request_at(cluster.client_address(peer), message::Request::Get(get.clone())).await {
+            let agree = async || match client
+                .request_at(cluster.client_address(peer), henge::unstable::message::Request::from(get.clone()))
+                .await
+            {
                 message::Reply::Found(found) => (found.agreed == found.answered).then_some(()),
                 message::Reply::Missing(_) => Some(()),
                 _ => None,

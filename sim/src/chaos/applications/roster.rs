@@ -13,7 +13,7 @@ use super::{Application, Shared};
 use crate::chaos::cluster::name;
 use crate::rng::SimRng;
 use henge::message::RingTable;
-use henge::ring::partition_of;
+use henge::unstable::ring::partition_of;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@
 
 use super::namespaces::NamespaceHandle;
 use bytes::{Bytes, BytesMut};
-use henge::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
-use henge::wire::{Role, decode_hello, take_frame};
+use henge::unstable::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
+use henge::unstable::wire::{Role, decode_hello, take_frame};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};

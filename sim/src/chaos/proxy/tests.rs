@@ -2,9 +2,9 @@
 
 use super::{Link, LinkFaults, Proxy};
 use bytes::BytesMut;
-use henge::ring::MemberId;
-use henge::vclock::{Actor, Generation};
-use henge::wire::{Hello, Identity, Role, Versions, encode_hello};
+use henge::message::MemberId;
+use henge::unstable::vclock::{Actor, Generation};
+use henge::unstable::wire::{Hello, Identity, Role, Versions, encode_hello};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

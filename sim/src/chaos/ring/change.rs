@@ -7,7 +7,7 @@ use crate::chaos::nemesis::faults::{Kind, Step};
 use crate::chaos::nemesis::injector::Injector;
 use crate::chaos::program::Launch;
 use crate::chaos::wait_until;
-use henge::membership::{Phase, RingConfig};
+use henge::unstable::membership::{Phase, RingConfig};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;

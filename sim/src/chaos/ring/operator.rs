@@ -3,8 +3,9 @@
 use crate::chaos::nemesis::injector::Injector;
 use crate::chaos::program::Program;
 use crate::chaos::wait_until;
-use henge::client::{Admin, Options};
-use henge::membership::{AdminReply, AdminRequest, Phase, RingConfig, RingReport};
+use henge::client::Options;
+use henge::unstable::client::Admin;
+use henge::unstable::membership::{AdminReply, AdminRequest, Phase, RingConfig, RingReport};
 use std::process::Stdio;
 
 /// The exit code of a command that may still take effect.

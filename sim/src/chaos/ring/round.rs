@@ -14,7 +14,7 @@ use crate::chaos::wait_until;
 use crate::history::KeyId;
 use crate::rng::SimRng;
 use henge::message::RingTable;
-use henge::ring::partition_of;
+use henge::unstable::ring::partition_of;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -92,7 +92,7 @@ impl<'a> Peers<'a> {
         for peer in &self.peers {
             wait_until("links between all peers, and no pending hints", async || {
                 let status = self.client.status_at(&peer.address).await.ok()?;
-                (status.links.iter().all(|link| link.up) && status.member.debts.iter().all(|target| target.hints == 0))
+                (status.links.iter().all(|link| link.up) && status.member.hints.iter().all(|target| target.hints == 0))
                     .then_some(())
             })
             .await?;

@@ -6,7 +6,9 @@ use crate::chaos::wait_until;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::client::Client;
-use henge::message::{Body, Get, List, Put, Quorum, Remove, Reply, Request, Update, Value};
+use henge::message::{Body, Get, List, Put, Quorum, Remove, Update, Value};
+use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply, Request};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -119,7 +121,7 @@ impl Workload {
             sleep_until(due).await;
             let counter = rng.chance(0.05).then(|| rng.below(COUNTERS as u64) as usize);
             let write = match counter {
-                Some(counter) => Request::Update(Update::increment(counter_key(counter), "", 1)),
+                Some(counter) => Request::from(Update::increment(counter_key(counter), "", 1)),
                 None => self.session_write(&mut rng),
             };
             if let Reply::Written(_) = self.send(write, due, &mut rng).await {
@@ -144,24 +146,16 @@ impl Workload {
             55..80 => self.active_session(rng),
             80..90 => {
                 let key = self.active_session(rng);
-                return Request::Remove(Remove {
-                    key,
-                    path: String::new(),
-                    context,
-                    w,
-                    deadline_ms: 0,
-                    retry: None,
-                    strict: false,
-                });
+                return Request::from(Remove { key, path: String::new(), context, w, deadline_ms: 0, retry: None, strict: false });
             }
             _ => {
                 // A rate limiter's window: incremented a few times, then left to expire.
                 let key = format!("window:{}", self.state.borrow().sessions / 16 + rng.below(64)).into();
-                return Request::Update(Update { ttl_ms, ..Update::increment(key, "", 1) });
+                return Request::from(Update { ttl_ms, ..Update::increment(key, "", 1) });
             }
         };
         let body = if rng.chance(0.1) { Body::Json(SESSION_DOCUMENT.into()) } else { Body::Bytes(SESSION_VALUE.into()) };
-        Request::Put(Put { key, body, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms, wants_context: false })
+        Request::from(Put { key, body, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms, wants_context: false })
     }
 
     fn active_session(&self, rng: &mut SimRng) -> Bytes {
@@ -174,7 +168,7 @@ impl Workload {
         let mut after = Bytes::new();
         while !self.state.borrow().is_stopped {
             let list = List { prefix: "session:".into(), after, limit: 100, r: Quorum::Default, deadline_ms: 0 };
-            after = match self.send(Request::List(list), Instant::now(), &mut rng).await {
+            after = match self.send(Request::from(list), Instant::now(), &mut rng).await {
                 Reply::Listed(page) => page.resume_after,
                 _ => Bytes::new(),
             };
@@ -213,7 +207,7 @@ fn counter_key(counter: usize) -> Bytes {
 }
 
 fn get(key: Bytes, r: Quorum) -> Request {
-    Request::Get(Get {
+    Request::from(Get {
         key,
         path: String::new(),
         r,

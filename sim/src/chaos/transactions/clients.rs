@@ -10,7 +10,8 @@ use crate::chaos::{WAIT_TIMEOUT, wait_until};
 use crate::linearizability::{Recorder, Report, Workload};
 use crate::rng::SimRng;
 use henge::client::{Client, Options};
-use henge::message::{FailureKind, Transaction, TransactionReply};
+use henge::message::{FailureKind, Transaction};
+use henge::unstable::message::TransactionResult;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -132,7 +133,7 @@ impl Shared {
         }
     }
 
-    async fn transact(&self, route: &mut Route, transaction: &Transaction) -> TransactionReply {
+    async fn transact(&self, route: &mut Route, transaction: &Transaction) -> TransactionResult {
         let call = self.lock().recorder.invoke(transaction);
         self.lock().counts(transaction).issued += 1;
         let reply = route.transact(transaction).await;
@@ -148,7 +149,7 @@ impl State {
         if transaction.is_read_only() { &mut self.reads } else { &mut self.writes }
     }
 
-    fn count_reply(&mut self, transaction: &Transaction, reply: &TransactionReply) {
+    fn count_reply(&mut self, transaction: &Transaction, reply: &TransactionResult) {
         let counts = self.counts(transaction);
         counts.answered += u64::from(reply.is_ok());
         let Err(failure) = reply else { return };

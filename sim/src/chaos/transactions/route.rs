@@ -2,9 +2,11 @@
 
 use bytes::BytesMut;
 use henge::client::Client;
-use henge::limits::FRAME_BYTES_MAX;
-use henge::message::{Failure, FailureKind, Transaction, TransactionReply};
-use henge::wire::{self, Frame, Hello, Role, Versions};
+use henge::message::{Failure, FailureKind, Transaction};
+use henge::unstable::limits::FRAME_BYTES_MAX;
+use henge::unstable::message::TransactionResult;
+use henge::unstable::wire;
+use henge::unstable::wire::{Frame, Hello, Role, Versions};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -22,7 +24,7 @@ pub(super) struct Connection {
 }
 
 impl Route {
-    pub async fn transact(&mut self, transaction: &Transaction) -> TransactionReply {
+    pub async fn transact(&mut self, transaction: &Transaction) -> TransactionResult {
         let failure = |kind, error: io::Error| Failure { kind, message: error.to_string(), retry_after_ms: 0 };
         match self {
             Route::Library(client) => client.transact(transaction.clone()).await,
@@ -48,7 +50,7 @@ impl Connection {
         Ok(connection)
     }
 
-    async fn transact(&mut self, transaction: &Transaction) -> io::Result<TransactionReply> {
+    async fn transact(&mut self, transaction: &Transaction) -> io::Result<TransactionResult> {
         let response = self.exchange(|out| wire::encode_transaction(1, transaction, out)).await?;
         wire::decode_transaction_reply(&response).map_err(io::Error::other)
     }

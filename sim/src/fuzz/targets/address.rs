@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
-use henge::server::{check_dial_address, check_http_address};
+use henge::unstable::server::{check_dial_address, check_http_address};
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
@@ -24,7 +24,7 @@ fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     }
     let has_port =
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<std::num::NonZeroU16>().is_ok());
-    if !has_port || text.len() > henge::limits::MEMBER_ADDRESS_BYTES_MAX || text.contains(char::is_control) {
+    if !has_port || text.len() > henge::unstable::limits::MEMBER_ADDRESS_BYTES_MAX || text.contains(char::is_control) {
         return Err(format!("{text:?} was accepted"));
     }
     if check_http_address(&text).is_ok() && !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte)) {

@@ -6,10 +6,10 @@ use super::objects::{MANIFEST, manifest_of_parts};
 use super::typed::{ATTRIBUTES, pack};
 use super::{no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin, ReadError, Reader, Record, check_blocks};
-use henge::message::{KeySnapshot, Manifest};
-use henge::ring::ClusterId;
-use henge::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, Timestamp, leaves_from_json, render};
+use henge::message::ClusterId;
+use henge::unstable::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin, ReadError, Reader, Record, check_blocks};
+use henge::unstable::message::{KeySnapshot, Manifest};
+use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, Timestamp, leaves_from_json, render};
 
 pub(super) fn targets() -> Vec<Target> {
     let target = |name, seeds, check| Target {
@@ -44,7 +44,7 @@ fn streams() -> Vec<Vec<u8>> {
     let stream = |leaves: Vec<Leaf>| {
         let version =
             |(counter, leaf): (u64, Leaf)| leaf.stamp(Dot { actor: Actor(1), counter }, Timestamp(counter), ExpiresAt::NEVER);
-        let snapshot = KeySnapshot::of(&Entry::of((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new()), 0);
+        let snapshot = KeySnapshot::of(&Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new()), 0);
         let mut encoder = Encoder::new(&Origin { cluster: ClusterId(1), started_ms: 2, prefix: "k".into() });
         encoder.key(b"key", &snapshot, &snapshot.encode());
         if snapshot.objects().next().is_some() {

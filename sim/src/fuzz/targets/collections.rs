@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
-use henge::vclock::{Path, Selection};
+use henge::unstable::vclock::{Path, Selection};
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {

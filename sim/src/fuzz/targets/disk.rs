@@ -3,16 +3,15 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, msgpack, no_structure};
 use crate::rng::SimRng;
-use henge::consensus::Register;
-use henge::membership::RingState;
-use henge::message::Lsn;
-use henge::ring::{Change, Placement};
-use henge::storage::codec::{
+use henge::unstable::consensus::{Register, reencode_receipts};
+use henge::unstable::membership::RingState;
+use henge::unstable::message::Lsn;
+use henge::unstable::ring::{Change, Placement};
+use henge::unstable::storage::codec::{
     decode_change, decode_identity, decode_member, decode_record, decode_segment_header, encode_change, encode_identity,
     encode_member, encode_record, encode_segment_header, recompute_checksum, recompute_record_checksum,
 };
-use henge::storage::{Record, SegmentInfo};
-use henge::unstable::reencode_receipts;
+use henge::unstable::storage::{Record, SegmentInfo};
 
 /// The segment and offset used by the examples in spec/storage-format.md.
 const SEGMENT: SegmentInfo = SegmentInfo { id: 7, salt: 0x5a5b_5c5d_5e5f_6061, size: 1 << 20 };
@@ -197,10 +196,10 @@ fn check_record(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         let mut rebuilt = bytes::BytesMut::new();
         for record in batch.iter() {
             count += 1;
-            henge::storage::Batch::push(&mut rebuilt, &record);
+            henge::unstable::storage::Batch::push(&mut rebuilt, &record);
         }
-        let rebuilt =
-            henge::storage::Batch::new(&rebuilt).map_err(|error| format!("cannot rebuild the batch from its records: {error}"))?;
+        let rebuilt = henge::unstable::storage::Batch::new(&rebuilt)
+            .map_err(|error| format!("cannot rebuild the batch from its records: {error}"))?;
         if !rebuilt.iter().eq(batch.iter()) {
             return Err(format!("{record:?} has different records when rebuilt"));
         }

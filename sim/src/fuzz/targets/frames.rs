@@ -4,25 +4,23 @@ use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{msgpack, no_fix_up, no_structure, sample_frames};
 use crate::rng::SimRng;
 use bytes::{Bytes, BytesMut};
-use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::KeyResult;
 use henge::unstable::changes;
-use henge::unstable::{
-    PeerMessage, decode_browse_reply, decode_browse_request, decode_forwarding, decode_refusal, decode_rounds, decode_slow,
-    decode_writes, encode_browse_reply, encode_browse_request, encode_forwarding, encode_refusal, encode_rounds, encode_slow,
-    encode_writes,
-};
-use henge::wire::{
+use henge::unstable::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
+use henge::unstable::peer_message::PeerMessage;
+use henge::unstable::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
-    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_channels, decode_control, decode_folders,
-    decode_frontend_addresses, decode_heartbeat, decode_hello, decode_lock, decode_message, decode_partial_fetch, decode_refused,
-    decode_reply, decode_request, decode_retired, decode_reverse_list, decode_stream_data, decode_stream_reply,
-    decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values, encode_access_reply,
-    encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate, encode_authenticated, encode_channels,
-    encode_control, encode_folders, encode_fragment, encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock,
-    encode_message, encode_partial_fetch, encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list,
-    encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
-    encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
+    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_browse_reply, decode_browse_request,
+    decode_channels, decode_control, decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_hello,
+    decode_lock, decode_message, decode_partial_fetch, decode_refusal, decode_refused, decode_reply, decode_request,
+    decode_retired, decode_reverse_list, decode_rounds, decode_slow, decode_stream_data, decode_stream_reply,
+    decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values, decode_writes,
+    encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
+    encode_authenticated, encode_browse_reply, encode_browse_request, encode_channels, encode_control, encode_folders,
+    encode_forwarding, encode_fragment, encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock, encode_message,
+    encode_partial_fetch, encode_refusal, encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list,
+    encode_rounds, encode_slow, encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync,
+    encode_transaction, encode_transaction_reply, encode_values, encode_writes, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -143,7 +141,7 @@ fn result_memory_max(bytes: usize) -> usize {
 
 /// Front coding can expand two bytes into a 4,096-byte key. `limits::FRONT_CODED_BYTES_MAX` bounds the total.
 fn front_coded_memory_max(bytes: usize) -> usize {
-    2_048 + 128 * bytes + (2_200 * bytes).min(2 * henge::limits::FRONT_CODED_BYTES_MAX)
+    2_048 + 128 * bytes + (2_200 * bytes).min(2 * henge::unstable::limits::FRONT_CODED_BYTES_MAX)
 }
 
 fn frames_of_kinds(kinds: RangeInclusive<u8>) -> Vec<Vec<u8>> {

@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
-use henge::gateway::resp::glob::Pattern;
+use henge::unstable::gateway::resp::glob::Pattern;
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {

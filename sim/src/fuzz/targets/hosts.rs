@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
-use henge::gateway::http::AllowedHost;
+use henge::unstable::gateway::http::AllowedHost;
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {

@@ -3,8 +3,8 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::limits::RESP_COMMAND_BYTES_MAX;
-use henge::unstable::Dataset;
+use henge::unstable::limits::RESP_COMMAND_BYTES_MAX;
+use henge::unstable::serial::Dataset;
 
 /// A record that inserts two elements into the list `k`, and holds one.
 const PUSH_AND_POP: &[u8] = b"\x03\x01\x92\x00\x92\x81\xa3Key\x92\xc4\x01k\x81\xa6Insert\x92\x00\x92\xc4\x01a\xc4\x01b\

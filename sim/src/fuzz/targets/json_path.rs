@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
-use henge::gateway::resp::json_path::JsonPath;
+use henge::unstable::gateway::resp::json_path::JsonPath;
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {

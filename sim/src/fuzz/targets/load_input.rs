@@ -3,10 +3,10 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use clap::{Args, FromArgMatches};
-use henge::cli::load_input::{Content, Entry, InputError, Options, Reader};
-use henge::limits::KEY_BYTES_MAX;
 use henge::message::Body;
-use henge::vclock::{DocumentError, Path, leaves_from_json};
+use henge::unstable::cli::load_input::{Content, Entry, InputError, Options, Reader};
+use henge::unstable::limits::KEY_BYTES_MAX;
+use henge::unstable::vclock::{DocumentError, Path, leaves_from_json};
 use std::collections::BTreeMap;
 
 const DICTIONARY: &[&[u8]] = &[

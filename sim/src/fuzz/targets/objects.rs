@@ -4,8 +4,9 @@ use super::super::{Outcome, Probe, Target, outcome_class};
 use super::frames::{DICTIONARY, list_memory_max};
 use super::{lines, msgpack, no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::message::{INTERNAL_PREFIX, InternalKey, Manifest, Value, is_internal_key};
-use henge::object::Record;
+use henge::message::Value;
+use henge::unstable::message::{INTERNAL_PREFIX, InternalKey, Manifest, is_internal_key};
+use henge::unstable::object::Record;
 use serde::Deserialize;
 use twox_hash::XxHash3_64;
 

@@ -2,9 +2,10 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
+use henge::unstable::cli::{count_replies, parse_cluster_nodes, parse_notified_key};
+use henge::unstable::rdb::{count_snapshot_keys, survives_dump};
 use henge::unstable::redis::count_sketch;
 use henge::unstable::redis::script::functions::library_name;
-use henge::unstable::{count_replies, count_snapshot_keys, parse_cluster_nodes, parse_notified_key, survives_dump};
 use std::iter::repeat;
 
 const VALUE_BYTES_MAX: usize = 1 << 20;

@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
-use henge::unstable::parse_redis_url;
+use henge::unstable::cli::parse_redis_url;
 
 const SEEDS: [&str; 4] = [
     "redis://ada:p%40ss@host:6380/2",

@@ -3,7 +3,7 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
 use bytes::BytesMut;
-use henge::gateway::resp::framing::{Bounds, Frame, Framing};
+use henge::unstable::gateway::resp::framing::{Bounds, Frame, Framing};
 
 /// Huge lengths, terminators, quotes and escapes.
 const DICTIONARY: &[&[u8]] = &[

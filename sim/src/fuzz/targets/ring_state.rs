@@ -2,9 +2,10 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{frames, msgpack, no_fix_up};
-use henge::membership::{Agent, Command, RingConfig, RingState, Topology};
-use henge::ring::{Change, ClusterId, Founder, MemberId};
-use henge::vclock::Actor;
+use henge::message::{ClusterId, MemberId, MemberInfo};
+use henge::unstable::membership::{Agent, Command, RingConfig, RingState, Topology};
+use henge::unstable::ring::Change;
+use henge::unstable::vclock::Actor;
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
@@ -19,8 +20,8 @@ pub(super) fn targets() -> Vec<Target> {
     }]
 }
 
-fn members(ids: &[u128]) -> Vec<Founder> {
-    let founder = |id: &u128| Founder {
+fn members(ids: &[u128]) -> Vec<MemberInfo> {
+    let founder = |id: &u128| MemberInfo {
         member: MemberId(*id),
         name: format!("p{id}"),
         address: format!("h:{id}"),

@@ -3,7 +3,7 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::unstable::{escape_scores, unescape_scores};
+use henge::unstable::vclock::{escape_scores, unescape_scores};
 use serde_json::Value;
 
 const DOCUMENTS: &str = r#"1E-0

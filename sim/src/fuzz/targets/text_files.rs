@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_fix_up, no_structure};
-use henge::unstable::normalize_text_file;
+use henge::unstable::auth::normalize_text_file;
 
 const MARK: char = '\u{feff}';
 const TEXTS: [&str; 3] = ["a secret\r\n", "\u{feff}zone = 'Zürich'\rweight = 2\n", "-----BEGIN-----\r\n🔑\r\n"];

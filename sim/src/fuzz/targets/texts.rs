@@ -3,11 +3,11 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::cli::load_lines::parse_line;
-use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::message::Found;
-use henge::unstable::{Filter, FilterError};
-use henge::vclock::{
+use henge::unstable::cli::load_lines::parse_line;
+use henge::unstable::limits::DOCUMENT_PATH_BYTES_MAX;
+use henge::unstable::ops::{Filter, FilterError};
+use henge::unstable::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, PreparedEdit, SignedContext, Timestamp, Value,
     leaves_from_json, merge_patch, pack, prepare_edit, render, set, unpack,
 };
@@ -162,7 +162,7 @@ fn tokens() -> Vec<Vec<u8>> {
 fn entry_from_leaves(leaves: &[Leaf], round: u64) -> Entry {
     let dot = |n| Dot { actor: Actor(round), counter: 7 << 32 | (n + 1) };
     let version = |(n, leaf): (u64, &Leaf)| leaf.clone().stamp(dot(n), Timestamp(round << 16), ExpiresAt::NEVER);
-    Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
+    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
 }
 
 /// Renders an entry as JSON, or `None` if it is empty. A single document must not produce siblings or raw bytes.
@@ -221,7 +221,7 @@ fn patched(entry: &Entry, draft: &PreparedEdit, round: u64) -> Entry {
     let (mut versions, context) = entry.clone().split();
     versions.retain(|version| !draft.covers.contains(&version.dot));
     versions.extend(entry_from_leaves(&draft.leaves, round).split().0);
-    Entry::of(versions, context)
+    Entry::new(versions, context)
 }
 
 fn check_patch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

@@ -3,7 +3,7 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::frames::{DICTIONARY, list_memory_max};
 use super::no_structure;
-use henge::auth::TokenTable;
+use henge::unstable::auth::TokenTable;
 use twox_hash::XxHash3_64;
 
 /// The magic and version, then the checksum.

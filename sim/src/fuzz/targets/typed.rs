@@ -5,7 +5,8 @@ use super::frames::{DICTIONARY, list_memory_max};
 use super::objects::{MANIFEST, manifest_of_parts};
 use super::{no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::message::{Manifest, Typed, Value};
+use henge::message::{Typed, Value};
+use henge::unstable::message::Manifest;
 
 /// The attributes of an object in two parts, with headers and a checksum.
 pub(super) const ATTRIBUTES: &[u8] = b"\x95\xc4\x10sixteen id bytes\x92\xc4\x10sixteen md5bytes\x02\xcf\0\0\x01\x8b\xcf\xe5\x68\0\

@@ -4,8 +4,8 @@ use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, no_fix_up, typed};
 use crate::rng::SimRng;
 use bytes::Bytes;
-use henge::limits::DOCUMENT_PATH_BYTES_MAX;
-use henge::vclock::{
+use henge::unstable::limits::DOCUMENT_PATH_BYTES_MAX;
+use henge::unstable::vclock::{
     Actor, Dot, DotSet, Entry, ExpiresAt, Interval, Kind, Leaf, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Version,
     decode_dot_set, encode_dot_set, leaf_hash, leaves_from_json, pack, pack_without_values, plain, plain_with_context, render,
     select, unpack,
@@ -91,7 +91,7 @@ fn entries() -> Vec<Vec<u8>> {
                 ExpiresAt::from_stored(n % 4),
             )
         };
-        Entry::of((0..).zip(leaves).map(version).collect::<Vec<_>>(), [Dot { actor: Actor(9), counter: 3 }].into_iter().collect())
+        Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), [Dot { actor: Actor(9), counter: 3 }].into_iter().collect())
     };
     let wide: Vec<String> = (0..40).map(|n| format!(r#""field{n}":{{"value":{n}}}"#)).collect();
     let long = format!(r#"{{"{}":{{"a":1,"b":2,"c":3}}}}"#, "long".repeat(300));
@@ -99,7 +99,7 @@ fn entries() -> Vec<Vec<u8>> {
         ["{}", r#"{"a":{"b":[1],"c":"x"}}"#, &format!("{{{}}}", wide.join(",")), &long].map(|text| pack(&document(text)).to_vec());
     let typed = typed::seeds().into_iter().map(|value| {
         let leaf = Leaf { path: Path::ROOT, kind: Kind::Typed, value: value.into() };
-        pack(&Entry::of(vec![leaf.stamp(Dot { actor: Actor(1), counter: 1 }, Timestamp(1), ExpiresAt::NEVER)], DotSet::new()))
+        pack(&Entry::new(vec![leaf.stamp(Dot { actor: Actor(1), counter: 1 }, Timestamp(1), ExpiresAt::NEVER)], DotSet::new()))
             .to_vec()
     });
     examples("entry").into_iter().chain(generated).chain(typed).chain([pack(&Entry::default()).to_vec()]).collect()
@@ -165,7 +165,7 @@ fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
             versions.push(more);
         }
         2 if !versions.is_empty() => versions[at].time = Timestamp(rng.next_u64() >> rng.below(64)),
-        3 if !versions.is_empty() => versions[at].expiry_ms = rng.next_u64() >> rng.below(64),
+        3 if !versions.is_empty() => versions[at].expires_at = ExpiresAt::from_stored(rng.next_u64() >> rng.below(64)),
         4 if !versions.is_empty() => {
             let name: &str = rng.pick::<&str>(&["", "a", "b\u{1}\0", "long names take room"]);
             versions[at].path = versions[at].path.push(name).unwrap_or_default();
@@ -191,7 +191,7 @@ fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
         }
         _ => versions.extend(other.live().iter().take(40).cloned()),
     }
-    *input = pack(&Entry::of(versions, context)).to_vec();
+    *input = pack(&Entry::new(versions, context)).to_vec();
 }
 
 fn check_dot_set(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

@@ -3,7 +3,7 @@
 use super::replica::{Dots, Entry, Replica};
 use crate::rng::SimRng;
 use bytes::Bytes;
-use henge::ring::MemberId;
+use henge::message::MemberId;
 use std::collections::BTreeSet;
 
 pub(super) const MAJORITY: usize = 2;

@@ -11,10 +11,11 @@ use crate::rng::SimRng;
 use crate::workload::consumer::Consumer;
 use bytes::Bytes;
 use cluster::{Cluster, MAJORITY};
-use henge::message::{Found, OperationId, Value};
+use henge::message::{Found, Value};
 use henge::unstable::changes::{
     ChangesPage, ChangesReply, ChangesRequest, Comparison, Cursor, CursorKey, Finding, Follower, Replicas, Subject,
 };
+use henge::unstable::message::OperationId;
 use replica::{Dots, hashes_of, partition_of};
 
 const RUNS_PER_SEED: u64 = 1_500;

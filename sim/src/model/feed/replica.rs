@@ -1,9 +1,10 @@
 //! An owner in the model of the change feed: abstract values, in the real trie and change logs.
 
 use bytes::Bytes;
-use henge::ring::{MemberId, PartitionId};
-use henge::storage::trie::{Slot, Trie};
+use henge::message::MemberId;
 use henge::unstable::changes::{Answer, ChangeLogs, KeyBudget, Question};
+use henge::unstable::ring::PartitionId;
+use henge::unstable::storage::trie::{Slot, Trie};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -6,8 +6,8 @@
 use super::{Action, Peer, Rounds, Safeguard, State, Subject, Writes, first_unused};
 use crate::model::{Id, Set};
 use bytes::Bytes;
-use henge::consensus::{Batch, Delta, Stage, Votes};
 use henge::unstable::appends;
+use henge::unstable::consensus::{Batch, Delta, Stage, Votes};
 use stateright::Property;
 
 /// The receipts of a batch once one of the plan's `attempts` has written.

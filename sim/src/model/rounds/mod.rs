@@ -11,10 +11,10 @@ mod tentative;
 
 use super::{Case, Counts, Failure, Id, Scenario, Set, search};
 use appends::{PrefixCommit, head_of};
-use henge::consensus::{Batch, Proposer, Register, Stage, Votes};
-use henge::membership::paxos::{Acceptor, Ballot};
-use henge::membership::{Phase, Route};
-use henge::vclock::Actor;
+use henge::unstable::consensus::{Batch, Proposer, Register, Stage, Votes};
+use henge::unstable::membership::paxos::{Acceptor, Ballot};
+use henge::unstable::membership::{Phase, Route};
+use henge::unstable::vclock::Actor;
 use peeks::Peek;
 use stateright::{Model, Property};
 use std::collections::BTreeSet;

@@ -5,8 +5,8 @@
 use super::appends::{head_of, writes_of};
 use super::{Rounds, Safeguard, State, Writes};
 use crate::model::{Id, Set};
-use henge::consensus::Votes;
-use henge::membership::paxos::Ballot;
+use henge::unstable::consensus::Votes;
+use henge::unstable::membership::paxos::Ballot;
 
 #[derive(Clone, PartialEq, Hash, Default)]
 pub(super) struct Peek {

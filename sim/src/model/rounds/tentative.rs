@@ -4,9 +4,9 @@
 
 use super::{Peer, Rounds, Safeguard, State, Writes};
 use crate::model::{Id, Set};
-use henge::consensus::{Batch, Votes};
-use henge::membership::paxos::Ballot;
 use henge::unstable::appends;
+use henge::unstable::consensus::{Batch, Votes};
+use henge::unstable::membership::paxos::Ballot;
 
 #[derive(Clone, PartialEq, Hash)]
 pub(super) struct TentativeReply {

@@ -12,7 +12,7 @@ use crate::scenarios::{
     ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
 };
 use crate::scenarios::{appends, changes, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
-use henge::broken::Rule;
+use henge::unstable::broken::Rule;
 
 /// All directed runs.
 pub const DIRECTED: &[Directed] = &[

@@ -11,7 +11,7 @@ use crate::scenarios::ordering::{PLAIN, begin, begin_stalling_increment, owners,
 use crate::scenarios::ring_changes::{begin_change, expect};
 use crate::scenarios::transactions::MOMENT;
 use crate::world::World;
-use henge::unstable::Stage;
+use henge::unstable::message::Stage;
 
 /// Five peers, of which a, b and c are now the owners of the racing keys.
 fn start_racing(seed: u64, print_trace: bool, is_healthy: bool) -> Run {

@@ -14,7 +14,7 @@ use crate::plan::redis::RedisPlan;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::{Promise, Task};
-use henge::unstable::Stage;
+use henge::unstable::message::Stage;
 use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;

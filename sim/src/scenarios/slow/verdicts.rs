@@ -9,8 +9,8 @@ use crate::scenarios::directed::{SECOND, start, wait};
 use crate::scenarios::ring_changes::expect;
 use crate::scenarios::transactions::MOMENT;
 use crate::world::World;
-use henge::storage::DiskJob;
-use henge::unstable::Stage;
+use henge::unstable::message::Stage;
+use henge::unstable::storage::DiskJob;
 
 /// Longer than a peer takes to step back.
 const PATIENCE: u64 = DETECTION + SECOND;

@@ -4,7 +4,7 @@ use super::atomic::{Round, Watched};
 use super::{DAY_MS, Request, payloads, scripts};
 use crate::plan::EPOCH_MS;
 use crate::rng::SimRng;
-use henge::unstable::DatabaseId;
+use henge::unstable::ring::DatabaseId;
 
 /// Every peer treats the keys with this prefix as linearizable.
 pub const LINEARIZABLE_PREFIX: &str = "linearizable:";

@@ -21,8 +21,8 @@ use crate::world::calls::connection_failure;
 use crate::world::{Event, World};
 use bytes::Bytes;
 use henge::message::{Attempt, FailureKind, Put, Quorum, Retry, TTL_ABSOLUTE};
-use henge::peer::Origin;
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
+use henge::unstable::peer::Origin;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum attempts per request.
@@ -411,7 +411,7 @@ impl World {
         if is_down {
             // Connection refused, so the request definitely had no effect.
             let failure = connection_failure(FailureKind::Unavailable, "the peer is down");
-            return self.send_reply(delay, origin, PlainReply::Failed(failure));
+            return self.send_reply(delay, origin, Reply::Failed(failure));
         }
         self.send_request(delay, target, origin, request);
         self.after(timeout, Event::Timeout { origin });

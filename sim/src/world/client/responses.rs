@@ -8,26 +8,26 @@ use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
 use henge::message::{FailureKind, Found, Receipt, Value};
-use henge::peer::Origin;
-use henge::unstable::PlainReply;
-use henge::vclock::Dot;
+use henge::unstable::message::Reply;
+use henge::unstable::peer::Origin;
+use henge::unstable::vclock::Dot;
 use std::collections::BTreeSet;
 
 impl World {
-    pub(crate) fn on_response(&mut self, origin: Origin, reply: PlainReply) {
+    pub(crate) fn on_response(&mut self, origin: Origin, reply: Reply) {
         if self.handle_bootstrap_response(origin, &reply) {
             return;
         }
         let Some(c) = self.waiting(origin) else { return };
         match reply {
-            PlainReply::Written(receipt) => self.on_written(c, &receipt),
-            PlainReply::Found(found) if !self.is_crdt_request(c) => self.on_found(c, found),
-            PlainReply::Missing(missing) if self.is_crdt_request(c) => {
+            Reply::Written(receipt) => self.on_written(c, &receipt),
+            Reply::Found(found) if !self.is_crdt_request(c) => self.on_found(c, found),
+            Reply::Missing(missing) if self.is_crdt_request(c) => {
                 self.on_crdt_read(c, (None, &[]), missing.context, (missing.answered, 0))
             }
-            PlainReply::Found(found) if self.is_crdt_request(c) => self.on_crdt_found(c, found),
-            PlainReply::Missing(missing) => self.on_read(c, Values::new(), missing.context, (missing.answered, 0)),
-            PlainReply::Listed(listed) => {
+            Reply::Found(found) if self.is_crdt_request(c) => self.on_crdt_found(c, found),
+            Reply::Missing(missing) => self.on_read(c, Values::new(), missing.context, (missing.answered, 0)),
+            Reply::Listed(listed) => {
                 let keys: Vec<Option<KeyId>> = listed.keys.iter().map(|key| key_of(key)).collect();
                 if keys.iter().any(|key| key.is_none_or(|key| key.0 >= self.plan.clients.keys)) {
                     self.violations.push(Violation::new(
@@ -46,7 +46,7 @@ impl World {
                 }
                 self.finish(c, true);
             }
-            PlainReply::Failed(failure) => {
+            Reply::Failed(failure) => {
                 let Some(pending) = self.clients[c].pending.as_mut() else { return };
                 match failure.kind {
                     // The session saw a value whose only copy was on a lost disk, so `Unavailable` is the correct response from now

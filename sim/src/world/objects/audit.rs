@@ -7,10 +7,10 @@ use crate::world::World;
 use crate::world::faults::JUMP_MS;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::{Failure, FetchMode, KeyOperation, Manifest, Mutation, Quorum, Transaction, is_internal_key};
-use henge::ring::PartitionId;
-use henge::unstable::{PlainReply, PlainRequest};
+use henge::message::{Failure, KeyOperation, Mutation, Quorum, Transaction};
+use henge::unstable::limits::EXPIRY_GRACE_MS;
+use henge::unstable::message::{FetchMode, Manifest, Reply, Request, is_internal_key};
+use henge::unstable::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -114,6 +114,6 @@ impl Task {
     async fn counts_only_user_keys(&self) -> Result<bool, Failure> {
         let n = self.node;
         let expected = self.query(move |world| world.user_keys_at(n)).await;
-        Ok(matches!(self.request(PlainRequest::Status).await?, PlainReply::Status(status) if status.member.keys == expected))
+        Ok(matches!(self.request(Request::Status).await?, Reply::Status(status) if status.member.keys == expected))
     }
 }

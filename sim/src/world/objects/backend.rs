@@ -3,11 +3,11 @@
 use crate::world::calls::Call;
 use crate::world::tasks::{Promise, Task};
 use bytes::Bytes;
-use henge::message::{ObjectId, Reply, Request, Transaction, TransactionReply};
-use henge::object::{Backend, Settings};
-use henge::peer::{Origin, Peer};
-use henge::ring::PartitionId;
-use henge::unstable::{Event as PeerEvent, KeyGroup, ObjectChanges};
+use henge::message::{ObjectId, Transaction};
+use henge::unstable::message::{KeyGroup, ObjectChanges, Reply, Request, TransactionResult};
+use henge::unstable::object::{Backend, Settings};
+use henge::unstable::peer::{Event as PeerEvent, Origin, Peer};
+use henge::unstable::ring::PartitionId;
 
 impl Backend for Task {
     type Call = Promise<Reply>;
@@ -16,7 +16,7 @@ impl Backend for Task {
         self.send(Origin::OBJECTS_CLIENT, Call::Request(request.into()), |response| response.into_reply().into())
     }
 
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
+    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionResult> {
         self.transact_as(Origin::OBJECTS_CLIENT, transaction)
     }
 

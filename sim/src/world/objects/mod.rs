@@ -1,4 +1,4 @@
-//! The large-object workload, which runs the real `henge::object` on the simulated peers.
+//! The large-object workload, which runs the real `henge::unstable::object` on the simulated peers.
 
 mod audit;
 mod backend;
@@ -14,7 +14,7 @@ use crate::oracle::objects::Uploads;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::SyncMode;
-use henge::object::{Collector, ObjectUsage};
+use henge::unstable::object::{Collector, ObjectUsage};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

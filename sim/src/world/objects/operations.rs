@@ -5,11 +5,10 @@ use crate::request::NativeRequest;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::message::{
-    Body, Condition, Expire, Expiry, Failure, FailureKind, Get, KeyOperation, List, Manifest, Put, Quorum, Remove, Transaction,
-    is_internal_key,
+    Body, Condition, Expire, Expiry, Failure, FailureKind, Get, KeyOperation, List, Put, Quorum, Remove, Transaction,
 };
-use henge::object::{Download, Publication, Upload};
-use henge::unstable::{PlainReply, PlainRequest};
+use henge::unstable::message::{Manifest, Reply, Request, is_internal_key};
+use henge::unstable::object::{Download, Publication, Upload};
 use std::ops::Range;
 use twox_hash::XxHash3_64;
 
@@ -113,8 +112,8 @@ impl Task {
         let (key, path, session) = (key.clone(), String::new(), Bytes::new());
         let get = Get { key, path, r, session, last_writer_wins: false, deadline_ms: 0, wants_context: true };
         Ok(match self.request(NativeRequest::Get(get)).await? {
-            PlainReply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
-            PlainReply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
+            Reply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
+            Reply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
             other => unreachable!("a read got the response {other:?}"),
         })
     }
@@ -183,7 +182,7 @@ impl Task {
     /// Scans from the workload's keys to the end, where the internal keys are.
     pub(super) async fn scan(&self) -> Result<(), Failure> {
         let mut list = List { prefix: Bytes::new(), after: super::KEY_PREFIX.into(), limit: 5, r: Quorum::Default, deadline_ms: 0 };
-        while let PlainReply::Listed(page) = self.request(NativeRequest::List(list.clone())).await? {
+        while let Reply::Listed(page) = self.request(NativeRequest::List(list.clone())).await? {
             if page.keys.iter().chain([&page.resume_after]).any(|key| is_internal_key(key)) {
                 self.violate(format!("a scan shows an internal key: {page:?}"));
             }
@@ -195,9 +194,9 @@ impl Task {
         Ok(())
     }
 
-    pub(crate) async fn request(&self, request: impl Into<PlainRequest>) -> Result<PlainReply, Failure> {
+    pub(crate) async fn request(&self, request: impl Into<Request>) -> Result<Reply, Failure> {
         match self.request_as(USER, request.into()).await {
-            PlainReply::Failed(failure) => Err(failure.into()),
+            Reply::Failed(failure) => Err(failure.into()),
             reply => Ok(reply),
         }
     }

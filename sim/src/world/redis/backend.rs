@@ -6,16 +6,20 @@ use crate::workload::redis::races::LINEARIZABLE_PREFIX;
 use crate::world::calls::{self, DELAYED_CLIENT, FrontendCall, LOCAL_CLIENT};
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::auth::Action;
-use henge::message::Manifest;
-use henge::object::{Download, Publication, Upload};
-use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
-use henge::unstable::s3::{Buckets, UploadId};
-use henge::unstable::{
-    Backend, BriefReply, Call, ChannelCall, ChannelReply, CheckedTime, DatabaseId, LockId, LockNeed, LockRequest, LockedCall,
-    PlainReply, PlainRequest, RequestError, Runtime, SharedRequester, TransactionRequest, TransactionResult, UpdateCall,
-    UpdateReply,
+use henge::message::Failure;
+use henge::unstable::abandonment::SharedRequester;
+use henge::unstable::auth::Action;
+use henge::unstable::message::{
+    BriefReply, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, Manifest, Reply, Request, TransactionRequest,
+    TransactionResult, UpdateCall, UpdateReply,
 };
+use henge::unstable::object::{Download, Publication, Upload};
+use henge::unstable::ops::{Backend, Runtime};
+use henge::unstable::peer::Call;
+use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
+use henge::unstable::ring::DatabaseId;
+use henge::unstable::s3::{Buckets, UploadId};
+use henge::unstable::vclock::CheckedTime;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -87,15 +91,15 @@ impl Frontend {
     }
 
     /// Runs the request of a native client.
-    pub async fn request(&self, request: NativeRequest) -> PlainReply {
+    pub async fn request(&self, request: NativeRequest) -> Reply {
         self.call(request.into()).await
     }
 
     /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
-    fn observe(&self, key: Option<Bytes>, reply: PlainReply) -> PlainReply {
+    fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
         match &reply {
-            PlainReply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
-            PlainReply::Written(receipt) if !receipt.stood_in.is_empty() => self.record_sloppy_write(key.unwrap_or_default()),
+            Reply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
+            Reply::Written(receipt) if !receipt.stood_in.is_empty() => self.record_sloppy_write(key.unwrap_or_default()),
             _ => {}
         }
         reply
@@ -122,7 +126,7 @@ impl Frontend {
 impl Backend for Frontend {
     type Runtime = Frontend;
 
-    fn call(&self, request: PlainRequest) -> impl Future<Output = PlainReply> {
+    fn call(&self, request: Request) -> impl Future<Output = Reply> {
         let key = written_key(&request);
         let call = calls::Call::Frontend(FrontendCall::Request(request));
         let reply = self.task.send(self.task.listener.client, call, calls::Response::into_reply);
@@ -175,7 +179,7 @@ impl Runtime for Frontend {
 }
 
 impl RedisBackend for Frontend {
-    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -243,7 +247,7 @@ impl RedisBackend for Frontend {
         self.task.call_locked(LockedCall::Transact(transaction, need)).await.into_transaction_result()
     }
 
-    async fn call_locked(&self, request: PlainRequest) -> PlainReply {
+    async fn call_locked(&self, request: Request) -> Reply {
         if self.stall > 0 {
             self.task.wait(self.stall).await;
         }
@@ -257,7 +261,7 @@ impl RedisBackend for Frontend {
     }
 
     /// Stores even a small value as an object.
-    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, RequestError> {
+    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
         let mut upload = match Upload::begin(self.task.clone(), publication).await? {
             Ok(upload) => upload,
             Err(condition_failed) => return Ok(Uploaded::Object(condition_failed)),
@@ -272,11 +276,11 @@ impl RedisBackend for Frontend {
         Ok(Uploaded::Object(upload.finish(None).await?.outcome))
     }
 
-    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), RequestError> {
+    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), Failure> {
         id.abort(self.task.clone(), key).await
     }
 
-    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), RequestError> {
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
         let mut download = Download::new(self.task.clone(), object, 0..u64::MAX);
         while download.next(PREFETCH).await?.is_some_and(|piece| visit(&piece)) {}
         Ok(())

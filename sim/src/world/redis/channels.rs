@@ -8,8 +8,9 @@ use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::world::tasks::Task;
 use crate::world::{Event, World};
+use henge::unstable::message::{ChannelCall, Delivery, SubscriberId, Topic};
+use henge::unstable::peer::{Call, Event as PeerEvent};
 use henge::unstable::redis::Response;
-use henge::unstable::{Call, ChannelCall, Delivery, Event as PeerEvent, SubscriberId, Topic};
 use std::collections::BTreeSet;
 
 const CHANNELS: u64 = 3;

@@ -5,11 +5,12 @@ use crate::oracle::Violation;
 use crate::oracle::redis::{OK, Outcome};
 use crate::workload::redis::{Request, words};
 use bytes::Bytes;
-use henge::unstable::DatabaseId;
+use henge::unstable::redis;
 use henge::unstable::redis::{
-    self, Args, CommandFuture, Invalidations, KeyAccess, Local, Policy, Queue, Quorums, Response, Run, Runner, SerialDatabases,
-    Session, Shared, Step,
+    Args, CommandFuture, Invalidations, KeyAccess, Local, Policy, Queue, Quorums, Response, Run, Runner, SerialDatabases, Session,
+    Shared, Step,
 };
+use henge::unstable::ring::DatabaseId;
 use std::cell::{OnceCell, RefCell};
 use std::future::{poll_fn, ready};
 use std::rc::Rc;

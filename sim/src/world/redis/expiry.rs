@@ -10,7 +10,7 @@ use crate::workload::redis::Request;
 use crate::workload::redis::expiry::{KeyType, NEAR_MS_MAX, Step};
 use crate::world::World;
 use crate::world::tasks::Task;
-use henge::unstable::Change;
+use henge::unstable::ops::Change;
 use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;

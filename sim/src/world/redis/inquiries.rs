@@ -4,7 +4,7 @@ use super::Frontend;
 use crate::world::World;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::unstable::SubscriberId;
+use henge::unstable::message::SubscriberId;
 use henge::unstable::redis::Clients;
 
 /// How often a port looks for messages (microseconds).

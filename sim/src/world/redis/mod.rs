@@ -33,7 +33,7 @@ use additions::SharedKey;
 use atomic::Groups;
 use channels::Channels;
 use disturbances::Disturbances;
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
 use henge::unstable::redis::Response;
 use numbers::Number;
 use races::Races;
@@ -223,11 +223,11 @@ impl World {
     }
 
     /// Reads a path of a converged key as a native client does. `None` only after a violation.
-    pub(crate) fn read_siblings(&mut self, key: &str, path: &'static str) -> Option<PlainReply> {
+    pub(crate) fn read_siblings(&mut self, key: &str, path: &'static str) -> Option<Reply> {
         self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
             let key = key.to_string();
             let reply = world.run_task(node, async move |task| native::read_siblings(&Frontend::new(task), &key, path).await)?;
-            (!matches!(reply, PlainReply::Failed(_))).then_some(reply)
+            (!matches!(reply, Reply::Failed(_))).then_some(reply)
         })
     }
 

@@ -5,13 +5,13 @@ use crate::oracle::redis::Outcome;
 use crate::oracle::redis::sessions::Ending;
 use crate::request::NativeRequest;
 use bytes::Bytes;
-use henge::message::{Body, Condition, Expiry, FailureKind, Found, Get, Quorum, Value};
-use henge::unstable::redis::Response;
-use henge::unstable::{
-    Change, Guard, Lookup, Patch, PatchError, PlainReply, Read, RenewalError, RequestError, Scan, ScanError, Swap, Verdict, Write,
-    WriteOptions,
+use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Get, Quorum, Value};
+use henge::unstable::message::Reply;
+use henge::unstable::ops::{
+    Change, Guard, Lookup, Patch, PatchError, Read, RenewalError, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
 };
-use henge::vclock::Path;
+use henge::unstable::redis::Response;
+use henge::unstable::vclock::Path;
 use std::collections::BTreeMap;
 use std::future::ready;
 
@@ -24,10 +24,10 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn outcome(result: Result<Verdict, RequestError>) -> Outcome {
+fn outcome(result: Result<Verdict, Failure>) -> Outcome {
     match result {
         Ok(Verdict::Applied { .. }) => Outcome::Replied(Response::Integer(1)),
-        Ok(Verdict::ConditionFailed { .. }) | Err(RequestError { kind: FailureKind::TooManySiblings, .. }) => Outcome::Refused,
+        Ok(Verdict::ConditionFailed { .. }) | Err(Failure { kind: FailureKind::TooManySiblings, .. }) => Outcome::Refused,
         Err(failure) => Response::from(failure).into(),
     }
 }
@@ -39,7 +39,7 @@ pub(super) async fn add_by_swap(frontend: &Frontend, key: &str, amount: u64) -> 
             Value::Bytes(digits) => str::from_utf8(&digits).ok()?.parse::<u64>().ok(),
             _ => None,
         });
-        ready(Ok::<_, RequestError>(before.map(|before| ((), Body::Bytes((before + amount).to_string().into())))))
+        ready(Ok::<_, Failure>(before.map(|before| ((), Body::Bytes((before + amount).to_string().into())))))
     };
     match Swap::of(bytes(key)).run(frontend, add).await.transpose() {
         Some(result) => outcome(result.map(|((), verdict)| verdict)),
@@ -66,7 +66,7 @@ pub(super) async fn patch_element(frontend: &Frontend, key: &str, number: usize,
 }
 
 /// The members of the patched element in all siblings of its array, as HGETALL would show them. An error if there is anything else.
-pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Response, RequestError> {
+pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Response, Failure> {
     type Array = [BTreeMap<String, String>; 1];
     let Lookup::Found(found) = Read::of(bytes(key)).send(frontend).await? else { return Ok(Response::Null) };
     let json = |value: &Value| if let Value::Json(json) = value { json.clone() } else { Bytes::new() };
@@ -94,7 +94,7 @@ pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> R
 }
 
 /// Replaces the value of a key with a plain write.
-pub(super) async fn put(frontend: &Frontend, key: &str, value: Body, expiry: Expiry) -> Result<(), RequestError> {
+pub(super) async fn put(frontend: &Frontend, key: &str, value: Body, expiry: Expiry) -> Result<(), Failure> {
     let options = WriteOptions { expiry, ..WriteOptions::default() };
     Write { key: bytes(key), change: Change::Put(value), options }.send(frontend).await.map(drop)
 }
@@ -125,13 +125,13 @@ pub(crate) async fn renew(frontend: &Frontend, key: &str, patch: String, expiry:
 }
 
 /// Applies a plain write with an absolute expiry.
-pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), RequestError> {
+pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), Failure> {
     let options = WriteOptions { expiry: Expiry::At(expiry_ms), ..WriteOptions::default() };
     Write { key: bytes(key), change, options }.send(frontend).await.map(drop)
 }
 
 /// Reads a whole key, with siblings resolved as for Redis commands.
-pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> PlainReply {
+pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
     let get = Get {
         key,
         path: String::new(),
@@ -145,7 +145,7 @@ pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> PlainReply {
 }
 
 /// Reads a path with all its siblings, and with a context.
-pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) -> PlainReply {
+pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) -> Reply {
     let get = Get {
         key: bytes(key),
         path: path.to_string(),

@@ -8,7 +8,7 @@ use crate::workload::redis::expiry::KeyType;
 use crate::world::World;
 use crate::world::tasks::Task;
 use henge::message::{Body, Expiry, Found, Value};
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
 use henge::unstable::redis::Response;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -83,12 +83,12 @@ impl World {
             }
 
             let result = match &reply {
-                PlainReply::Found(found)
+                Reply::Found(found)
                     if self.plan.is_fault_free() && !matches!(found.value, Some(Value::Bytes(_) | Value::Json(_))) =>
                 {
                     Err(format!("without faults, an integer has become {found:?}"))
                 }
-                PlainReply::Found(found) if let Some(total) = total(found) => {
+                Reply::Found(found) if let Some(total) = total(found) => {
                     number.additions.borrow().check(&Response::Bulk(total.to_string().into()), self.disks_lost > 0)
                 }
                 _ => Err(format!("an integer has become {reply:?}")),

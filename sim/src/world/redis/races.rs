@@ -10,7 +10,7 @@ use crate::workload::redis::atomic::Round;
 use crate::workload::redis::races::{Group, Workload};
 use crate::world::World;
 use crate::world::redis::atomic::Recording;
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
 use henge::unstable::redis::Response;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -150,9 +150,9 @@ impl World {
         let reply = self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
             let key = group.database.key(key.as_bytes());
             let reply = world.run_task(node, async move |task| native::read_latest(&Frontend::new(task), key).await)?;
-            (!matches!(reply, PlainReply::Failed(_))).then_some(reply)
+            (!matches!(reply, Reply::Failed(_))).then_some(reply)
         });
-        let Some(PlainReply::Found(found)) = reply else { return };
+        let Some(Reply::Found(found)) = reply else { return };
         let earliest = if found.expiry_ms == 0 { -1 } else { found.expiry_ms as i64 };
         if found.hidden > 0 || expiry != Some(Response::Integer(earliest)) {
             let history = self.redis_history(&group.name()).borrow().to_string();

@@ -5,8 +5,9 @@ use crate::rng::SimRng;
 use crate::world::World;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::message::{Body, Value};
-use henge::unstable::{Change, Direction, Filter, PlainReply, PrefixDelete, Range, RequestError, Scan, Write, WriteOptions};
+use henge::message::{Body, Failure, Value};
+use henge::unstable::message::{Direction, Reply};
+use henge::unstable::ops::{Change, Filter, PrefixDelete, Range, Scan, Write, WriteOptions};
 use std::collections::BTreeSet;
 
 /// Order `n` has the key `n` under the prefix, and the document `{"n":n}`.
@@ -72,7 +73,7 @@ impl World {
         for DeletedTenant { gone, neighbours } in std::mem::take(&mut self.redis.tenants) {
             for key in gone.iter().chain(&neighbours) {
                 let Some(reply) = self.read_siblings(key, "") else { return };
-                let is_right = matches!(reply, PlainReply::Found(_)) == neighbours.contains(key);
+                let is_right = matches!(reply, Reply::Found(_)) == neighbours.contains(key);
                 if !is_right && !self.has_lost_majority(self.partition_of(key.as_bytes())) {
                     self.violations.extend(violation(key, Err(format!("it is {reply:?} after the delete of a prefix"))));
                 }
@@ -109,7 +110,7 @@ async fn write_all(frontend: &Frontend, keys: impl IntoIterator<Item = String>) 
 }
 
 /// The keys and values of all pages.
-pub(crate) async fn entries_of(frontend: &Frontend, mut range: Range) -> Result<Vec<(String, Option<Value>)>, RequestError> {
+pub(crate) async fn entries_of(frontend: &Frontend, mut range: Range) -> Result<Vec<(String, Option<Value>)>, Failure> {
     let mut entries = Vec::new();
     loop {
         let page = range.page(frontend).await?;
@@ -120,7 +121,7 @@ pub(crate) async fn entries_of(frontend: &Frontend, mut range: Range) -> Result<
 }
 
 /// Returns the numbers of deleted and skipped keys.
-pub(crate) async fn delete_prefix(frontend: &Frontend, prefix: &str, page_keys: u32) -> Result<(usize, usize), RequestError> {
+pub(crate) async fn delete_prefix(frontend: &Frontend, prefix: &str, page_keys: u32) -> Result<(usize, usize), Failure> {
     let mut rest = Some(PrefixDelete { scan: Scan { page_keys, ..Scan::of(prefix.to_string().into()) } });
     let (mut deleted, mut skipped) = (0, 0);
     while let Some(position) = rest {

@@ -6,7 +6,7 @@ use crate::rng::SimRng;
 use crate::world::World;
 use crate::world::tasks::Task;
 use henge::message::{Body, Expiry, Found, Value};
-use henge::unstable::PlainReply;
+use henge::unstable::message::Reply;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -75,10 +75,10 @@ impl World {
     }
 }
 
-fn fields_of(reply: &PlainReply) -> Option<BTreeSet<String>> {
+fn fields_of(reply: &Reply) -> Option<BTreeSet<String>> {
     match reply {
-        PlainReply::Missing(_) => Some(BTreeSet::new()),
-        PlainReply::Found(Found { value: Some(Value::Json(json)), .. }) => {
+        Reply::Missing(_) => Some(BTreeSet::new()),
+        Reply::Found(Found { value: Some(Value::Json(json)), .. }) => {
             let fields: BTreeMap<String, u64> = serde_json::from_slice(json).ok()?;
             (!fields.is_empty()).then(|| fields.into_keys().collect())
         }

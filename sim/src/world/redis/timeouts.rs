@@ -20,10 +20,12 @@ use crate::world::impatient::Socket;
 use crate::world::tasks::Task;
 use crate::world::{Event, World, packets};
 use bytes::Bytes;
-use henge::consensus::ConsensusMessage;
+use henge::unstable::consensus::ConsensusMessage;
 use henge::unstable::link::Priority;
+use henge::unstable::message::ForwardBody;
+use henge::unstable::message::Request;
+use henge::unstable::peer_message::PeerMessage;
 use henge::unstable::redis::Response;
-use henge::unstable::{ForwardBody, PeerMessage, PlainRequest};
 use std::collections::BTreeSet;
 
 /// A write of each kind: plain with and without a read, a transaction, and a block. `$` stands for the key.
@@ -300,7 +302,7 @@ fn frames_of_writes(message: &PeerMessage) -> Vec<Bytes> {
     let encode = |message: &PeerMessage| Some(packets::encode(message, Priority::Urgent).ok()?.pop()?.bytes);
     let carries_writes = match message {
         PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
-            !matches!(request, PlainRequest::Read(_))
+            !matches!(request, Request::Read(_))
         }
         PeerMessage::Consensus(messages) => {
             let writes = messages.iter().filter(|it| is_proposal(it) || matches!(it, ConsensusMessage::Accept { .. }));

@@ -4,9 +4,8 @@ use super::handover::Handover;
 use crate::oracle::Violation;
 use crate::rng::SimRng;
 use crate::world::{Event, World};
-use henge::membership::{AdminReply, AdminRequest, Snapshot};
-use henge::peer::Origin;
-use henge::unstable::{Call, Event as PeerEvent};
+use henge::unstable::membership::{AdminReply, AdminRequest, Snapshot};
+use henge::unstable::peer::{Call, Event as PeerEvent, Origin};
 
 /// Client id of a snapshot exchange, whose request id is the index of the dialler.
 const DIALLER: u64 = 1 << 34;

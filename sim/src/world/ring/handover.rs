@@ -6,9 +6,9 @@
 use crate::oracle::Violation;
 use crate::world::World;
 use bytes::Bytes;
-use henge::membership::{Phase, Topology};
-use henge::message::FetchMode;
-use henge::vclock::Dot;
+use henge::unstable::membership::{Phase, Topology};
+use henge::unstable::message::FetchMode;
+use henge::unstable::vclock::Dot;
 
 /// The dots that must move in one phase.
 #[derive(Debug)]

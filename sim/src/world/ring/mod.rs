@@ -11,9 +11,9 @@ use crate::node::{Down, Node};
 use crate::oracle::epochs::Epochs;
 use crate::oracle::{Violation, placement, replication_factor};
 use handover::Handover;
-use henge::membership::{RingConfig, Route, Topology};
-use henge::message::SyncMode;
-use henge::ring::{Founder, PartitionId};
+use henge::message::{MemberInfo, SyncMode};
+use henge::unstable::membership::{RingConfig, Route, Topology};
+use henge::unstable::ring::PartitionId;
 use operators::PendingCommand;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -208,8 +208,8 @@ impl World {
 /// Formats a configuration as `epoch 4, copy, AB(C) → ABD`, with evicted members in parentheses, and `/N` after a layout whose
 /// N is not that of the formation.
 fn describe(config: &RingConfig) -> String {
-    let name = |it: &Founder| if config.evicted.contains(&it.member) { format!("({})", it.name) } else { it.name.clone() };
-    let layout = |members: &[Founder], replicas: Option<u8>| {
+    let name = |it: &MemberInfo| if config.evicted.contains(&it.member) { format!("({})", it.name) } else { it.name.clone() };
+    let layout = |members: &[MemberInfo], replicas: Option<u8>| {
         members.iter().map(name).chain(replicas.map(|replicas| format!("/{replicas}"))).collect::<String>()
     };
     let (epoch, old) = (config.epoch, layout(&config.members, config.replicas));

@@ -12,9 +12,9 @@ use crate::plan::schedule::OccurrenceId;
 use crate::rng::SimRng;
 use crate::world::disasters::durable_store;
 use crate::world::{Event, World};
-use henge::membership::{AdminReply, AdminRequest, Command, Consent, Phase, Proposal, RingConfig, Topology};
-use henge::peer::Origin;
-use henge::ring::MemberId;
+use henge::message::MemberId;
+use henge::unstable::membership::{AdminReply, AdminRequest, Command, Consent, Phase, Proposal, RingConfig, Topology};
+use henge::unstable::peer::Origin;
 use std::collections::BTreeSet;
 
 const CONSENT: Consent = Consent { fewer_replicas: true, data_loss: true };

@@ -7,9 +7,8 @@ use crate::history::{KeyId, Write};
 use crate::oracle::Violation;
 use crate::oracle::receipts::{self, Participants};
 use crate::world::World;
-use henge::membership::Route;
-use henge::message::{Quorum, Receipt};
-use henge::ring::MemberId;
+use henge::message::{MemberId, Quorum, Receipt};
+use henge::unstable::membership::Route;
 use std::collections::BTreeSet;
 
 impl World {
@@ -40,7 +39,7 @@ impl World {
             let mut stood_in = receipt.stood_in.to_vec();
             if route.is_moving() {
                 // Leave out the acknowledgements that count for the other layout.
-                stood_in.iter_mut().for_each(|fallback| fallback.owed.retain(|target| owners.contains(target)));
+                stood_in.iter_mut().for_each(|fallback| fallback.hint_targets.retain(|target| owners.contains(target)));
                 acked.retain(|member| owners.contains(member) || !route.involves(*member));
             }
             let violation = receipts::check_acks(write, w, &Participants { owners: &owners, acked: &acked, stood_in: &stood_in });

@@ -6,7 +6,7 @@ use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::objects::object_key;
 use crate::world::tasks::Task;
-use henge::ring::PartitionId;
+use henge::unstable::ring::PartitionId;
 use henge::unstable::s3::Error;
 
 impl World {

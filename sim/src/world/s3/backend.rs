@@ -3,8 +3,8 @@
 use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::auth::Action;
-use henge::unstable::RequestError;
+use henge::message::Failure;
+use henge::unstable::auth::Action;
 use henge::unstable::s3::{Algorithm, ChunkWriter, Digester, Digests, Error, Payload, S3Backend};
 
 /// The body of a request.
@@ -26,7 +26,7 @@ pub(super) fn digests_of(bytes: &[u8]) -> Digests {
 impl S3Backend for Frontend {
     type Objects = Task;
 
-    fn authorize(&self, _: Action<'_>) -> Result<(), RequestError> {
+    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
     }
 

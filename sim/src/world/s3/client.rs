@@ -7,7 +7,7 @@ use crate::linearizability::register::{Condition, Outcome, Request, Version};
 use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
-use henge::object::Download;
+use henge::unstable::object::Download;
 use henge::unstable::s3::{Attributes, Bucket, Code, Content, EntityTag, Error, Expected, Headers, ListQuery, Metadata, Object};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use crate::world::redis::Frontend;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::message::{KeyOperation, Mutation, Transaction};
-use henge::unstable::Backend;
+use henge::unstable::ops::Backend;
 use henge::unstable::redis::Response;
 
 /// The time until the last commit with an unknown outcome has landed, and its holds have been seen and have timed out.

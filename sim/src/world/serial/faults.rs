@@ -6,7 +6,7 @@ use crate::plan::schedule::{Injection, Kind};
 use crate::plan::serial::LoneFault;
 use crate::rng::SimRng;
 use crate::world::{Event, World};
-use henge::limits::CLOCK_AHEAD_MS_MAX;
+use henge::unstable::limits::CLOCK_AHEAD_MS_MAX;
 
 /// The time into the fault phase at which a lone fault begins. By then the peers are linked, and the database has keys.
 const ONSET: u64 = 3 * SECOND;

@@ -6,7 +6,7 @@ use crate::oracle::tracking::ClientCaches;
 use crate::workload::redis::words;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::Task;
-use henge::unstable::Runtime;
+use henge::unstable::ops::Runtime;
 use henge::unstable::redis::{Invalidation, Invalidations, Queue, Response};
 use std::cell::RefCell;
 use std::future::poll_fn;

@@ -1,7 +1,8 @@
 //! The client of a pop, as the server's [`Deliveries`] see it.
 
+use henge::unstable::abandonment::Requester;
 use henge::unstable::redis::Receipt;
-use henge::unstable::{Deliveries, Requester};
+use henge::unstable::server::Deliveries;
 use std::time::Duration;
 
 /// The size of every pop's reply. Simulated replies are not encoded.

@@ -5,8 +5,8 @@ use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use henge::message::Quorum;
-use henge::ring::PartitionId;
 use henge::unstable::redis::{Quorums, Response};
+use henge::unstable::ring::PartitionId;
 
 /// The quorums of a listener that relies on its own site.
 pub(crate) const LOCAL: Quorums = Quorums { r: Quorum::Exactly(1), w: Quorum::Exactly(1) };

@@ -6,8 +6,8 @@ use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::leases::LeaseWorkload;
 use crate::world::{Event, World};
-use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::Transaction;
+use henge::unstable::limits::REQUEST_DEADLINE_MS;
 
 /// The id of the first of these clients.
 const FIRST_CLIENT: u64 = 800;

@@ -8,9 +8,9 @@ use crate::oracle::Violation;
 use crate::oracle::transactions::{Invocation, TransactionHistory};
 use crate::request::NativeRequest;
 use clients::Clients;
-use henge::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionReply};
-use henge::ring::{MemberId, PartitionId};
-use henge::unstable::PlainReply;
+use henge::message::{Failure, FailureKind, MemberId, Transaction, TransactionOutcome};
+use henge::unstable::message::{Reply, TransactionResult};
+use henge::unstable::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of the workload.
@@ -47,7 +47,7 @@ impl World {
         let deadline_ms = self.record_invocation(effect).transaction.deadline_ms;
         self.call(client, node, &Call::Request(request.into()), deadline_ms, |world, response| {
             world.transactions.in_flight -= 1;
-            if !matches!(response, Response::Request(PlainReply::Written(_))) {
+            if !matches!(response, Response::Request(Reply::Written(_))) {
                 world.violations.push(Violation::new("scenario", format!("a scripted write ended with {response:?}")));
             }
         });
@@ -69,7 +69,7 @@ impl World {
         self.history_of(&transaction).invoke(transaction, time)
     }
 
-    fn record_reply(&mut self, invocation: &Invocation, reply: &TransactionReply) {
+    fn record_reply(&mut self, invocation: &Invocation, reply: &TransactionResult) {
         self.transactions.in_flight -= 1;
         let time = self.time;
         self.history_of(&invocation.transaction).reply(invocation, reply, time);

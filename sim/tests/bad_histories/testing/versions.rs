@@ -2,7 +2,7 @@
 
 use super::Fixture;
 use bytes::Bytes;
-use henge::vclock::{Actor, Dot, Entry, ExpiresAt, Kind, Path, Timestamp, Version};
+use henge::unstable::vclock::{Actor, Dot, Entry, ExpiresAt, Kind, Path, Timestamp, Version};
 use sim::history::{KeyId, ValueId};
 use sim::oracle::dots;
 
@@ -27,7 +27,7 @@ pub fn version(counter: u64, path: &str, text: &str) -> Version {
 /// An entry with these live and superseded dots. Dot n carries value n.
 pub fn entry(live: &[u64], gone: &[u64]) -> Entry {
     let live = live.iter().map(|counter| version(*counter, "", &format!("v{counter}")));
-    Entry::of(live.collect::<Vec<_>>(), gone.iter().map(|counter| dot(*counter)).collect())
+    Entry::new(live.collect::<Vec<_>>(), gone.iter().map(|counter| dot(*counter)).collect())
 }
 
 impl Fixture {

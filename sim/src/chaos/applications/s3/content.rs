@@ -2,7 +2,7 @@
 
 use crate::chaos::applications::updates::Version;
 use crate::rng::SimRng;
-use henge::limits::OBJECT_CHUNK_BYTES;
+use henge::unstable::limits::OBJECT_CHUNK_BYTES;
 use md5::{Digest, Md5};
 use twox_hash::XxHash3_64;
 

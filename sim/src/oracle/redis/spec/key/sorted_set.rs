@@ -1,8 +1,8 @@
 //! The commands on a sorted set. The scores of the workload are integers.
 
 use super::{Key, KeyType, Reply, bulk, count, integer};
-use henge::unstable::Score;
 use henge::unstable::redis::Response;
+use henge::unstable::vclock::Score;
 
 impl Key {
     pub(super) fn run_on_sorted_set(&mut self, name: &str, args: &[&str], writer: usize) -> Reply {
