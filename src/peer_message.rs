@@ -22,7 +22,7 @@ use smallvec::{SmallVec, smallvec};
 /// A message from one member to another. Rare kinds are boxed, so that they do not enlarge the others.
 #[derive(Clone, PartialEq, Debug)]
 pub enum PeerMessage {
-    /// Coordinator to replica: applies an entry.
+    /// Coordinator to replica: applies an entry that travels alone, such as a hint, a repair or a large write.
     Apply(Apply),
     /// Replica to coordinator: acks a write, with the durability of the replica's sync mode.
     Applied(Applied),
@@ -70,7 +70,7 @@ pub enum PeerMessage {
     Heartbeat(Box<Heartbeat>),
     /// A batch of reads or its answers.
     Values(ValueMessage),
-    /// A scan with a delimiter.
+    /// A scan with a delimiter, or in reverse.
     Folders(Box<FolderAsk>),
     /// Objects whose chunks are becoming garbage.
     Retired(Retirements),

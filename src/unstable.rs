@@ -18,7 +18,9 @@ pub mod limits {
 }
 
 pub mod broken {
-    pub use crate::broken::{Rule, Suite, break_rule, is_broken};
+    #[cfg(henge_broken)]
+    pub use crate::broken::break_rule;
+    pub use crate::broken::{Rule, Suite, is_broken};
 }
 
 pub mod abandonment {
@@ -57,6 +59,7 @@ pub mod message {
     pub use crate::message::channel::{ChannelCall, ChannelMessage, ChannelReply, Delivery, Published, SubscriberId, Topic};
     pub use crate::message::exchange::ExchangeMessage;
     pub use crate::message::folders::Direction;
+    pub use crate::message::forwarding::{ForwardBody, ForwardMessage};
     pub use crate::message::gossip::{Gossip, MemberRecord, Rank};
     pub use crate::message::heartbeat::{Heartbeat, Stage};
     pub use crate::message::key_group::{KeyGroup, ObjectChanges};
@@ -125,12 +128,12 @@ pub mod peer {
     pub type DurabilityQueue<T> = crate::peer::DurabilityQueue<T>;
 
     /// The wall time of `now`, if the clocks of the peer's other members confirm it.
-    pub fn checked_time(peer: &crate::peer::Peer, now: crate::peer::Now) -> Option<CheckedTime> {
+    pub fn checked_time(peer: &crate::peer::Peer, now: crate::peer::Now) -> Option<crate::vclock::CheckedTime> {
         peer.checked_time(now)
     }
 
     /// The stage of the peer's own locks.
-    pub fn stage_of(peer: &crate::peer::Peer) -> Stage {
+    pub fn stage_of(peer: &crate::peer::Peer) -> super::message::Stage {
         peer.own_stage()
     }
 
@@ -155,7 +158,7 @@ pub mod backup {
     /// The number of keys that a backup of these copies saves of a serial database. `None` if that backup is partial or fails.
     pub fn saved_serial_keys<D: crate::storage::Disk>(
         copies: &mut crate::backup::Copies<D>,
-        database: DatabaseId,
+        database: crate::message::DatabaseId,
     ) -> Option<usize> {
         let (dataset, is_whole) = copies.read_serial(database).ok()?;
         is_whole.then_some(dataset.keys().len())

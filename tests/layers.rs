@@ -203,7 +203,7 @@ fn core_modules_forbid_io_and_async() {
             "the root of {module} lacks the lint"
         );
         for file in files_of(module) {
-            let text = fs::read_to_string(&file).expect("a readable source file").replace(".awaited", "");
+            let text = fs::read_to_string(&file).expect("a readable source file").replace(".awaited", "").replace(".awaits", "");
             for word in ["async fn", ".await", "tokio::", "std::thread", "std::net", "std::fs", "allow(clippy::disallowed"] {
                 // It only polls its caller's futures, and its tests need a runtime.
                 let is_exempt = file.ends_with("base/concurrent.rs") && ["async fn", ".await", "tokio::"].contains(&word);
@@ -269,7 +269,7 @@ fn only_measured_offsets_reach_the_clock_check() {
 
 #[test]
 fn no_real_write_has_an_unchecked_cutoff() {
-    // These work on a block's private copy, or serve released functions whose callers pass the time.
+    // These work on a block's private copy.
     let callers = ["coordinator/cutoff.rs", "draft/life.rs", "transaction/dry_run.rs"];
     for (file, code) in production_sources(Path::new("src/coordinator")) {
         let is_allowed = !code.contains("Cutoff::unchecked") || callers.iter().any(|caller| file.ends_with(caller));
@@ -306,19 +306,14 @@ fn commands_judge_no_expiry_by_the_clock_of_their_machine() {
 }
 
 #[test]
-fn the_core_imports_no_released_request_type() {
-    let plain = ["Request", "Reply", "Get", "Put", "Remove", "Update", "Expire", "PatchBody"];
-    let others = ["Transaction", "KeyOperation", "Mutation", "TransactionResult", "Failure"];
-    let is_released = |name: &&str| plain.contains(name) || others.contains(name);
+fn only_the_client_and_the_wire_use_the_types_of_its_arguments() {
+    let arguments = ["Get", "Put", "Remove", "Update", "Expire", "PatchBody", "Transaction", "KeyOperation", "Mutation"];
 
-    for module in CORE.iter().chain(&["ops"]).filter(|module| !["message", "wire"].contains(module)) {
-        for (file, code) in production_sources(&Path::new("src").join(module)) {
-            // These translate: for stored replies, and from the released interface of the object layer.
-            if ["consensus/receipts.rs", "s3/error.rs"].iter().any(|edge| file.ends_with(edge)) {
-                continue;
-            }
-            let released = names_from_message(&code).into_iter().find(is_released);
-            assert_eq!(released, None, "{} must leave that type to `message::released`", file.display());
+    let production = production_sources(Path::new("src"));
+    for module in CORE.iter().chain(&["ops", "object"]).filter(|module| !["message", "wire"].contains(module)) {
+        for (file, code) in files_of(module).into_iter().filter_map(|file| production.get_key_value(&file)) {
+            let argument = names_from_message(code).into_iter().find(|name| arguments.contains(name));
+            assert_eq!(argument, None, "{} must use `Request` or `TransactionRequest` instead", file.display());
         }
     }
 }
@@ -339,8 +334,8 @@ fn names_from_message_finds_inline_grouped_and_renamed_imports() {
 }
 
 #[test]
-fn only_the_translation_reads_the_text_of_a_failure() {
-    for (file, code) in production_sources(Path::new("src")).iter().filter(|(file, _)| !file.starts_with("src/message/released")) {
+fn only_the_bare_form_reads_the_text_of_a_failure() {
+    for (file, code) in production_sources(Path::new("src")).iter().filter(|(file, _)| !file.ends_with("message/bare_failure.rs")) {
         for text in [".message", "error.to_string()"] {
             for test in [".starts_with(", ".ends_with(", ".contains(", ".strip_prefix(", " == "] {
                 assert!(!code.contains(&format!("{text}{test}")), "{} has `{text}{test}`; match a variant", file.display());
@@ -522,7 +517,7 @@ fn module_path(file: &Path) -> Vec<&str> {
 
 /// The code of each file below `dir`, except tests, test support and deprecated aliases.
 fn production_sources(dir: &Path) -> BTreeMap<PathBuf, String> {
-    let is_exempt = |file: &Path| module_path(file).iter().any(|name| ["tests", "testing", "compat"].contains(name));
+    let is_exempt = |file: &Path| module_path(file).iter().any(|name| ["tests", "testing"].contains(name));
     let files = rust_files(dir).into_iter().filter(|file| !is_exempt(file));
     files.map(|file| (file.clone(), production_code(&fs::read_to_string(file).expect("a readable source file")))).collect()
 }

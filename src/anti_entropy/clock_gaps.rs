@@ -59,7 +59,6 @@ pub struct GapSealer {
     check_ms: u64,
     /// When a member last came up or went down (monotonic milliseconds).
     stable_since_ms: u64,
-    sealed: u64,
 }
 
 #[derive(Debug)]
@@ -95,7 +94,7 @@ const RANK_DELAY_MS: u64 = 10_000;
 impl GapSealer {
     /// Schedules an early first check, because the restart itself left a gap. `now_ms` is monotonic.
     pub fn new(now_ms: u64) -> GapSealer {
-        GapSealer { round: None, check_ms: now_ms + CHECK_DELAY_MS, stable_since_ms: now_ms, sealed: 0 }
+        GapSealer { round: None, check_ms: now_ms + CHECK_DELAY_MS, stable_since_ms: now_ms }
     }
 
     /// Schedules an early check after a member came up or a partition became complete.
@@ -226,7 +225,6 @@ impl GapSealer {
             sealed.push((partition, seen));
             round.deadline_ms = now_ms + STALL_TIMEOUT_MS;
         }
-        self.sealed += sealed.len() as u64;
         if pulls.is_empty() {
             // Check again soon for gaps that opened meanwhile or were blocked by a hint.
             self.round = None;
@@ -246,11 +244,6 @@ impl GapSealer {
     /// Abandons the current round.
     pub(crate) fn cancel(&mut self) {
         self.round = None;
-    }
-
-    /// Number of times a partition's gaps have been sealed since startup.
-    pub fn sealed_count(&self) -> u64 {
-        self.sealed
     }
 }
 
@@ -318,7 +311,6 @@ mod tests {
         assert_eq!(sealer.take_sealed(4, &finished), [(PartitionId(4), dot_set(&[(1, Generation(4).base())]))]);
         assert!(sealer.take_sealed(4, &finished).is_empty(), "a partition is sealed only once");
         assert_eq!(sealer.take_sealed(5, &|_, _| 8).len(), 1);
-        assert_eq!(sealer.sealed_count(), 2);
         assert!(sealer.next_wake() <= 5 + RANK_DELAY_MS);
     }
 

@@ -211,11 +211,6 @@ impl Pull {
         self.metrics
     }
 
-    /// True if a request is outstanding.
-    pub fn has_pending_request(&self) -> bool {
-        self.request.is_some()
-    }
-
     /// The share of the window that the outstanding request takes, in bytes. More small requests would only crowd a nearby partner.
     pub(super) fn window_bytes(&self) -> usize {
         match self.request.as_ref().map(|request| &request.message) {

@@ -11,7 +11,7 @@ mod serial;
 #[cfg(test)]
 mod tests;
 
-pub use block::{BLOCK_BYTES, BlockWriter, FORMAT, check_blocks};
+pub use block::{BLOCK_BYTES, BlockWriter, check_blocks};
 pub(crate) use block::{FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL};
 pub use copies::{Copies, CopiesError, Coverage};
 pub use reader::{Reader, Record};

@@ -4,15 +4,14 @@ use crate::message::*;
 use crate::ring::{ClusterId, MemberId, MemberInfo};
 use crate::vclock::{Actor, Generation};
 use crate::wire::{
-    FrameCodec, Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_request, decode_transaction,
-    encode_hello, encode_refused, encode_reply, encode_transaction_reply,
+    Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_request, decode_transaction, encode_hello,
+    encode_refused, encode_reply, encode_transaction_reply, take_frame,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_util::codec::Decoder;
 
 /// A mock peer's scripted reaction to a request.
 pub(super) enum Action {
@@ -67,10 +66,10 @@ impl MockPeer {
 
     /// Serves one connection; these tests need only one at a time. Returns `None` if the peer dies.
     async fn serve_connection(&self, mut stream: TcpStream) -> Option<()> {
-        let (mut codec, mut read_buffer, mut handshake_done) = (FrameCodec::new(), BytesMut::new(), false);
-        codec.accept_hello();
+        let mut read_buffer = BytesMut::new();
+        let mut handshake_done = false;
         loop {
-            while let Some(frame) = codec.decode(&mut read_buffer).unwrap() {
+            while let Some(frame) = take_frame(&mut read_buffer, crate::limits::FRAME_BYTES_MAX).unwrap() {
                 let mut out = BytesMut::new();
                 if !handshake_done {
                     decode_hello(&frame).unwrap();

@@ -30,14 +30,14 @@ pub use draft::{Draft, DraftError, Intent, View};
 pub(crate) use draft::{FoldScope, Lifetime};
 pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
-pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, Verdict, repair};
+pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, repair};
 pub use reply::receipt;
 pub(crate) use reply::{Target, plain_reply, read_answer, read_reply, snapshot_reply};
 pub use scan::{Scan, ScanStep};
 pub(crate) use selection::{select_scope, select_step};
-pub use tally::{Tally, quorum_size};
+pub use tally::quorum_size;
 pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey, MergedKeys};
-pub use why::{WhyQuery, WhyReport};
+pub use why::WhyQuery;
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 
 use crate::message::{Apply, PartialFetch, Recipients};

@@ -295,11 +295,6 @@ impl Write {
         self.assign_fallbacks(id, preference_list, false, |member, apply| effects.send(member, PeerMessage::Apply(apply)));
     }
 
-    /// Sends the entry to the owners that have not acknowledged it, except `me`.
-    pub fn send_to_others(&self, me: MemberId, id: OperationId, effects: &mut Effects) {
-        self.send_to_owners(self.other_owners(me), id, effects);
-    }
-
     /// The owners that have not acknowledged the entry, except `me`.
     #[inline(always)]
     pub(crate) fn other_owners(&self, me: MemberId) -> Recipients {

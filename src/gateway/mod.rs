@@ -14,4 +14,4 @@ pub(crate) mod s3;
 pub(crate) mod text;
 pub(crate) mod zones;
 
-pub use crate::auth::{Token, TokenError};
+pub use crate::auth::Token;

@@ -29,4 +29,4 @@ mod view;
 
 pub use config::GossipConfig;
 pub use swim::{ClockReading, Event, GossipOutput, Swim};
-pub use view::{MemberState, Transition, View};
+pub use view::{MemberState, View};

@@ -226,12 +226,6 @@ impl Swim {
         self.clock_skew.offset_ms(member, now)
     }
 
-    /// True if the local wall clock is within a minute of the median of all measured clocks, including those of dead members. False
-    /// if none has been measured.
-    pub fn is_clock_in_sync(&self, now: ClockReading) -> bool {
-        self.clock_skew.check(now).is_some()
-    }
-
     /// The reading's wall time, if the clock is in sync and the live members do not contradict it.
     pub(crate) fn checked_clock(&self, now: ClockReading) -> Option<CheckedClock> {
         if self.clock_skew_warning(now).is_some() {

@@ -22,7 +22,9 @@ mod tests;
 pub(crate) use admin::SharedOptions;
 pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, RoundTrips, Snapshot};
 pub(crate) use admin::{Impairments, Slowness};
-pub use agent::{Agent, Control, Progress, RingState, Status};
+#[cfg(test)]
+pub use agent::Status;
+pub use agent::{Agent, Control, Progress, RingState};
 #[cfg(feature = "server")]
 pub(crate) use command::RECOVERY_EPOCHS;
 pub use command::{Command, Consent, PlanError};

@@ -77,12 +77,6 @@ impl Peer {
         self.env.cluster.clock_skew_warning(self.env.now)
     }
 
-    /// The wall clock at the last step, in Unix milliseconds, if the other members confirm it. It may change in any release.
-    #[doc(hidden)]
-    pub fn trusted_wall_ms(&self) -> Option<u64> {
-        self.checked_time(self.env.now).map(CheckedTime::unix_ms)
-    }
-
     /// The wall time of `now`, if the other members' clocks confirm it.
     pub(crate) fn checked_time(&self, now: Now) -> Option<CheckedTime> {
         self.env.cluster.checked_time(now)

@@ -20,7 +20,6 @@ mod virtual_nodes;
 #[cfg(test)]
 mod tests;
 
-pub use balance::Balance;
 pub use member::{Change, ClusterId, MemberId, MemberIndex, MemberInfo};
 pub use partition::{PartitionId, partition_of, routing_hash, routing_key};
 pub use placement::{Placement, PlacementError, validate_changes};

@@ -72,7 +72,7 @@ pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
 pub(crate) use mailboxes::{Dropped, Subscriber};
 pub(crate) use monitor::{Caller, KeyList, Monitor, SLOW_LOG_ENTRIES_MAX, UNAUTHENTICATED};
 pub(crate) use objects::PeerBackend;
-pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
+pub use objects::{DownloadWatch, ObjectStream, Objects, Source, Stored, UploadError, limit_unsent};
 pub(crate) use port::ReadGate;
 pub(crate) use preflight::check;
 pub use reader::{READ_BYTES_MIN, next_read_bytes};

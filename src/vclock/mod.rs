@@ -63,15 +63,12 @@ pub(crate) use packed::{
     LiveDots, Unpacker, count_versions, has_no_versions, has_one_member, is_general_form, live_bytes, live_dots,
     needs_general_form, pack_versions, packed_bytes_min, split_context,
 };
-pub use packed::{
-    PackError, PlainHeader, WithoutContext, pack, pack_plain, pack_without_values, plain, plain_with_context, select, unpack,
-    without_context,
-};
+pub use packed::{PackError, PlainHeader, pack, pack_without_values, plain, plain_with_context, select, unpack};
 pub use path::{Path, PathError};
 pub use selection::Selection;
-pub use signed_context::{ContextError, SignedContext, SigningKey, SigningKeys};
+pub use signed_context::{SignedContext, SigningKey, SigningKeys};
 pub use time::{HybridClock, Timestamp};
 pub use totals::Size;
 pub(crate) use totals::Totals;
-pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};
-pub use version::{Kind, Version, Versions};
+pub use typed::{Typed, TypedError};
+pub use version::{Kind, Version};

@@ -12,7 +12,6 @@
 mod authentication;
 mod body_reader;
 mod body_writer;
-mod codec;
 mod contents;
 mod error;
 mod exchange;
@@ -34,10 +33,8 @@ mod secret;
 mod status;
 
 pub use authentication::{
-    Authenticate, Authentication, Hellos, Presented, decode_authenticate, decode_authenticated, encode_authenticate,
-    encode_authenticated,
+    Authenticate, Authentication, Hellos, decode_authenticate, decode_authenticated, encode_authenticate, encode_authenticated,
 };
-pub use codec::FrameCodec;
 pub use error::WireError;
 pub use extension::access::{
     decode_access_reply, decode_access_request, decode_token_sync, encode_access_reply, encode_access_request, encode_token_sync,
@@ -86,7 +83,7 @@ pub(crate) use refused::PeerTooOld;
 pub use refused::{RefusalCode, Refused, decode_refused, encode_refused};
 pub use reply::{decode_reply, encode_reply};
 pub use request::{decode_request, encode_request};
-pub use secret::{SECRET_BYTES_MAX, SECRET_BYTES_MIN, Secret, SecretError};
+pub use secret::{SECRET_BYTES_MAX, Secret, SecretError};
 
 #[cfg(test)]
 mod testing;

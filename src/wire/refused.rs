@@ -134,27 +134,6 @@ impl Refused {
         self.code == RefusalCode::Version && newest().is_some_and(|newest| newest < PROTOCOL_MIN)
     }
 
-    /// Refuses a peer from another cluster.
-    pub fn wrong_cluster(ours: Option<ClusterId>, theirs: Option<ClusterId>) -> Refused {
-        let name = |cluster: Option<ClusterId>| cluster.map_or("no cluster yet".into(), |cluster| format!("cluster {cluster}"));
-        let message = format!(
-            "this peer belongs to {} and you belong to {}; check the addresses, or start with a different data directory",
-            name(ours),
-            name(theirs)
-        );
-        Refused { code: RefusalCode::WrongCluster, message }
-    }
-
-    /// Refuses a member for which a newer generation, or another process with the same generation, is known.
-    pub fn old_start(member: MemberId, known: Generation, theirs: Generation) -> Refused {
-        let message = format!(
-            "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of its \
-             data directory; stop it and start the peer from its newest data directory",
-            theirs.0, known.0
-        );
-        Refused { code: RefusalCode::StaleGeneration, message }
-    }
-
     /// Refuses because only one side has a secret; `ours` is true if this side does.
     pub fn secret_missing(ours: bool) -> Refused {
         let message = match ours {
@@ -189,13 +168,6 @@ impl Refused {
     pub fn too_many_connections(max: usize) -> Refused {
         let message = format!("{max} connections are open here, which is the limit; use another peer, or close some");
         Refused { code: RefusalCode::TooManyConnections, message }
-    }
-
-    /// Refuses a member that advertises an unexpected address.
-    pub fn wrong_address(member: MemberId, expected: &str, theirs: &str) -> Refused {
-        let message =
-            format!("member {member} is known at {expected} but advertises {theirs}; start it with `--advertise {expected}`");
-        Refused { code: RefusalCode::WrongAddress, message }
     }
 }
 

@@ -382,3 +382,20 @@ fn mutate(bytes: &mut Vec<u8>, draw: &mut impl FnMut(usize) -> usize) {
         }
     }
 }
+
+#[test]
+fn a_frame_above_the_limit_is_refused_by_its_length() {
+    let mut buffer = BytesMut::from(&65_533_u32.to_be_bytes()[..]);
+    let refused = take_frame(&mut buffer, 65_536).unwrap_err();
+    assert_eq!(refused.to_string(), "a frame of 65537 bytes is over the limit of 65536 bytes; send less at once");
+    assert!(refused.failure().is_none(), "the stream must be unusable");
+    assert!(take_frame(&mut buffer, 65_537).unwrap().is_none());
+}
+
+#[test]
+fn a_claimed_length_allocates_nothing() {
+    let mut buffer = BytesMut::with_capacity(64);
+    buffer.extend_from_slice(&(FRAME_BYTES_MAX as u32 - 4).to_be_bytes());
+    assert!(take_frame(&mut buffer, FRAME_BYTES_MAX).unwrap().is_none());
+    assert!(buffer.capacity() <= 64, "allocated {} bytes for a length field", buffer.capacity());
+}

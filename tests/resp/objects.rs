@@ -4,6 +4,7 @@ use super::{assert_replies, info_number};
 use crate::harness::http::Endpoint;
 use crate::harness::{Cluster, Frontend, assert_contains, until};
 use crate::resp_client::Redis;
+use henge::unstable::client::RawClient;
 
 #[tokio::test]
 async fn string_commands_work_on_large_values() {

@@ -41,7 +41,7 @@ mod write;
 mod write_timeout;
 
 pub(crate) use changes::EventJson;
-pub use host::{AllowedHost, AllowedHostError};
+pub use host::AllowedHost;
 
 use super::Token;
 use super::accept::{Refusals, serve_listener};

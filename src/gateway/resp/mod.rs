@@ -38,8 +38,8 @@ use super::Token;
 use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
 use crate::limits::{RESP_REQUESTS_MAX, RESP_THREAD_REQUESTS_MIN};
+pub use crate::ops::redis::Feature;
 pub(crate) use crate::ops::redis::{Allowance, Policy, Quorums};
-pub use crate::ops::redis::{Feature, ParseFeatureError};
 use crate::ops::redis::{SerialDatabases, SerialSettings};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};

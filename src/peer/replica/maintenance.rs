@@ -54,7 +54,7 @@ impl Replica {
         }
 
         let is_idle = !self.has_waiting() && !is_repairing;
-        self.store.unload_any_unused(now.monotonic_ms, is_idle);
+        self.store.unload_unused(now.monotonic_ms, is_idle);
         self.expiry.on_wake(now);
     }
 

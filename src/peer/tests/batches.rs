@@ -95,7 +95,7 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     cluster.filter = Box::new(|to, message| !(to == 0 && message.is_write()));
     ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
     // One replica receives the writes in a batch with other events, the other on their own.
-    cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, PeerMessage::Writes(_))));
+    cluster.filter = Box::new(|to, message| !(to == 1 && message.applies().len() > 1));
     cluster.sent_log = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
     let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));

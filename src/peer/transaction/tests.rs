@@ -66,17 +66,15 @@ fn results_have_only_the_requested_detail() {
     let proposer = cluster.owners("k")[0];
     run(cluster, proposer, on("k").then(write("0")));
 
-    for (detail, condition, has_value, has_receipt) in
-        [(Detail::Full, Condition::Present, true, true), (Detail::Values, Condition::Present, true, false)]
-    {
-        let operation = on("k").when(condition).then(Mutation::Add(1)).returning_value();
+    for (detail, has_receipt) in [(Detail::Full, true), (Detail::Values, false)] {
+        let operation = on("k").when(Condition::Present).then(Mutation::Add(1)).returning_value();
         let outcome =
             cluster.transact(proposer, TransactionRequest::from(Transaction::new([operation])).with_detail(detail)).unwrap();
         let result = &outcome.results[0];
-        assert_eq!((result.previous.is_some(), result.receipt.is_some()), (has_value, has_receipt), "{detail:?}");
+        assert_eq!((result.previous.is_some(), result.receipt.is_some()), (true, has_receipt), "{detail:?}");
         assert_eq!(result.number.is_some(), outcome.succeeded());
     }
-    assert_eq!(read(cluster, proposer, "k"), text("3"));
+    assert_eq!(read(cluster, proposer, "k"), text("2"));
 }
 
 #[test]

@@ -118,11 +118,6 @@ impl Unloader {
         self.next_ms
     }
 
-    /// The partition that is checked next.
-    pub fn upcoming<'a>(&self, partitions: &'a [Partition]) -> Option<&'a Partition> {
-        partitions.get(self.next.checked_rem(partitions.len())?)
-    }
-
     /// If due, checks the next partition and returns its index if it is idle and worth unloading.
     pub fn next_idle(
         &mut self,

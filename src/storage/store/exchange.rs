@@ -39,12 +39,6 @@ impl Store {
         self.index.partition(partition).trie().get(key).map_or(0, |slot| slot.hash)
     }
 
-    /// A copy of a partition's explicit contexts, stripped of the dots in its clock.
-    pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, DotSet> {
-        self.copied_contexts = self.key_contexts(partition).map(|listed| (listed.key, listed.context)).collect();
-        &self.copied_contexts
-    }
-
     /// A partition's explicit contexts one by one, each with the hash of its key's live state.
     pub(crate) fn key_contexts(&mut self, partition: PartitionId) -> impl Iterator<Item = KeyContext> {
         self.index.partition_mut(partition).strip_contexts();

@@ -32,18 +32,6 @@ impl Store {
         self.record_pull(partition, partner, PullSources { owners: others.len() + 1, current: others, former: &[] })
     }
 
-    /// Like [`Store::record_exchange`], for a member that need not be one of the partition's `owners` yet. It is complete after
-    /// pulls from N − W + 1 complete members of the current `sources`, or doubtfully after pulls from all of them.
-    pub fn record_pull_from(
-        &mut self,
-        partition: PartitionId,
-        partner: Option<(MemberId, bool)>,
-        owners: usize,
-        sources: &[MemberId],
-    ) -> CompletenessProgress {
-        self.record_pull(partition, partner, PullSources { owners, current: sources, former: &[] }).1
-    }
-
     /// Marks a partition incomplete and forgets its earlier pulls. Keeps its data and hints, and works while it is unloaded.
     pub fn mark_incomplete(&mut self, partition: PartitionId) {
         let lost = ReplicaCompleteness::lost();
@@ -53,7 +41,8 @@ impl Store {
         }
     }
 
-    /// Like [`Store::record_pull_from`], with the former owners of a ring change.
+    /// Like [`Store::record_exchange`], for a member that need not be one of the partition's owners yet. It is complete after pulls
+    /// from N − W + 1 complete members of the sources, or doubtfully after pulls from all of them.
     pub(crate) fn record_pull(
         &mut self,
         partition: PartitionId,

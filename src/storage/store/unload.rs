@@ -2,7 +2,6 @@
 
 use super::Store;
 use crate::ring::PartitionId;
-use crate::storage::index::partition::Partition;
 
 impl Store {
     /// Returns true if the partition is loaded, which any key access requires. Otherwise schedules a load, whose completion is
@@ -47,18 +46,8 @@ impl Store {
     }
 
     /// If due, checks the next partition and unloads it if it has been idle since its last check. `may_unload` must be false while
-    /// an operation depends on keys it has already looked up. A partition with expiring keys stays loaded, for [`Store::expired`].
-    pub fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
-        let has_expiries = self.unloader.upcoming(self.index.partitions()).and_then(Partition::earliest_expiry_ms).is_some();
-        if has_expiries {
-            self.unloader.next_idle(self.index.partitions_mut(), monotonic_ms, || may_unload);
-        } else {
-            self.unload_any_unused(monotonic_ms, may_unload);
-        }
-    }
-
-    /// Like [`Store::unload_unused`], for a caller that loads a partition again when one of its keys is due.
-    pub(crate) fn unload_any_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
+    /// an operation depends on keys it has already looked up. The caller loads a partition again when one of its keys is due.
+    pub(crate) fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
         let may_unload = || may_unload && self.compaction.is_idle() && self.repair.is_idle() && !self.steps.is_searching();
         let Some(index) = self.unloader.next_idle(self.index.partitions_mut(), monotonic_ms, may_unload) else { return };
 

@@ -126,7 +126,7 @@ impl Harness {
         for _ in 0..20 {
             self.run_until_idle();
             self.ms += 1_000;
-            self.store.unload_any_unused(self.ms, true);
+            self.store.unload_unused(self.ms, true);
         }
         self.store.index().partitions().iter().filter(|partition| !partition.is_loaded()).count()
     }

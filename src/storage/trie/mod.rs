@@ -43,7 +43,6 @@ use crate::base::prefetch::{prefetch, prefetch_bytes};
 use handle::{Handle, Kind};
 use slab::Slabs;
 
-pub use check::InvariantViolation;
 pub(in crate::storage) use codec::TrieDecoder;
 pub use merkle::Children;
 pub use nibbles::Nibbles;

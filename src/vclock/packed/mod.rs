@@ -45,7 +45,7 @@ pub(super) use decode::{Blocks, Run};
 pub(crate) use decode::{Unpacker, live_bytes};
 pub(super) use encode::Encoder;
 pub(crate) use plain::split_context;
-pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
+pub use plain::{PlainHeader, plain, plain_with_context};
 
 use super::version::{Life, Version};
 use super::{Dot, Entry, Kind, Path, PathError, Timestamp};

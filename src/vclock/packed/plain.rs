@@ -119,7 +119,7 @@ impl WithoutContext<'_> {
 
 /// Drops the context. `plain` must be the result of [`plain_with_context`] for `packed`.
 #[inline]
-pub fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutContext<'a> {
+pub(super) fn without_context<'a>(packed: &'a [u8], plain: &PlainHeader) -> WithoutContext<'a> {
     let header_bytes = header_bytes(packed[0]);
     let mut header = [0; HEADER_BYTES_MAX];
     match packed.first_chunk() {
@@ -149,13 +149,6 @@ pub(crate) fn split_context(packed: &[u8], visit: impl FnMut(Interval)) -> Optio
     let mut header = [0; HEADER_BYTES_MAX];
     header[..prefix.len()].copy_from_slice(prefix);
     Some((WithoutContext { header, header_bytes: prefix.len() + 1, value: rest }, None))
-}
-
-/// Overwrites `out` with an entry of one non-expiring version at the root path, and returns its header.
-pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], context: &DotSet, out: &mut Vec<u8>) -> PlainHeader {
-    out.clear();
-    encode(VersionRef { dot, path: &[], kind, value, time, expires_at: ExpiresAt::NEVER, life: Life::OWN }, context, out);
-    PlainHeader { dot, kind, time, expiry_ms: 0, value: out.len() - value.len()..out.len() }
 }
 
 /// Encodes a single root version with its context.

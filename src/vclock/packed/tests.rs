@@ -1,5 +1,6 @@
 //! Property and golden tests of the entry encoding.
 
+use super::plain::without_context;
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::long::sized;
@@ -119,11 +120,6 @@ fn plain_header_matches_the_entry() {
         let header = plain_with_context(&with_context, |interval| context.insert_interval(interval)).unwrap();
         let stripped = without_context(&with_context, &header).pieces().concat();
         prop_assert_eq!((&stripped[..], &context), (&packed[..], other.context()));
-        if version.expires_at.is_never() && !version.has_life() {
-            let mut buffer = vec![1, 2, 3];
-            let packed_header = pack_plain((version.dot, version.time), version.kind, &version.value, &context, &mut buffer);
-            prop_assert_eq!((&buffer[..], packed_header), (&with_context[..], header));
-        }
         let PlainHeader { dot, kind, time, expiry_ms, value } = plain(&packed).unwrap();
         let value = packed.slice(value);
         prop_assert_eq!(

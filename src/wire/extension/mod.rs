@@ -24,7 +24,7 @@ use crate::base::msgpack::skip_bounded;
 use crate::limits::{
     CREDENTIAL_BODY_BYTES_MAX, FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX,
 };
-use crate::membership::{AdminReply, AdminRequest, Control, Impairments, PROTOCOL_MIN, Slowness};
+use crate::membership::{AdminReply, AdminRequest, Control, Impairments, Slowness};
 use crate::message::heartbeat::{Heartbeat, Pace};
 use bytes::BytesMut;
 use serde::Serialize;
@@ -143,18 +143,6 @@ impl ExtensionKind {
         Self::Slow,
         Self::Feed,
     ];
-
-    /// Whether a connection with this negotiated version may carry the kind.
-    #[inline]
-    pub fn is_in(self, protocol: u16) -> bool {
-        protocol >= PROTOCOL_MIN
-    }
-
-    /// Whether `frame` has this kind, and its connection may carry it.
-    #[inline]
-    pub fn matches(self, frame: &Frame, protocol: u16) -> bool {
-        frame.kind() == self as u8 && self.is_in(protocol)
-    }
 
     fn body_bytes_max(self) -> usize {
         match self {

@@ -1,4 +1,4 @@
-//! Entries with the marks of earlier releases (see `vclock::inherited`).
+//! Entries with the marks of earlier releases (see `vclock::legacy`).
 
 use super::*;
 use crate::vclock::{EXPIRY_PATH, ExpiresAt, without_markers};

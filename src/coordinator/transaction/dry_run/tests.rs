@@ -62,10 +62,10 @@ fn commit(copy: &mut DryRun, write: impl Into<StepWrite>) {
     copy.run(&TransactionRequest::new([KeyStep::on(KEY, Part::Whole).then(write)]).with_detail(Detail::Values)).unwrap();
 }
 
-/// The write as a proposer of protocol 6 gets it.
-fn through_released_form(write: impl Into<StepWrite>) -> StepWrite {
-    let released = TransactionRequest::new([KeyStep::new(KEY).then(write)]).to_client_form().unwrap();
-    TransactionRequest::from(released).steps.remove(0).write.unwrap()
+/// The write as a native transaction expresses it.
+fn through_client_form(write: impl Into<StepWrite>) -> StepWrite {
+    let sent = TransactionRequest::new([KeyStep::new(KEY).then(write)]).to_client_form().unwrap();
+    TransactionRequest::from(sent).steps.remove(0).write.unwrap()
 }
 
 fn state_of(copy: &DryRun) -> Option<(Option<Value>, u64)> {
@@ -88,7 +88,7 @@ fn a_proposer_with_a_part_of_a_key_agrees_with_a_block_that_has_all_of_it() {
             let expected = block.evaluate(&KEY, &operation).unwrap().map(|Evaluation { edit, outcome }| {
                 if let Some(edit) = edit {
                     let write = if operation.is_cumulative() { StepWrite::from(operation.clone()) } else { edit.into() };
-                    commit(&mut block, if rng.random() { through_released_form(write) } else { write });
+                    commit(&mut block, if rng.random() { through_client_form(write) } else { write });
                 }
                 outcome.counted()
             });
@@ -107,7 +107,7 @@ fn members_are_written_as_their_merge_patch_would_write_them() {
     let edits = std::iter::repeat_with(|| copy_of(0, "").evaluate(&KEY, &random_operation(rng))?.ok()?.edit).flatten();
 
     for edit in edits.filter(|edit| matches!(edit.change, Change::Members(_))).take(200) {
-        let StepWrite::Edit(patch) = through_released_form(edit.clone()) else { panic!("{edit:?} has become no edit") };
+        let StepWrite::Edit(patch) = through_client_form(edit.clone()) else { panic!("{edit:?} has become no edit") };
         assert_eq!(intent_of(edit.change), intent_of(patch.change));
     }
 }

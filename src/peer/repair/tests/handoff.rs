@@ -48,7 +48,6 @@ impl TestCluster {
 fn strict(request: Request) -> Request {
     match request {
         Request::Write(put) => Request::Write(PlainWrite { strict: true, ..put }),
-        Request::Write(update) => Request::Write(PlainWrite { strict: true, ..update }),
         other => other,
     }
 }

@@ -303,7 +303,7 @@ fn a_member_is_added_to_an_object_that_has_won_against_a_scalar() {
     let context = cluster.found(0, "doc").context;
     for (path, json) in [("a.x", "1"), ("a", "2"), ("a.y", "3")] {
         let update = Update::of(bytes("doc"), PatchBody::Set { path: path.into(), json: json.into() });
-        written(cluster.request(0, Request::Write(PlainWrite { context: context.clone(), ..update })));
+        written(cluster.request(0, Request::from(Update { context: context.clone(), ..update })));
     }
 
     let write =

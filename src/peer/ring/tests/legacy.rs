@@ -25,7 +25,7 @@ impl Ring {
         nodes.iter().for_each(|node| self.cluster.start(*node));
     }
 
-    fn await_upgrade(&mut self) {
+    fn until_upgraded(&mut self) {
         self.until(|ring| {
             let mut configs = ring.running().into_iter().map(|node| ring.cluster.peer(node).topology().map(|it| it.config()));
             configs.all(|config| config.is_some_and(|config| config.protocol == PROTOCOL_MIN))
@@ -60,7 +60,7 @@ fn only_plain_reads_are_served_until_every_member_has_linked() {
     ring.check_all(0, 0);
 
     ring.cluster.start(2);
-    ring.await_upgrade();
+    ring.until_upgraded();
     ring.write_all(0, 1);
     assert!(ring.cluster.transact(0, read()).unwrap().succeeded());
 }
@@ -115,7 +115,7 @@ fn a_change_that_was_stopped_in_any_phase_upgrades_and_ends() {
         ring.until(|ring| ring.config(0).phase() == Some(phase));
 
         ring.restart_outdated(&[0, 1, 2, 3]);
-        ring.await_upgrade();
+        ring.until_upgraded();
         assert_eq!(ring.config(0).phase(), Some(phase));
         ring.write_all(0, 1);
         ring.settle_on(&[0, 1, 3]);
@@ -127,7 +127,7 @@ fn a_change_that_was_stopped_in_any_phase_upgrades_and_ends() {
 fn the_removal_of_a_lost_member_ends_the_wait() {
     let (mut ring, lost) = Ring::outdated_without_a_member();
     ring.commit(0, Command::Remove([lost].into()));
-    ring.await_upgrade();
+    ring.until_upgraded();
     ring.write_all(0, 1);
     ring.settle_on(&[0, 1]);
 }
@@ -138,7 +138,7 @@ fn a_forced_recovery_ends_the_wait() {
     let lost = [1, 2].map(|node| ring.cluster.id(node));
     ring.restart_outdated(&[0]);
     ring.commit(0, Command::Recover(lost.into()));
-    ring.await_upgrade();
+    ring.until_upgraded();
     assert!(ring.config(0).phase().is_some(), "the upgrade needs no consent to the loss");
     ring.settle_on(&[0]);
     ring.check_all(0, 0);

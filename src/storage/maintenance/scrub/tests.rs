@@ -4,10 +4,11 @@ use super::scheduled_offset;
 use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SCRUB_STEP_BYTES};
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::verify_files;
+use crate::storage::log::corrupt_range::ScanSegment;
 use crate::storage::log::corrupt_range::{SegmentFindings, scan_segment};
 use crate::storage::meta::identity::slots;
 use crate::storage::testing::harness::{Harness, open, with_checkpoint};
-use crate::storage::{LostRecord, ScanSegment, StoreBounds, segment_path};
+use crate::storage::{LostRecord, StoreBounds, segment_path};
 use bytes::Bytes;
 
 /// A harness step that writes a value to partition 1.

@@ -9,7 +9,8 @@ use crate::storage::checkpoint::{Part, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, manifest_of, open, options, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{
-    CompletenessProgress, OpenError, OpenOptions, Store, StoreBounds, StoreOpenError, check, replace, replace_in, store_refusal,
+    CompletenessProgress, OpenError, OpenOptions, PullSources, Store, StoreBounds, StoreOpenError, check, replace, replace_in,
+    store_refusal,
 };
 use crate::vclock::Generation;
 
@@ -164,7 +165,9 @@ fn an_unloaded_partition_is_marked_incomplete_and_only_current_sources_restore_i
     harness.checkpoint();
     harness.restart();
     assert!(harness.store.partition_usage(PARTITION).keys == 1 && harness.store.has_hints_in(PARTITION));
-    let mut pull = |partner, sources: &[MemberId]| harness.store.record_pull_from(PARTITION, Some((partner, true)), 3, sources);
+    let mut pull = |partner, sources: &[MemberId]| {
+        harness.store.record_pull(PARTITION, Some((partner, true)), PullSources { owners: 3, current: sources, former: &[] }).1
+    };
     assert_eq!(pull(OTHER, &[OTHER, THIRD, JOINER]), CompletenessProgress::Pending);
     assert_eq!(pull(THIRD, &[THIRD, JOINER]), CompletenessProgress::Pending);
     assert_eq!(pull(JOINER, &[THIRD, JOINER]), CompletenessProgress::Restored);
