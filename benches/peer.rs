@@ -87,7 +87,10 @@ impl Cluster {
         }
         for (a, b) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             let other = self.nodes[b].peer.identity();
-            self.step(a, Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: PROTOCOL });
+            self.step(
+                a,
+                Event::LinkUp { member: other.member, actor: other.actor, generation: other.generation, protocol: PROTOCOL },
+            );
         }
         self.run();
     }
@@ -138,7 +141,7 @@ impl Cluster {
 
     /// Delivers messages until none are left.
     fn run(&mut self) {
-        let start = self.nodes[0].peer.identity().start;
+        let start = self.nodes[0].peer.identity().generation;
         let decoder = Decoder::default();
         while self.in_flight.iter().flatten().any(|buffer| !buffer.is_empty()) {
             for index in 0..3 {

@@ -66,7 +66,7 @@ fn main() {
     let context = Bytes::from(vec![7; 48]);
     let member = |n: u128| MemberId(0x0123_4567_89ab_cdef_0123_4567_89ab_cd00 + n);
     let dot = Dot { actor: Actor(0xa1a2_a3a4_a5a6_a7a8), counter: Generation(0x6553_f100).base() + 77 };
-    let coordinator = Attempt { member: member(1), start: Generation(0x6553_f100) };
+    let coordinator = Attempt { member: member(1), generation: Generation(0x6553_f100) };
     let retry = Some(Retry { session: 0xfeed_face_cafe_beef, number: 7, first: None });
     let put = Put {
         key: key.clone(),
@@ -123,9 +123,9 @@ fn main() {
             operation,
             key: key.clone(),
             entry: value.clone(),
-            naming: DotReport::Nothing,
-            owed: vec![],
-            relief: false,
+            report: DotReport::Nothing,
+            hint_targets: vec![],
+            needs_sync: false,
         }),
     );
     message(
@@ -133,7 +133,7 @@ fn main() {
         PeerMessage::Applied(Applied {
             operations: [operation].into(),
             sync: SyncMode::Always,
-            uncovered: Dots::new(),
+            unsuperseded: Dots::new(),
             complete: true,
         }),
     );

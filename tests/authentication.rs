@@ -7,7 +7,6 @@ use bytes::BytesMut;
 use henge::client::{Client, ClientError, Options, Secret};
 use henge::message::Status;
 use henge::unstable::client::Connection;
-use henge::unstable::client::RawClient;
 use henge::unstable::message::{Reply, Request};
 use henge::unstable::vclock::Generation;
 use henge::unstable::wire::{
@@ -77,7 +76,7 @@ async fn unproven_handshakes(peer: &Peer) -> Vec<Vec<u8>> {
     let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Client, true)).await;
     let Role::Peer(real) = decode_hello(&raw.frame().await.unwrap()).unwrap().role else { panic!("expected a peer") };
-    let later = Role::Peer(Identity { start: Generation(real.start.0 + 100_000), previous: real.start, ..real });
+    let later = Role::Peer(Identity { generation: Generation(real.generation.0 + 100_000), previous: real.generation, ..real });
     let message = format!("stop\nFORGED LINE \x1b[2J{}", "x".repeat(30_000));
     let refusal = frame(|out| encode_refused(&Refused { code: RefusalCode::StaleGeneration, message }, out));
     let wrong_proof = frame(|out| encode_authenticate(&Authenticate { proofs: vec![vec![0; 32].into()], token: None }, out));
@@ -166,8 +165,8 @@ async fn an_old_copy_is_stopped_whichever_side_dials() {
         assert!(copy.stop().await.success());
         let backup = copy.dir.with_extension("backup");
         copy_dir(&copy.dir, &backup);
-        let newest = start(&mut copy).await.member.start;
-        until("the new generation", async || (status(&mut other).await.gossip.others[0].start == newest).then_some(())).await;
+        let newest = start(&mut copy).await.member.generation;
+        until("the new generation", async || (status(&mut other).await.gossip.others[0].generation == newest).then_some(())).await;
         assert!(copy.stop().await.success());
         copy.dir = backup;
         if copy_dials {

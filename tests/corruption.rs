@@ -364,14 +364,14 @@ async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     until("the idle partition to be unloaded", is_unloaded).await;
 
     let peer = &mut cluster.peers[0];
-    let start = peer.status().await.expect("the peer responds").member.start;
+    let start = peer.status().await.expect("the peer responds").member.generation;
     let files = files_in(peer.dir.join("checkpoint"));
     let largest = files.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("a checkpoint file");
     flip(largest, 20_000);
     // Read through the affected peer; the other owners supply the value.
     let read = http.get(&format!("/doc/{}", key(7))).await;
     assert_contains(&read.assert_status(200, "").text(), &[&document(7).to_string()]);
-    until("a restart", async || (peer.status().await?.member.start > start).then_some(())).await;
+    until("a restart", async || (peer.status().await?.member.generation > start).then_some(())).await;
     assert!(peer.is_running(), "the peer must restart in place");
     let name = largest.file_name().expect("a name").to_string_lossy().into_owned();
     assert_contains(&peer.stderr(), &["the keys of a partition could not be loaded", &name, "restarting this peer"]);

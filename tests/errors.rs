@@ -339,7 +339,7 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
         cluster: Some(ClusterId(0xabcd_0123 << 96)),
         member: MemberId(0x1234_5678 << 96),
         actor: Actor(1),
-        start: Generation(1),
+        generation: Generation(1),
         previous: Generation(0),
         earlier: Vec::new(),
         address: "127.0.0.1:1".into(),
@@ -370,7 +370,7 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::StaleGeneration, "{refused:?}");
     assert_contains(&refused.message, &[&known.name, &known.address, &peer.address, "with a different nonce"]);
-    let old = Identity { start: Generation(1), ..known };
+    let old = Identity { generation: Generation(1), ..known };
     let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Peer(old))).await;
     let refused = raw.refused().await;

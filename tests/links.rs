@@ -17,7 +17,7 @@ async fn form_with(cluster: &mut Cluster, recorded: &[String]) {
     let client = connect(&cluster.addresses()).await;
     let mut founders = Vec::new();
     for (peer, address) in cluster.peers.iter().zip(recorded) {
-        founders.push(MemberInfo { address: address.clone(), ..client.describe_at(&peer.address).await.unwrap().founder });
+        founders.push(MemberInfo { address: address.clone(), ..client.describe_at(&peer.address).await.unwrap().info });
     }
     let cluster_id = ClusterId::with_protocol(rand::random(), PROTOCOL);
     let change = Change::Formed { cluster: cluster_id, secret: [1; 16], partitions: 4, replicas: 3, placement_rule: 1, founders };

@@ -4,7 +4,6 @@ use crate::harness::budget::Budget;
 use crate::harness::http::{JSON, Request, Response, begin};
 use crate::harness::{Frontend, get};
 use crate::negotiation::{call, client, frame};
-use henge::message;
 use henge::unstable::message::Reply;
 use henge::unstable::wire;
 

@@ -6,7 +6,6 @@ use henge::Db;
 use henge::client::{ClientError, Options};
 use henge::message::{KeyOperation, Mutation};
 use henge::unstable::client::Admin;
-use henge::unstable::client::RawClient;
 use henge::unstable::membership::AdminRequest;
 use std::io::{self, Cursor, Read, SeekFrom};
 use std::pin::Pin;

@@ -22,7 +22,7 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     cluster.linked().await;
     write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS).await;
 
-    let newest = cluster.peers[0].status().await.expect("the peer responds").member.start;
+    let newest = cluster.peers[0].status().await.expect("the peer responds").member.generation;
 
     // Stop all peers, so that detection depends only on persisted state.
     for peer in &mut cluster.peers {

@@ -59,7 +59,7 @@ fn all_records_are_recovered_across_segments_and_restarts() {
         assert_eq!(found, expected);
         assert_eq!(opened.stopped_cleanly, generation > 0);
         assert_eq!(
-            (opened.identity.start, opened.previous),
+            (opened.identity.generation, opened.previous),
             (Generation(generation + 1), (generation > 0).then_some(Generation(generation)))
         );
         let mut log = opened.log;
@@ -95,9 +95,9 @@ fn a_clean_stop_applies_only_to_its_own_generation() {
 #[test]
 fn generations_follow_the_wall_clock_but_never_decrease() {
     let disk = SimDisk::new();
-    assert_eq!(open_at(&disk, 50_000).0.identity.start, Generation(50));
+    assert_eq!(open_at(&disk, 50_000).0.identity.generation, Generation(50));
     let (first, second) = (open_at(&disk, 50_000).0.identity, open_at(&disk, 9_000).0.identity);
-    assert_eq!((first.start, second.start), (Generation(51), Generation(52)));
+    assert_eq!((first.generation, second.generation), (Generation(51), Generation(52)));
     assert_eq!((first.member, first.actor), (second.member, second.actor));
 }
 
@@ -305,7 +305,7 @@ fn one_corrupt_identity_slot_is_tolerated_but_not_two() {
         let copy = disk.copy();
         copy.damage(slot, |bytes| bytes.truncate(7));
         let reopened = open_at(&copy, 0).0.identity;
-        assert_eq!((reopened.member, reopened.start), (identity.member, Generation(2)));
+        assert_eq!((reopened.member, reopened.generation), (identity.member, Generation(2)));
     }
     let both = disk.copy();
     ["NODE.0", "NODE.1"].into_iter().for_each(|slot| both.damage(slot, |bytes| bytes[30] ^= 1));

@@ -18,11 +18,11 @@ async fn the_harness_kills_restarts_pauses_and_cleans_up_peers() {
     let program = program();
     let mut cluster =
         Cluster::form(&program, ClusterConfig { peers: 3, partitions: 8, ..ClusterConfig::default() }).await.expect("a cluster");
-    let generation = cluster.status(1).await.expect("the peer responds").member.start;
+    let generation = cluster.status(1).await.expect("the peer responds").member.generation;
     cluster.kill(1);
     assert!(cluster.status(1).await.is_none(), "a killed peer does not answer");
     cluster.start(&program, 1).await.expect("the peer restarts");
-    assert!(cluster.status(1).await.expect("the peer responds").member.start > generation, "the generation increases");
+    assert!(cluster.status(1).await.expect("the peer responds").member.generation > generation, "the generation increases");
     cluster.wait_for_links().await.expect("the peers reconnect through their proxies");
 
     cluster.pause(2);

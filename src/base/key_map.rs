@@ -43,6 +43,7 @@ impl<V> KeyMap<V> {
     }
 
     #[inline]
+    #[cfg(test)]
     pub fn get(&self, key: &[u8]) -> Option<&V> {
         if self.is_empty() {
             return None;

@@ -13,7 +13,6 @@ use crate::base::key_map::KeyMap;
 use crate::broken::mutant;
 use crate::limits::COUNTER_COMPACTIONS_MAX;
 use crate::vclock::{Dot, DotSet};
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// A coordinator's pending counter compactions (folds) in the current generation.
@@ -110,17 +109,6 @@ impl CounterCompaction {
         self.keys.len()
     }
 
-    /// The dots superseded by any unacknowledged folds among `compacted`.
-    pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> DotSet {
-        self.keys.get(key).map(|compactions| compactions.superseded_by(compacted)).unwrap_or_default()
-    }
-
-    /// Registers a fold that supersedes `superseded_dots`.
-    pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
-        self.keys.get_or_insert_with(key, KeyCompactions::default).1.begin(fold, superseded_dots);
-        self.count += 1;
-    }
-
     /// Registers the draft of a fold, and makes it supersede what the unacknowledged folds that it absorbs do.
     pub(crate) fn begin_draft(&mut self, key: &[u8], fold: Dot, draft: &mut Draft) {
         let (_, compactions) = self.keys.get_or_insert_with(key, KeyCompactions::default);
@@ -129,12 +117,8 @@ impl CounterCompaction {
         self.count += 1;
     }
 
-    /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open.
-    pub fn acknowledge(&mut self, key: &[u8], dots: &[Dot]) {
-        self.end(key, dots, false);
-    }
-
-    /// Like [`Self::acknowledge`]. The key needs no sweep if the local replica is known to have applied the write.
+    /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open. The key needs no
+    /// sweep if the local replica is known to have applied the write.
     #[inline]
     pub(crate) fn end(&mut self, key: &[u8], dots: &[Dot], is_applied: bool) {
         self.keys.retain_key(key, |compactions| {
@@ -167,6 +151,8 @@ mod tests {
     use super::*;
     use crate::vclock::Actor;
 
+    use bytes::Bytes;
+
     const KEY: Bytes = Bytes::from_static(b"k");
 
     fn dot(counter: u64) -> Dot {
@@ -177,13 +163,26 @@ mod tests {
         counters.iter().map(|counter| dot(*counter)).collect()
     }
 
+    impl CounterCompaction {
+        /// The dots superseded by any unacknowledged folds among `compacted`.
+        fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> DotSet {
+            self.keys.get(key).map(|compactions| compactions.superseded_by(compacted)).unwrap_or_default()
+        }
+
+        /// Registers a fold that supersedes `superseded_dots`.
+        fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
+            self.keys.get_or_insert_with(key, KeyCompactions::default).1.begin(fold, superseded_dots);
+            self.count += 1;
+        }
+    }
+
     #[test]
     fn compaction_waits_until_the_previous_one_is_applied_locally() {
         let mut tracker = CounterCompaction::default();
         assert!(tracker.may_compact(&KEY, |_| false), "no compaction is pending");
         tracker.begin(&KEY, dot(2), dot_set(&[1]));
         assert!(!tracker.may_compact(&KEY, |_| false));
-        tracker.acknowledge(&KEY, &[dot(2)]);
+        tracker.end(&KEY, &[dot(2)], false);
         assert!(!tracker.may_compact(&KEY, |_| false), "acknowledged, but not applied locally");
         assert!(tracker.may_compact(b"other", |_| false));
         assert!(tracker.may_compact(&KEY, |seen| seen == dot(2)));
@@ -197,7 +196,7 @@ mod tests {
         tracker.begin(&KEY, dot(3), dot_set(&[1, 2]));
         assert_eq!(tracker.superseded_by(&KEY, &[dot(3)]), dot_set(&[1, 2]));
         assert_eq!(tracker.superseded_by(&KEY, &[dot(9)]), DotSet::new());
-        tracker.acknowledge(&KEY, &[dot(3)]);
+        tracker.end(&KEY, &[dot(3)], false);
         assert_eq!(tracker.superseded_by(&KEY, &[dot(2), dot(3)]), DotSet::new());
         assert_eq!(tracker.count, 0);
     }

@@ -236,11 +236,6 @@ impl DedupTable {
     pub fn len(&self) -> usize {
         self.sessions.values().map(|session| session.writes.len()).sum()
     }
-
-    /// True if the table holds no writes.
-    pub fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
-    }
 }
 
 /// True if a queue is too long, or its oldest write is too old to be retried.

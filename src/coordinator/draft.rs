@@ -406,13 +406,8 @@ impl Draft {
         &self.superseded
     }
 
-    /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. `expiry_ms` is in milliseconds since
-    /// 1970; 0 means never.
-    pub fn plan(self, key: Bytes, first: Dot, time: Timestamp, expiry_ms: u64) -> Plan {
-        self.into_plan(key, first, time, ExpiresAt::from_stored(expiry_ms), true).0
-    }
-
-    /// Also returns the plan's entry in decoded form. Only a plan that `wants_context` can give its receipt one.
+    /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. Also returns the plan's entry in decoded
+    /// form. Only a plan that `wants_context` can give its receipt one.
     #[inline(always)]
     pub(crate) fn into_plan(
         self,

@@ -25,14 +25,13 @@ pub fn quorum_size(quorum: Quorum, replicas: usize, name: &str) -> Result<usize,
 pub struct Tally {
     group: SmallVec<[MemberId; 3]>,
     answered: u64,
-    needed: usize,
 }
 
 impl Tally {
-    /// Waits for `needed` members of `group`. Panics if the group has more than 64 members or fewer than `needed`.
-    pub fn new(group: &[MemberId], needed: usize) -> Tally {
-        assert!(group.len() <= 64 && needed <= group.len(), "a quorum is no larger than its group");
-        Tally { group: SmallVec::from_slice(group), answered: 0, needed }
+    /// Panics if the group has more than 64 members.
+    pub fn new(group: &[MemberId]) -> Tally {
+        assert!(group.len() <= 64, "each member has one bit");
+        Tally { group: SmallVec::from_slice(group), answered: 0 }
     }
 
     /// Counts a response. Returns false for a duplicate or a member outside the group.
@@ -44,19 +43,9 @@ impl Tally {
         new
     }
 
-    /// True once the quorum is met.
-    pub fn is_met(&self) -> bool {
-        self.answers() >= self.needed
-    }
-
     /// Number of members that have responded.
     pub fn answers(&self) -> usize {
         self.answered.count_ones() as usize
-    }
-
-    /// The quorum size.
-    pub fn needed(&self) -> usize {
-        self.needed
     }
 
     /// The whole group, in order.
@@ -89,11 +78,11 @@ mod tests {
     #[test]
     fn duplicates_and_non_members_are_not_counted() {
         let members = [MemberId(1), MemberId(2), MemberId(3)];
-        let mut tally = Tally::new(&members, 2);
+        let mut tally = Tally::new(&members);
         assert!(tally.count(MemberId(2)) && !tally.count(MemberId(2)) && !tally.count(MemberId(9)));
-        assert!(!tally.is_met());
+        assert_eq!(tally.answers(), 1);
         assert_eq!(tally.missing().collect::<Vec<_>>(), [MemberId(1), MemberId(3)]);
-        assert!(tally.count(MemberId(3)) && tally.is_met());
+        assert!(tally.count(MemberId(3)) && tally.answers() == 2);
     }
 
     #[test]

@@ -123,7 +123,7 @@ pub struct Written {
 impl Write {
     /// Creates a write to these owners or their fallback nodes.
     pub fn new(plan: Plan, owners: &[MemberId], concern: WriteConcern) -> Write {
-        let tally = Tally::new(owners, concern.w);
+        let tally = Tally::new(owners);
         Write { plan, concern, tally, complete: 0, acks: Acks::new(), is_last_round: false, slow_path: None }
     }
 
@@ -142,7 +142,7 @@ impl Write {
     pub(crate) fn require_joint_quorum(&mut self, owners: &[MemberId], w: usize) {
         let first = Recipients::from_slice(self.tally.group());
         let all: Vec<MemberId> = first.iter().chain(owners.iter().filter(|owner| !first.contains(owner))).copied().collect();
-        self.tally = Tally::new(&all, self.concern.w);
+        self.tally = Tally::new(&all);
         self.slow_path.get_or_insert_default().joint = Some([(first, self.concern.w), (Recipients::from_slice(owners), w)]);
     }
 

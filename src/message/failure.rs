@@ -90,13 +90,15 @@ impl Failure {
     }
 
     /// A failure, with a retry delay if its kind is transient.
-    pub(crate) fn new(kind: FailureKind, message: impl Into<String>) -> Failure {
+    pub fn new(kind: FailureKind, message: impl Into<String>) -> Failure {
         let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
         let retry_after_ms = if is_transient { RETRY_AFTER_MS } else { 0 };
         Failure { kind, message: message.into(), retry_after_ms, reason: None }
     }
 
-    pub(crate) fn retry_after(self, retry_after_ms: u32) -> Failure {
+    /// Replaces the suggested delay, in milliseconds.
+    #[must_use]
+    pub fn retry_after(self, retry_after_ms: u32) -> Failure {
         Failure { retry_after_ms, ..self }
     }
 

@@ -12,13 +12,16 @@ pub struct ForwardMessage {
     pub id: OperationId,
     /// The sender's hybrid clock, if the request runs under a lock. Timestamps must follow the order of its holders.
     pub clock: Option<Timestamp>,
+    /// The request, reply or notice.
     pub body: ForwardBody,
 }
 
+/// The contents of a [`ForwardMessage`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum ForwardBody {
     /// A request is forwarded at most once.
     Request(Request, Option<LockUse>),
+    /// The owner's reply to a request.
     Reply(Reply),
     /// The sender is about to stop, so the recipient should forward to other owners.
     Drain,

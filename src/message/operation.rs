@@ -135,7 +135,7 @@ pub struct JsonWrite {
 
 /// The write that results from evaluating an operation.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) struct Edit {
+pub struct Edit {
     pub change: Change,
     pub expiry: Expiry,
 }

@@ -9,6 +9,7 @@ use std::hash::Hasher;
 
 /// An unconditional write of one key. The options are those of a [`Put`](super::Put).
 #[derive(Clone, PartialEq, Debug)]
+#[allow(missing_docs, reason = "`Put` describes the fields")]
 pub struct PlainWrite {
     pub key: Bytes,
     pub change: Change,

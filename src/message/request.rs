@@ -171,11 +171,6 @@ impl Body {
         }
     }
 
-    #[inline]
-    pub(crate) fn has_attributes(&self) -> bool {
-        matches!(self, Body::Typed(typed) if typed.has_attributes())
-    }
-
     /// The most data in an ordinary value of this kind. A stored content type counts towards the limit.
     pub(crate) fn data_bytes_max(&self) -> usize {
         match self {

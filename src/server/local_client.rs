@@ -22,7 +22,7 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest, LockedCall};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{DatabaseId, Failure, Reply, Request, Transaction, TransactionRequest, TransactionResult};
+use crate::message::{DatabaseId, Failure, Reply, Request, TransactionRequest, TransactionResult};
 use crate::ops::redis::{SerialDatabases, SerialUsage};
 use crate::peer::Call;
 use crate::ring::MemberId;
@@ -396,10 +396,6 @@ impl LocalClient {
     }
 
     /// Like [`LocalClient::call`], for a transaction.
-    pub async fn transact(&self, transaction: Transaction) -> TransactionResult {
-        Ok(self.submit_transaction(transaction.into()).await?)
-    }
-
     pub(crate) async fn submit_transaction(&self, transaction: TransactionRequest) -> TransactionResult {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
@@ -580,7 +576,7 @@ fn redis_port_of(frontend: &str) -> RedisPort {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::KeyOperation;
+    use crate::message::KeyStep;
     use crate::server::Config;
     use crate::server::lifecycle::Lifecycle;
     use std::task::{Context, Waker};
@@ -595,7 +591,7 @@ mod tests {
     async fn stalled_transactions_leave_a_frontend_its_plain_requests() {
         let (port, lifecycle, context) = (Arc::default(), Lifecycle::default(), &mut Context::from_waker(Waker::noop()));
         let client = client(&port, &lifecycle).limited_to(2);
-        let mut stalled = [(); 5].map(|()| Box::pin(client.transact(Transaction::new([KeyOperation::new("k")]))));
+        let mut stalled = [(); 5].map(|()| Box::pin(client.submit_transaction(TransactionRequest::new([KeyStep::new("k")]))));
         assert!(stalled.iter_mut().all(|transaction| transaction.as_mut().poll(context).is_pending()));
         let _read = client.submit(crate::ops::Read::of("k".into()).into_request());
         let batch = port.take_batch().calls;

@@ -86,12 +86,12 @@ impl Deadline {
 
 impl Version {
     #[inline]
-    pub fn deadline(&self) -> Option<Deadline> {
+    pub(crate) fn deadline(&self) -> Option<Deadline> {
         Deadline::decode(self.into())
     }
 
     #[inline]
-    pub fn is_deadline(&self) -> bool {
+    pub(crate) fn is_deadline(&self) -> bool {
         self.deadline().is_some()
     }
 

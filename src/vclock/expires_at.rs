@@ -11,6 +11,7 @@ pub struct ExpiresAt {
 }
 
 impl ExpiresAt {
+    /// Later than every time.
     pub const NEVER: ExpiresAt = ExpiresAt { last_live_ms: u64::MAX };
     /// Has passed by any real clock.
     pub const EARLIEST: ExpiresAt = ExpiresAt { last_live_ms: 0 };
@@ -27,16 +28,19 @@ impl ExpiresAt {
         ExpiresAt { last_live_ms: expiry_ms.wrapping_sub(1) }
     }
 
+    /// The inverse of [`ExpiresAt::from_stored`].
     #[inline]
     pub const fn to_stored(self) -> u64 {
         self.last_live_ms.wrapping_add(1)
     }
 
+    /// True for [`ExpiresAt::NEVER`].
     #[inline]
     pub fn is_never(self) -> bool {
         self == ExpiresAt::NEVER
     }
 
+    /// True from the millisecond of the expiry on.
     #[inline]
     pub fn has_passed(self, wall_ms: u64) -> bool {
         self.last_live_ms < wall_ms

@@ -4,8 +4,6 @@ use super::frame::write_frame;
 use super::hello::sender_role;
 use super::{Frame, Kind, Role, WireError, positional};
 use crate::membership::PROTOCOL_MIN;
-use crate::ring::{ClusterId, MemberId};
-use crate::vclock::Generation;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 

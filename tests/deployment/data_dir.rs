@@ -72,7 +72,7 @@ async fn an_old_copy_stays_refused_in_a_restart_loop_and_warns_about_backups() {
     peer.start().await;
     cluster.linked().await;
     let peer = &mut cluster.peers[index];
-    let newest = u64::from(peer.status().await.unwrap().member.start.0);
+    let newest = u64::from(peer.status().await.unwrap().member.generation.0);
     peer.stop().await;
     until("a later generation", async || (UNIX_EPOCH.elapsed().unwrap().as_secs() > newest).then_some(())).await;
     peer.dir = copy;

@@ -101,7 +101,7 @@ async fn a_restart_in_place_survives_an_upgrade_and_skips_one_shot_flags() {
     assert_eq!(cli(&peer, &["load", &records]).await.code, Some(0));
     let is_unloaded = async || peer.http().metrics().await.contains("henge_partitions_unloaded 1\n").then_some(());
     until("an unloaded partition", is_unloaded).await;
-    let start = peer.status().await.unwrap().member.start;
+    let start = peer.status().await.unwrap().member.generation;
 
     fs::remove_file(&program).unwrap();
     fs::hard_link(PROGRAM, &program).unwrap();
@@ -111,6 +111,6 @@ async fn a_restart_in_place_survives_an_upgrade_and_skips_one_shot_flags() {
     let files = fs::read_dir(peer.dir.join("checkpoint")).unwrap().flatten();
     fs::remove_file(files.max_by_key(|file| file.metadata().unwrap().len()).unwrap().path()).unwrap();
     cli(&peer, &["get", "k"]).await;
-    let status = until("a restart", async || peer.status().await.filter(|status| status.member.start > start)).await;
+    let status = until("a restart", async || peer.status().await.filter(|status| status.member.generation > start)).await;
     assert_eq!(status.member.keys, 3_000);
 }

@@ -67,7 +67,7 @@ impl Cluster {
         let client = Client::connect(&self.addresses(), Options::default()).await.unwrap();
         let mut founders = Vec::new();
         for address in self.addresses() {
-            founders.push(client.describe_at(&address).await.unwrap().founder);
+            founders.push(client.describe_at(&address).await.unwrap().info);
         }
         let cluster = ClusterId(1);
         let change = Change::Formed { cluster, secret: [1; 16], partitions: 16, replicas: 3, placement_rule: 1, founders };

@@ -201,7 +201,7 @@ async fn a_token_yields_neither_the_signing_key_nor_a_link() {
         cluster: Some(cluster),
         member,
         actor,
-        start,
+        generation: start,
         previous: start,
         earlier: Vec::new(),
         address,

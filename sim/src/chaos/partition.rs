@@ -436,7 +436,7 @@ pub(super) fn convergence_blocker(status: &Status, fresh_with: &[MemberId], heal
     let is_fresh = |exchange: &ExchangeStatus| {
         !fresh_with.contains(&exchange.member) || exchange.all_within_ms.is_some_and(|ms| u128::from(ms) < healed.as_millis())
     };
-    let exchange = status.comparisons.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange))?;
+    let exchange = status.exchanges.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange))?;
     Some(format!(
         "{} is in sync with {} in {} of {} partitions, compared within {} s",
         status.member.name,

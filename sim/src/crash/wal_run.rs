@@ -199,7 +199,7 @@ impl<'d> WalRun<'d> {
         // Recovery has made the records that it found durable and discarded the rest.
         self.lost = self.history.records.drain(found..).map(|lost| lost.length).collect();
         self.history.acknowledged = found;
-        self.history.generation = opened.identity.start.0;
+        self.history.generation = opened.identity.generation.0;
         self.history.stopping = false;
         self.record_progress();
         let mut log = opened.log;
@@ -307,8 +307,8 @@ pub fn check_recovery(disk: &SimDisk, history: &History, scenario: &str) -> Resu
     if found < history.acknowledged {
         violation = violation.or(Some(format!("{} records were acknowledged but {found} were recovered", history.acknowledged)));
     }
-    if opened.identity.start <= Generation(history.generation) {
-        violation = violation.or(Some(format!("generation {} was reused", opened.identity.start.0)));
+    if opened.identity.generation <= Generation(history.generation) {
+        violation = violation.or(Some(format!("generation {} was reused", opened.identity.generation.0)));
     }
     if opened.stopped_cleanly && !history.stopping {
         violation = violation.or(Some("a crash was reported as a clean shutdown".into()));

@@ -188,8 +188,8 @@ impl World {
         let record = MemberRecord {
             member: member(node),
             actor: Actor(node as u64),
-            ended: Vec::new(),
-            start,
+            retired_actors: Vec::new(),
+            generation: start,
             nonce: self.rng.next_u64(),
             incarnation: 0,
             name: format!("peer-{node}"),
@@ -256,7 +256,7 @@ impl World {
     fn on_declared_dead(&mut self, victim: usize, by: usize) {
         if let Some(swim) = &self.nodes[victim].swim {
             let record = swim.own_record();
-            self.false_positives.insert((victim, record.start.0, record.incarnation));
+            self.false_positives.insert((victim, record.generation.0, record.incarnation));
         } else if let Some(death) = self.deaths.get_mut(&victim) {
             death.unaware.remove(&by);
             if death.unaware.is_empty() {

@@ -33,7 +33,7 @@ fn rejected(versions: &[(u64, u64)]) -> TransactionResult {
 }
 
 fn failure(kind: FailureKind) -> TransactionResult {
-    Err(Failure { kind, message: String::new(), retry_after_ms: 0 })
+    Err(Failure::new(kind, ""))
 }
 
 impl Recorder {

@@ -116,12 +116,19 @@ mod tests {
 
     fn hint(operation: u64, targets: &[u128]) -> PeerMessage {
         let (operation, entry) = (OperationId(operation), pack(&Entry::default()));
-        PeerMessage::Apply(Apply { operation, key: KEY, entry, naming: DotReport::Nothing, owed: members(targets), relief: false })
+        PeerMessage::Apply(Apply {
+            operation,
+            key: KEY,
+            entry,
+            report: DotReport::Nothing,
+            hint_targets: members(targets),
+            needs_sync: false,
+        })
     }
 
     fn ack(operation: u64) -> PeerMessage {
         let operations = [OperationId(operation)].into();
-        PeerMessage::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: false })
+        PeerMessage::Applied(Applied { operations, sync: SyncMode::Always, unsuperseded: Dots::new(), complete: false })
     }
 
     fn hint_targets(request: Vec<PeerRequest>) -> Option<Vec<u128>> {

@@ -7,7 +7,7 @@ use super::Violation;
 use super::promises::Promises;
 use bytes::Bytes;
 use henge::message::MemberId;
-use henge::unstable::vclock::{Dot, DotSet, Entry, ExpiresAt};
+use henge::unstable::vclock::{Dot, DotSet, Entry};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The data that one peer must recover.
@@ -161,7 +161,7 @@ impl Shadow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::unstable::vclock::{Actor, Kind, Path, Timestamp, Version};
+    use henge::unstable::vclock::{Actor, ExpiresAt, Kind, Path, Timestamp, Version};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }

@@ -54,7 +54,7 @@ pub(super) fn requests_on_idle_links(seed: u64, print_trace: bool) -> Vec<Violat
         let began = world.time;
         world.nodes[owners[0]].paused_until = began + 2 * SECOND;
         let read = Transaction::new([KeyOperation::new("idle")]);
-        let reply = world.run_task(peer, async |task| task.transact(read).await);
+        let reply = world.run_task(peer, async |task| task.transact(read.into()).await);
         let time = world.time - began;
         expect(&mut world, "liveness", matches!(reply, Some(Ok(_))) && time < 4 * MOMENT, &format!("{reply:?} took {time} µs"));
     }

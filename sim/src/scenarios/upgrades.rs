@@ -209,9 +209,9 @@ fn plant(world: &mut World, owners: [usize; 3], name: &str, versions: Vec<Versio
         operation: OperationId(0),
         key: format!("{TAG}{name}").into(),
         entry: pack(&Entry::new(versions, DotSet::new())),
-        naming: DotReport::Nothing,
-        owed: Default::default(),
-        relief: false,
+        report: DotReport::Nothing,
+        hint_targets: Default::default(),
+        needs_sync: false,
     };
     for owner in owners {
         let sender = &world.nodes[neighbour(owner)];

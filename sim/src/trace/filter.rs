@@ -153,7 +153,7 @@ mod tests {
 
     fn applied(operation: u64) -> PeerMessage {
         let operations = [OperationId(operation)].into();
-        PeerMessage::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: true })
+        PeerMessage::Applied(Applied { operations, sync: SyncMode::Always, unsuperseded: Dots::new(), complete: true })
     }
 
     #[test]

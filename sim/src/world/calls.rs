@@ -101,7 +101,7 @@ impl Response {
 
 /// A failure that a client finds by itself.
 pub(super) fn connection_failure(kind: FailureKind, message: &str) -> Failure {
-    Failure { kind, message: message.into(), retry_after_ms: 0 }.into()
+    Failure::new(kind, message).retry_after(0)
 }
 
 fn is_frontend(origin: Origin) -> bool {

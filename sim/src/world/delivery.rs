@@ -108,7 +108,7 @@ impl World {
             let ack = PeerMessage::Applied(Applied {
                 operations: applies(payload).iter().map(|apply| apply.operation).collect(),
                 sync,
-                uncovered: Dots::new(),
+                unsuperseded: Dots::new(),
                 complete: true,
             });
             let frame = packets::encode_one(&ack, Priority::Urgent);

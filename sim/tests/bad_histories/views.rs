@@ -9,13 +9,24 @@ use sim::oracle::views::{MemberView, ViewTracker, differs};
 const MEMBER: MemberId = MemberId(1);
 
 fn rank(start: u32, incarnation: u32) -> Rank {
-    Rank { actors: 0, start: Generation(start), incarnation }
+    Rank { actors: 0, generation: Generation(start), incarnation }
 }
 
 fn record(incarnation: u32) -> MemberRecord {
     let (name, address) = ("A".to_string(), "A:7400".to_string());
-    let (actor, start) = (Actor(1), Generation(5));
-    MemberRecord { member: MEMBER, actor, ended: Vec::new(), start, nonce: 1, incarnation, name, address, incomplete: 0 }
+    let actor = Actor(1);
+    let generation = Generation(5);
+    MemberRecord {
+        member: MEMBER,
+        actor,
+        retired_actors: Vec::new(),
+        generation,
+        nonce: 1,
+        incarnation,
+        name,
+        address,
+        incomplete: 0,
+    }
 }
 
 pub const TRIALS: &[Trial] = &[

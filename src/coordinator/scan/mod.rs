@@ -4,12 +4,11 @@ mod listing;
 #[cfg(test)]
 mod tests;
 
-use super::{Effects, Outcome};
+use super::Outcome;
 use crate::broken::mutant;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::{Direction, FolderAsk, ScanRange};
 use crate::message::{OperationId, ScanAsk, ScanPage};
-use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use bytes::Bytes;
 use listing::{Candidate, Listing, merge, share_of};
@@ -140,13 +139,6 @@ impl Scan {
         }
 
         Ok(assignments)
-    }
-
-    /// Sends the request to all members that have not responded.
-    pub fn send(&self, id: OperationId, effects: &mut Effects) {
-        for (member, request) in self.requests(id) {
-            effects.send(member, PeerMessage::ScanAsk(request.scan));
-        }
     }
 
     /// The requests that have not been answered.

@@ -8,7 +8,6 @@ mod ledger;
 mod source;
 mod upload;
 
-pub use budget::Reservation;
 pub use download::{DownloadWatch, ObjectStream, limit_unsent};
 pub use source::Source;
 pub use upload::{Stored, UploadError};

@@ -45,11 +45,6 @@ impl Registers {
         self.logged[at] = Some((register, position));
     }
 
-    /// True if no register has ever been logged.
-    pub fn is_empty(&self) -> bool {
-        self.logged.is_empty()
-    }
-
     /// The logged registers, in partition order.
     pub fn iter(&self) -> impl Iterator<Item = (PartitionId, &Register)> {
         self.logged.iter().enumerate().filter_map(|(at, slot)| Some((PartitionId(at as u16), &slot.as_ref()?.0)))

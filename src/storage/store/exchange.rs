@@ -10,7 +10,6 @@ use crate::storage::log::record::Record;
 use crate::storage::trie::{Children, Nibbles, Summary};
 use crate::vclock::{DotSet, Entry, encode_dot_set};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
 impl Store {

@@ -65,7 +65,6 @@ use collections::Work;
 use last_read::LastRead;
 use near_limit::NearLimit;
 use read::LookupHint;
-use std::collections::BTreeMap;
 use steps::Steps;
 
 /// A packed entry in two parts, which are joined only as they are copied.
@@ -90,8 +89,6 @@ pub struct Store {
     unsynced: Unsynced,
     /// Late-arrival tracking for running pulls.
     watches: Watches,
-    /// The last result of [`Store::explicit_contexts`], which returns a reference.
-    copied_contexts: BTreeMap<Bytes, DotSet>,
     objects: ObjectTracker,
     /// The generations whose messages are rejected, by actor.
     fences: Fences,
@@ -192,7 +189,6 @@ impl Store {
             dedup: Vec::new(),
             unsynced: Unsynced::default(),
             watches: Default::default(),
-            copied_contexts: BTreeMap::new(),
             objects: ObjectTracker::default(),
             fences: Fences::default(),
             members: Members::default(),

@@ -7,7 +7,6 @@ use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools};
 use crate::stored_data::release_0_2::contents::{GROUPS, YEAR_2100_MS, large_hash};
 use crate::stored_data::release_files::{self, HINT_TARGET, Release, back_up_offline, saved, unpack};
 use henge::client::Options;
-use henge::message;
 use henge::message::{Get, KeyOperation, Quorum, Value};
 use henge::unstable::client::Connection;
 use henge::unstable::message::Reply;

@@ -8,9 +8,9 @@ use crate::idioms::splits::{self, Phase, SITE};
 use crate::idioms::{self, Application, Idiom, Reply};
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
-use henge::message;
 use henge::message::{Get, Quorum};
 use henge::unstable::client::RawClient;
+use henge::unstable::message::{Reply as NativeReply, Request};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::LocalSet;
@@ -124,12 +124,9 @@ async fn wait_for_equal_replicas(cluster: &Cluster) -> Result<(), String> {
         };
         // Each owner's read also repairs its own replica.
         for peer in 0..cluster.len() {
-            let agree = async || match client
-                .request_at(cluster.client_address(peer), henge::unstable::message::Request::from(get.clone()))
-                .await
-            {
-                message::Reply::Found(found) => (found.agreed == found.answered).then_some(()),
-                message::Reply::Missing(_) => Some(()),
+            let agree = async || match client.request_at(cluster.client_address(peer), Request::from(get.clone())).await {
+                NativeReply::Found(found) => (found.agreed == found.answered).then_some(()),
+                NativeReply::Missing(_) => Some(()),
                 _ => None,
             };
             wait_until("the replicas to agree", agree).await?;

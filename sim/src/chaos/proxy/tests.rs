@@ -71,7 +71,7 @@ fn peer_hello(address: &str) -> Hello {
         cluster: None,
         member: MemberId(7),
         actor: Actor(7),
-        start: Generation(1),
+        generation: Generation(1),
         previous: Generation(0),
         earlier: Vec::new(),
         address: address.to_string(),

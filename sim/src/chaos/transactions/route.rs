@@ -25,7 +25,7 @@ pub(super) struct Connection {
 
 impl Route {
     pub async fn transact(&mut self, transaction: &Transaction) -> TransactionResult {
-        let failure = |kind, error: io::Error| Failure { kind, message: error.to_string(), retry_after_ms: 0 };
+        let failure = |kind, error: io::Error| Failure::new(kind, error.to_string()).retry_after(0);
         match self {
             Route::Library(client) => client.transact(transaction.clone()).await,
             Route::Pinned { address, idle } => {

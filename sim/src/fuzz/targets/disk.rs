@@ -224,7 +224,7 @@ fn check_member(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let written = written.expect("the callback ran");
     match decode_record(&written, SEGMENT, OFFSET) {
         Some(Ok((Lsn(_), Record::Member(record)))) if decode_member(&record).as_ref() == Ok(&member) => {
-            Ok(Outcome::Accepted(outcome_class("member", &[member.ended.len(), member.name.len(), member.address.len()])))
+            Ok(Outcome::Accepted(outcome_class("member", &[member.retired_actors.len(), member.name.len(), member.address.len()])))
         }
         other => Err(format!("{member:?} is read back as {other:?}")),
     }

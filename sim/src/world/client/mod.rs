@@ -386,7 +386,7 @@ impl World {
         pending.origin = origin;
         pending.target = target;
         // The client assumes that an owner in its ring coordinates the write itself.
-        pending.attempt = owners.contains(&target).then_some(Attempt { member: node.member, start: node.start });
+        pending.attempt = owners.contains(&target).then_some(Attempt { member: node.member, generation: node.start });
         let retry = Retry { session: client.session, number: client.number, first: pending.first.filter(|_| pending.uncertain) };
         let request = match pending.is_contextless {
             true => pending.operation.request.clone(),

@@ -1,10 +1,10 @@
 //! Connects uploads, downloads and collectors to their peer.
 
-use crate::world::calls::Call;
+use crate::world::calls::{Call, FrontendCall, Response};
 use crate::world::tasks::{Promise, Task};
 use bytes::Bytes;
-use henge::message::{ObjectId, Transaction};
-use henge::unstable::message::{KeyGroup, ObjectChanges, Reply, Request, TransactionResult};
+use henge::message::ObjectId;
+use henge::unstable::message::{KeyGroup, ObjectChanges, Reply, Request, TransactionRequest, TransactionResult};
 use henge::unstable::object::{Backend, Settings};
 use henge::unstable::peer::{Event as PeerEvent, Origin, Peer};
 use henge::unstable::ring::PartitionId;
@@ -13,11 +13,11 @@ impl Backend for Task {
     type Call = Promise<Reply>;
 
     fn call(&self, request: Request) -> Promise<Reply> {
-        self.send(Origin::OBJECTS_CLIENT, Call::Request(request.into()), |response| response.into_reply().into())
+        self.send(Origin::OBJECTS_CLIENT, Call::Frontend(FrontendCall::Request(request)), Response::into_reply)
     }
 
-    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionResult> {
-        self.transact_as(Origin::OBJECTS_CLIENT, transaction)
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
+        self.send(Origin::OBJECTS_CLIENT, Call::Frontend(FrontendCall::Transaction(transaction)), Response::into_transaction_result)
     }
 
     /// The simulated clients of objects stall, but never give a stream up.

@@ -84,7 +84,7 @@ impl Task {
 
     async fn stream(&self, name: String, data: Bytes, spec: UploadSpec) -> Result<UploadEnd, Failure> {
         let UploadSpec { operation, expiry, context, .. } = spec;
-        let publication = Publication { operation, content_type: name.clone(), expiry, context };
+        let publication = Publication { step: operation.into(), content_type: name.clone(), expiry, context };
         let Ok(mut upload) = Upload::begin(self.clone(), publication).await? else { return Ok(UploadEnd::ConditionFailed) };
         for piece in data.chunks(spec.piece_bytes as usize) {
             upload.write(data.slice_ref(piece)).await?;

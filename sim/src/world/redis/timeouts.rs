@@ -23,7 +23,6 @@ use bytes::Bytes;
 use henge::unstable::consensus::ConsensusMessage;
 use henge::unstable::link::Priority;
 use henge::unstable::message::ForwardBody;
-use henge::unstable::message::Request;
 use henge::unstable::peer_message::PeerMessage;
 use henge::unstable::redis::Response;
 use std::collections::BTreeSet;
@@ -302,7 +301,7 @@ fn frames_of_writes(message: &PeerMessage) -> Vec<Bytes> {
     let encode = |message: &PeerMessage| Some(packets::encode(message, Priority::Urgent).ok()?.pop()?.bytes);
     let carries_writes = match message {
         PeerMessage::Forwarding(forward) if let ForwardBody::Request(request, _) = &forward.body => {
-            !matches!(request, Request::Read(_))
+            !matches!(request, henge::unstable::message::Request::Read(_))
         }
         PeerMessage::Consensus(messages) => {
             let writes = messages.iter().filter(|it| is_proposal(it) || matches!(it, ConsensusMessage::Accept { .. }));

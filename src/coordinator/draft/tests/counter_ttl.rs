@@ -25,7 +25,17 @@ impl Counter {
         let view = View { entry: &self.entry, clock: &DotSet::new(), folds, wall_ms: self.wall_ms, time };
 
         self.dots += 100;
-        let plan = intent.draft(view, None).unwrap().plan(Bytes::new(), Dot { actor, counter: self.dots }, time, expiry_ms);
+        let plan = intent
+            .draft(view, None)
+            .unwrap()
+            .into_plan(
+                Bytes::new(),
+                Dot { actor, counter: self.dots },
+                time,
+                crate::vclock::ExpiresAt::from_stored(expiry_ms),
+                true,
+            )
+            .0;
         self.entry.merge(unpack(&plan.entry).unwrap());
     }
 

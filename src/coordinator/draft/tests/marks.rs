@@ -10,7 +10,15 @@ fn view(entry: &Entry, wall_ms: u64) -> View<'_> {
 
 /// Applies a draft to an entry. Each `wall_ms` writes as an actor of its own.
 fn apply(entry: &mut Entry, draft: Draft, wall_ms: u64, expiry_ms: u64) {
-    let plan = draft.plan(Bytes::new(), Dot { actor: Actor(wall_ms), counter: 1 }, Timestamp::from_wall_ms(wall_ms), expiry_ms);
+    let plan = draft
+        .into_plan(
+            Bytes::new(),
+            Dot { actor: Actor(wall_ms), counter: 1 },
+            Timestamp::from_wall_ms(wall_ms),
+            ExpiresAt::from_stored(expiry_ms),
+            true,
+        )
+        .0;
     entry.merge(unpack(&plan.entry).unwrap());
 }
 
