@@ -81,7 +81,7 @@ impl Cluster {
                 index,
                 Event::Call {
                     from: Origin { client: 0, request: 0 },
-                    call: Call::Request(Request::Form(Form { change: change.clone() }).into()),
+                    call: Call::Request(Request::Form(Form { change: change.clone() })),
                 },
             );
         }
@@ -120,7 +120,6 @@ impl Cluster {
                     }
                 }
                 Effect::Respond { response: Response::Request(reply), .. } => {
-                    let reply = Reply::from(reply);
                     wire::encode_reply(1, &reply, &mut self.replies_sent).expect("a small reply");
                     self.replies += 1;
                     self.last = Some(reply);
@@ -180,7 +179,7 @@ impl Cluster {
             let mut events = std::mem::take(&mut self.events);
             while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("a complete frame") {
                 let request = wire::decode_request(&frame).expect("a request");
-                events.push(Event::Call { from: Origin { client: 0, request: frame.id() }, call: Call::Request(request.into()) });
+                events.push(Event::Call { from: Origin { client: 0, request: frame.id() }, call: Call::Request(request) });
             }
             self.handle_batch(index, &mut events);
             self.events = events;

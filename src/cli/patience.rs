@@ -63,7 +63,7 @@ impl Patience {
 impl Backoff<'_> {
     /// Pauses before the next attempt. Returns the failure if it is permanent, or has lasted too long.
     pub(super) async fn after(&mut self, failure: Failure) -> Result<(), Failure> {
-        if self.retry.after(&SystemRuntime, failure.clone().into()).await? >= WARNING_INTERVAL {
+        if self.retry.after(&SystemRuntime, failure.clone()).await? >= WARNING_INTERVAL {
             self.patience.warn(&failure);
         }
         Ok(())

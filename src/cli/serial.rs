@@ -121,7 +121,7 @@ impl<'a> SerialTarget<'a> {
     pub async fn reset_if_damaged(&mut self) -> Result<(), Failure> {
         let mut backoff = self.patience.backoff();
         while let Err(failure) = self.journal.reset_if_damaged(&mut self.copy).await {
-            backoff.after(failure.into()).await?;
+            backoff.after(failure).await?;
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl<'a> SerialTarget<'a> {
                         done += 1;
                     }
                 }
-                Err(failure) => backoff.after(failure.into()).await?,
+                Err(failure) => backoff.after(failure).await?,
             }
         }
         Ok(())

@@ -57,7 +57,7 @@ impl Routed for ChangesRequest {
             result = probe(&channel) => result,
         };
         match result {
-            Ok(result) => AttemptResult::Response(result.map_err(Failure::from)),
+            Ok(result) => AttemptResult::Response(result),
             Err(error) => {
                 client.refresh_ring();
                 AttemptResult::FailOver(describe_call_error(endpoint.address(), &error))
@@ -76,7 +76,7 @@ async fn probe(channel: &Channel) -> Result<ChangesResult, CallError> {
         sleep(PROBE_INTERVAL).await;
         match channel.call(&Request::Describe, PROBE_TIMEOUT).await {
             // The peer is about to close the connection, which would look like an outage.
-            Ok(Reply::Failed(failure)) if failure.is_permission_denied() => return Ok(Err(failure.into())),
+            Ok(Reply::Failed(failure)) if failure.is_permission_denied() => return Ok(Err(failure)),
             // The probe closes the channel if nothing at all has arrived. A peer that is stopping refuses it, and still responds.
             Err(error) if !channel.is_open() => return Err(error),
             _ => {}

@@ -141,14 +141,14 @@ impl Client {
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
-        Ok(Read::of(self.request(get.into()).await.into())?)
+        Read::of(self.request(get.into()).await)
     }
 
     /// Lists a page of keys. Fails as described for [`Client`].
     pub async fn list(&self, list: List) -> Result<Listed, Failure> {
         match self.request(list.into()).await {
             Reply::Listed(listed) => Ok(listed),
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected(other)),
         }
     }
 
@@ -161,7 +161,7 @@ impl Client {
     pub async fn ring_table(&self) -> Result<Arc<RingTable>, Failure> {
         match self.request(Request::Ring).await {
             Reply::Ring(table) => Ok(self.install_ring(table)),
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected(other)),
         }
     }
 
@@ -234,7 +234,7 @@ impl Client {
     pub(crate) async fn describe_at(&self, address: &str) -> Result<Description, Failure> {
         match self.request_at(address, Request::Describe).await {
             Reply::Description(description) => Ok(description),
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected(other)),
         }
     }
 
@@ -242,7 +242,7 @@ impl Client {
     pub(crate) async fn form_at(&self, address: &str, change: Change) -> Result<(), Failure> {
         match self.request_at(address, Request::Form(Form { change })).await {
             Reply::Formed => Ok(()),
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected(other)),
         }
     }
 
@@ -423,13 +423,13 @@ fn unknown_outcome(address: &str, error: &CallError) -> String {
 fn into_receipt(reply: Reply) -> Result<Receipt, Failure> {
     match reply {
         Reply::Written(receipt) => Ok(receipt),
-        other => Err(unexpected(other).into()),
+        other => Err(unexpected(other)),
     }
 }
 
 fn status(reply: Reply) -> Result<Status, Failure> {
     match reply {
         Reply::Status(status) => Ok(*status),
-        other => Err(unexpected(other).into()),
+        other => Err(unexpected(other)),
     }
 }

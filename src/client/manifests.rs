@@ -32,7 +32,7 @@ pub(super) fn refuse_objects(reply: Reply) -> Reply {
     if let Reply::Found(found) = &reply
         && let Err(failure) = check_no_object(found)
     {
-        return Reply::Failed(failure.into());
+        return Reply::Failed(failure);
     }
     reply
 }

@@ -174,7 +174,7 @@ async fn unavailable_is_retried_around_a_restart() {
     let mut starting = Failure::new(FailureKind::Unavailable, "no quorum");
     starting.mark_starting();
 
-    for failure in [Failure::stopping(), starting].map(Failure::from) {
+    for failure in [Failure::stopping(), starting] {
         let peers = three_peers().await;
         let client = connect(&peers).await;
         peers[0].script([Action::Reply(Reply::Failed(failure))]);

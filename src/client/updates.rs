@@ -22,7 +22,7 @@ impl Client {
         match self.request(expire.into()).await {
             Reply::Missing(_) => Ok(None),
             Reply::Written(receipt) => Ok(Some(receipt)),
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected(other)),
         }
     }
 }

@@ -62,7 +62,7 @@ impl Resends {
             error => return Err(error),
         };
 
-        self.retry.after(&SystemRuntime, failure.into()).await.map(drop).map_err(|failure| UploadError::Request(failure.into()))
+        self.retry.after(&SystemRuntime, failure).await.map(drop).map_err(UploadError::Request)
     }
 }
 
@@ -154,7 +154,7 @@ impl Client {
 fn verdict(reply: Result<StreamReply, StreamError>, is_complete: bool) -> Result<Verdict, Failure> {
     let reason = match reply {
         Ok(StreamReply::Transacted(outcome)) if !outcome.results.is_empty() && (is_complete || !outcome.succeeded()) => {
-            return Ok(Verdict::of(outcome)?);
+            return Verdict::of(outcome);
         }
         Ok(StreamReply::Failed(failure)) => return Err(failure),
         Ok(_) => StreamError::UnexpectedFrame,

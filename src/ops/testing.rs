@@ -82,7 +82,7 @@ impl Backend for MockBackend {
     type Runtime = MockBackend;
 
     async fn call(&self, request: Request) -> Reply {
-        self.requests.borrow_mut().push(request.into());
+        self.requests.borrow_mut().push(request);
         self.now.update(|now| now + self.latency.get());
         self.replies.borrow_mut().pop_front().expect("a scripted reply")
     }

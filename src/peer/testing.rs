@@ -195,7 +195,7 @@ impl TestCluster {
                         }
                     }
                     Effect::Respond { to, response: Response::Request(reply), after } if after <= durable => {
-                        drop(self.replies.insert(to.request, reply.into()))
+                        drop(self.replies.insert(to.request, reply))
                     }
                     Effect::Respond { to, response: Response::Values(replies), after } if after <= durable => {
                         drop(self.brief_replies.insert(to.request, replies))
@@ -205,7 +205,7 @@ impl TestCluster {
                     }
                     Effect::Respond { to, response: Response::Locked, .. } => {
                         if let Some(request) = self.after_lock.remove(&to.request) {
-                            let call = Call::Locked(Box::new(crate::message::lock::LockedCall::Run(request.into())));
+                            let call = Call::Locked(Box::new(crate::message::lock::LockedCall::Run(request)));
                             self.step(node, Event::Call { from: to, call });
                         }
                     }
@@ -401,7 +401,7 @@ pub(super) fn received(from: MemberId, generation: Generation, message: PeerMess
 }
 
 pub(super) fn requested(from: Origin, request: Request) -> Event {
-    Event::Call { from, call: Call::Request(request.into()) }
+    Event::Call { from, call: Call::Request(request) }
 }
 
 pub(super) fn put(key: &str, json: &str, context: &Bytes) -> Request {

@@ -156,7 +156,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
 
                 driver.borrow_mut().end_request(client.id, |out| match result {
                     Ok(reply) => encode_browse_reply(id, &reply, out),
-                    Err(failure) => encode_reply(id, &Reply::Failed(failure.into()), out),
+                    Err(failure) => encode_reply(id, &Reply::Failed(failure), out),
                 });
             }
             NextAction::CheckImport { id, frame_bytes, append } => {
@@ -286,10 +286,10 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {
-        match decode_request(frame).map(Request::from) {
+        match decode_request(frame) {
             Ok(request) => submit(driver, Call::Request(request)),
             Err(error) => match error.failure() {
-                Some(failure) => driver.fail_request(client, frame.id(), failure.into()),
+                Some(failure) => driver.fail_request(client, frame.id(), failure),
                 None => return Some(NextAction::Close(error)),
             },
         }
@@ -299,16 +299,16 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
 
 /// Answers the request, unless it starts a stream.
 fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Option<NextAction> {
-    let misplaced = |message: &str| StreamReply::Failed(Failure::new(FailureKind::BadRequest, message).into());
+    let misplaced = |message: &str| StreamReply::Failed(Failure::new(FailureKind::BadRequest, message));
     let transfer = match decode_stream_request(frame) {
         Ok(StreamRequest::Upload(request)) => Ok(Transfer::Upload(request)),
         Ok(StreamRequest::Download(request)) => Ok(Transfer::Download(request)),
         Ok(StreamRequest::Usage) => Err(client
             .principal
             .authorize(Action::Status)
-            .map_or_else(|denied| StreamReply::Failed(denied.into()), |()| StreamReply::Usage(driver.object_usage))),
+            .map_or_else(StreamReply::Failed, |()| StreamReply::Usage(driver.object_usage))),
         Ok(StreamRequest::End(_)) => Err(misplaced("no upload is in progress on this connection")),
-        Err(error) => Err(StreamReply::Failed(bad_request(error).into())),
+        Err(error) => Err(StreamReply::Failed(bad_request(error))),
     };
 
     let reply = match transfer {

@@ -271,7 +271,7 @@ impl LocalClient {
     /// Sends a request to the local peer and waits for the response, which arrives within the request's timeout. Errors are
     /// returned as `Reply::Failed`. Dropping the future does not cancel a submitted request.
     pub async fn call(&self, request: Request) -> Reply {
-        self.submit(request.into()).await.into()
+        self.submit(request).await
     }
 
     /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.

@@ -125,7 +125,7 @@ async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>
             match upload.into_write(body).send(client).await? {
                 Written::Plain(receipt) => Ok(StreamReply::Written(Box::new(receipt))),
                 Written::Transacted(outcome) => Ok(StreamReply::Transacted(outcome)),
-                Written::Missing => Err(unexpected_reply().into()),
+                Written::Missing => Err(unexpected_reply()),
             }
         }
         Stored::Object(published) => Ok(StreamReply::Transacted(published.outcome)),
@@ -141,7 +141,7 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
     let found = match read.send(client).await {
         Ok(Lookup::Found(found)) => Box::new(found),
         Ok(Lookup::Missing(missing)) => return Ok(StreamReply::Missing(missing)),
-        Err(failure) => return Ok(StreamReply::Failed(failure.into())),
+        Err(failure) => return Ok(StreamReply::Failed(failure)),
     };
 
     let manifest = match object {

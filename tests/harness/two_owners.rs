@@ -131,7 +131,7 @@ impl TwoOwners {
 
     fn message(&mut self, to: usize, message: PeerMessage) {
         let from = &self.nodes[1 - to].peer.identity();
-        self.step(to, Event::Message { from: from.member, generation: from.generationation, message });
+        self.step(to, Event::Message { from: from.member, generation: from.generation, message });
     }
 
     /// Overwrites a key on the given owners.
@@ -161,8 +161,14 @@ impl TwoOwners {
             let clock: &DotSet = self.nodes[*index].peer.store().clock(PARTITION);
             let entry = pack(&Entry::new(versions.clone(), clock.clone()));
             let key = Bytes::copy_from_slice(key.as_bytes());
-            let apply =
-                Apply { operation: OperationId(0), key, enreporteport: DotReport::Nothhint_targets hint_targets:needs_syncnew(), needs_sync: false };
+            let apply = Apply {
+                operation: OperationId(0),
+                key,
+                entry,
+                report: DotReport::Nothing,
+                hint_targets: Vec::new(),
+                needs_sync: false,
+            };
             self.message(*index, PeerMessage::Apply(apply));
         }
     }
@@ -171,7 +177,10 @@ impl TwoOwners {
     pub fn pull(&mut self, index: usize) -> Cost {
         self.cost = Cost { bytes: 0, frames: 0 };
         let other = self.nodes[1 - index].peer.identity();
-        self.step(index, Event::LinkUp { member: other.member, actor: other.actor, ggenerationtion: other.generation, protocol: PROTOCOL });
+        self.step(
+            index,
+            Event::LinkUp { member: other.member, actor: other.actor, generation: other.generation, protocol: PROTOCOL },
+        );
         while let Some((to, message)) = self.in_flight.pop_front() {
             self.message(to, message);
         }

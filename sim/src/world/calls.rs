@@ -65,10 +65,6 @@ impl Response {
         if let Response::Request(reply) = self { reply } else { Reply::Failed(self.failure()) }
     }
 
-    pub fn into_transaction_reply(self) -> TransactionResult {
-        Ok(self.into_transaction_result()?)
-    }
-
     pub fn into_transaction_result(self) -> TransactionResult {
         if let Response::Transaction(result) = self { result } else { Err(self.failure()) }
     }

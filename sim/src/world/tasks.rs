@@ -214,7 +214,7 @@ impl Task {
     }
 
     pub(super) fn transact_as(&self, client: u64, transaction: Transaction) -> Promise<TransactionResult> {
-        self.send(client, Call::Transaction(transaction), Response::into_transaction_reply)
+        self.send(client, Call::Transaction(transaction), Response::into_transaction_result)
     }
 
     /// Unlike other calls, this one reaches the peer at once, so that a release cannot overtake it.

@@ -98,10 +98,7 @@ impl RequestTemplate {
     fn requests(&self) -> (Request, Request) {
         let change = Change::Put(Body::Bytes(self.value.clone()));
         let options = WriteOptions { w: self.w, ..WriteOptions::default() };
-        (
-            Write { key: Bytes::new(), change, options }.into_request().into(),
-            Read { r: self.r, ..Read::default() }.into_request().into(),
-        )
+        (Write { key: Bytes::new(), change, options }.into_request(), Read { r: self.r, ..Read::default() }.into_request())
     }
 }
 

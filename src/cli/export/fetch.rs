@@ -171,7 +171,7 @@ impl Fetcher {
                 Ok(data) => exported.line = commands::of_value(key_name(&exported.key), &Value::Bytes(data), expiry_ms),
                 // It may have been replaced meanwhile.
                 Err(failure) => {
-                    retry.after(&SystemRuntime, failure.into()).await?;
+                    retry.after(&SystemRuntime, failure).await?;
                     exported = self.clone().export(exported.key).await?;
                 }
             }

@@ -145,7 +145,7 @@ async fn upload(client: &Client, key: &Bytes, mut bytes: &[u8], options: WriteOp
     let upload = Upload { key: key.clone(), content_type: String::new(), length: Some(bytes.len() as u64), options };
     match client.upload(&upload, None, &mut bytes).await {
         Ok(_) => Ok(()),
-        Err(UploadError::Request(failure) | UploadError::Interrupted(failure)) => Err(failure.into()),
+        Err(UploadError::Request(failure) | UploadError::Interrupted(failure)) => Err(failure),
         Err(UploadError::Source(error)) => Err(Failure::new(FailureKind::BadRequest, error.to_string())),
     }
 }

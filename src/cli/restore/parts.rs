@@ -215,7 +215,7 @@ async fn send(
     let key = key.clone();
     let Some(object) = part.objects().next() else {
         let restored = snapshot::restore_if(client, key, condition, part.encode(), mode).await;
-        return restored.map_err(|failure| UploadError::Request(failure.into()));
+        return restored.map_err(UploadError::Request);
     };
 
     let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };

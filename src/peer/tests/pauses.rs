@@ -242,7 +242,7 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Effect>) {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let (from, to) = (cluster.peer(owners[1]).identity(), owners[0]);
-    let forward = ForwardMessage::new(OperationId(5), ForwardBody::Request(put("k", "1", &NONE).into(), None));
+    let forward = ForwardMessage::new(OperationId(5), ForwardBody::Request(put("k", "1", &NONE), None));
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + pause_ms, wall_ms: cluster.now.wall_ms + pause_ms };
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[to].peer.as_mut().expect("the peer is up");

@@ -190,7 +190,7 @@ impl Driver {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => {
                 let placeholder = Err(Failure::new(FailureKind::Unknown, ""));
-                let reply = std::mem::replace(reply, placeholder).map_err(Failure::from);
+                let reply = std::mem::replace(reply, placeholder);
                 self.queue_reply(to.client, |out| encode_transaction_reply(to.request, &reply, out));
             }
             Response::Admin(reply) => {
@@ -208,7 +208,7 @@ impl Driver {
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);
 
-        let reply = Reply::from(reply.take());
+        let reply = reply.take();
         self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
     }
 

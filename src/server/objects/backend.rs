@@ -36,7 +36,7 @@ impl Future for ObjectCall {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
-        self.ticket.poll(context).map(|completion| completion.into_reply(self.is_write).into())
+        self.ticket.poll(context).map(|completion| completion.into_reply(self.is_write))
     }
 }
 
@@ -47,7 +47,7 @@ impl PeerBackend {
 
     /// Fails if the peer takes no new work.
     pub(super) async fn check_admission(&self) -> Result<(), Failure> {
-        Ok(self.port.query(Query::Admission).await.ok_or_else(|| Completion::Rejected.failure(false))??)
+        self.port.query(Query::Admission).await.ok_or_else(|| Completion::Rejected.failure(false))?
     }
 }
 
@@ -62,13 +62,13 @@ impl Backend for PeerBackend {
             Request::Read(read) if is_chunk(&read.key) => LaneId::CHUNK_READS,
             _ => LaneId::DEFAULT,
         };
-        let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request.into()))));
+        let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request))));
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
     }
 
     fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
-        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction.into()))));
-        poll_fn(move |context| ticket.poll(context).map(|completion| Ok(completion.into_transaction_reply(true)?)))
+        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction))));
+        poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
     }
 
     fn is_abandoned(&self) -> bool {

@@ -158,7 +158,7 @@ impl Objects {
             biased;
             () = lifecycle.stopping(), if self.ends_at_shutdown => "is stopping",
             () = self.lifecycle.disconnected() => "was paused",
-            failure = self.principal.revoked() => return Err(Failure::from(failure).into()),
+            failure = self.principal.revoked() => return Err(failure.into()),
             result = work => return result,
         };
         Err(Failure::new(FailureKind::Unavailable, format!("this peer {state}; nothing was changed; try another peer")).into())

@@ -34,7 +34,7 @@ fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
                 let Work::Objects(call) = work else { panic!("{work:?} is not of the object layer") };
                 let complete = |response| port.complete(&mut vec![(id, Completion::Response(Box::new(response)))]);
                 let Call::Request(Request::Read(read)) = &*call else {
-                    complete(call.fail(Failure::new(FailureKind::Unavailable, "there is no peer").into()));
+                    complete(call.fail(Failure::new(FailureKind::Unavailable, "there is no peer")));
                     continue;
                 };
                 let Some(InternalKey::Chunk(_, index)) = InternalKey::parse(&read.key) else {

@@ -10,7 +10,7 @@ use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use henge::message::{Get, Quorum};
 use henge::unstable::client::RawClient;
-use henge::unstable::message::{Reply as NativeReply, Request};
+use henge::unstable::message::Reply as NativeReply;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::LocalSet;
@@ -124,7 +124,7 @@ async fn wait_for_equal_replicas(cluster: &Cluster) -> Result<(), String> {
         };
         // Each owner's read also repairs its own replica.
         for peer in 0..cluster.len() {
-            let agree = async || match client.request_at(cluster.client_address(peer), Request::from(get.clone())).await {
+            let agree = async || match client.request_at(cluster.client_address(peer), get.clone().into()).await {
                 NativeReply::Found(found) => (found.agreed == found.answered).then_some(()),
                 NativeReply::Missing(_) => Some(()),
                 _ => None,

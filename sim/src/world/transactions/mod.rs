@@ -36,7 +36,7 @@ impl World {
         let (call, deadline_ms) = (Call::Transaction(transaction.clone()), transaction.deadline_ms);
         let invocation = self.record_invocation(transaction);
         self.call(client, node, &call, deadline_ms, move |world, response| {
-            let reply = response.into_transaction_reply();
+            let reply = response.into_transaction_result();
             world.record_reply(&invocation, &reply);
             on_end(world, &invocation.transaction, reply.ok());
         });

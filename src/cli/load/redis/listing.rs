@@ -127,7 +127,7 @@ impl<'a> Listing<'a> {
         let lister = self.lister;
         let journal = Journal::new(&lister.client, self.database);
         if lister.patience.retry(|| journal.replay_bytes()).await? > lister.journal_bytes_max {
-            return Err(failure.into());
+            return Err(failure);
         }
 
         let copy = lister.patience.retry(|| journal.load()).await?.dataset;

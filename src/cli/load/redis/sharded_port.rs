@@ -67,10 +67,10 @@ impl ShardedPort {
             if result.is_ok() {
                 done.push(name.clone());
             }
-            match (result.map_err(Failure::from), update) {
+            match (result, update) {
                 (Ok(()), Update::Put(_)) => summary.matching += 1,
                 (Ok(()), Update::Delete(_)) => summary.deleted += 1,
-                (Err(failure), _) if is_transient(&failure) => return Err(failure.into()),
+                (Err(failure), _) if is_transient(&failure) => return Err(failure),
                 (Err(failure), _) => summary.rejected.add(&name, &failure.message),
             }
         }

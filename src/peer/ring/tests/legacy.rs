@@ -72,7 +72,7 @@ fn forwarded_writes_and_proposals_are_left_to_other_owners() {
     let now = ring.cluster.now;
     let id = OperationId(1);
 
-    let write = ForwardMessage::new(id, ForwardBody::Request(put("k0", "1", &NONE).into(), None));
+    let write = ForwardMessage::new(id, ForwardBody::Request(put("k0", "1", &NONE), None));
     let proposal = crate::consensus::Proposal { id, transaction: read().into(), ticket: None, lock: None };
     let mut outbox = Vec::new();
     for message in [write.into(), PeerMessage::Consensus(vec![ConsensusMessage::Propose(proposal)])] {

@@ -86,7 +86,7 @@ fn replies() -> Vec<Reply> {
         members(MemberReport::Page(Cardinality { members: 3, has_only_strings: true, page_end: 4 })),
         members(MemberReport::Ranks(Ranked { rank: 1, count: 2, members: Vec::new() })),
         Reply::Diverged { answered: 2 },
-        Reply::Failed(Failure::new(FailureKind::Unknown, "m").into()),
+        Reply::Failed(Failure::new(FailureKind::Unknown, "m")),
     ]
 }
 
@@ -112,11 +112,11 @@ fn forwarding_matches_the_golden_file() {
 #[test]
 fn every_read_and_write_of_a_client_can_be_forwarded_and_answered() {
     let bodies = testing::all().into_iter().filter_map(|sample| match sample {
-        Sample::Request(_, request) => match request.into() {
+        Sample::Request(_, request) => match request {
             request @ (Request::Read(_) | Request::Write(_)) => Some(ForwardBody::Request(request, None)),
             _ => None,
         },
-        Sample::Reply(_, reply) => match reply.into() {
+        Sample::Reply(_, reply) => match reply {
             reply @ (Reply::Written(_) | Reply::Found(_) | Reply::Missing(_) | Reply::Failed(_)) => Some(ForwardBody::Reply(reply)),
             _ => None,
         },

@@ -234,7 +234,7 @@ fn consensus_messages() -> Vec<ConsensusMessage> {
             lock: None,
         }),
         ConsensusMessage::Forwarded { id, outcome: outcome() },
-        ConsensusMessage::Failed(FailedProposal { id, error: failure().into(), is_declined: true }),
+        ConsensusMessage::Failed(FailedProposal { id, error: failure(), is_declined: true }),
         ConsensusMessage::Prepare { partition, ballot },
         ConsensusMessage::Promise { partition, votes, is_voter },
         ConsensusMessage::Accept { partition, ballot, batch },
