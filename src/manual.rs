@@ -4,3 +4,8 @@
 pub fn page(name: &str) -> &'static str {
     std::fs::read_to_string(format!("{}/spec/{name}.md", env!("CARGO_MANIFEST_DIR"))).unwrap().leak()
 }
+
+/// Both pages of the protocol.
+pub fn protocol() -> String {
+    [page("client-protocol"), page("link-protocol")].concat()
+}

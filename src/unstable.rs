@@ -100,7 +100,7 @@ pub mod storage {
         Batch, Call, CheckError, DedupEntry, DedupRecord, Disk, DiskDone, DiskError, DiskEvent, DiskJob, Finding, Location, Log,
         LogWrite, Mode, OpenError, OpenFiles, OpenOptions, Opened, PrepareSegment, ReadError, Reason, Record, RecoveryError,
         RecoverySummary, SegmentInfo, StoppedStore, Store, StoreBounds, StoreError, StoreOptions, check, execute, open, replace,
-        replace_in, segment_path, store_refusal,
+        segment_path, store_refusal,
     };
 
     pub mod codec {

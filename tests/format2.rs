@@ -6,7 +6,7 @@ use henge::unstable::membership::paxos::Ballot;
 use henge::unstable::membership::{Agent, Command, Control, Phase, RingConfig, RingState, Snapshot};
 use henge::unstable::ring::PartitionId;
 use henge::unstable::server::file_disk::FileDisk;
-use henge::unstable::storage::{StoreBounds, check, replace_in};
+use henge::unstable::storage::{StoreBounds, check, replace};
 use henge::unstable::vclock::{Actor, Generation, pack};
 
 const FIXTURE: Fixture = Fixture { format: 2, name: "peer", write: write_directory, assert: assert_directory };
@@ -19,7 +19,7 @@ const HINTED: PartitionId = PartitionId(3);
 
 fn write_directory(disk: FileDisk) {
     let config = RingConfig::initial(&formed()).after(&Command::Reshape(members(5))).unwrap();
-    replace_in(&disk, &log_options(1), (ME, Generation(1)), &Snapshot { formed: formed(), config: config.clone() }).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &Snapshot { formed: formed(), config: config.clone() }).unwrap();
     let mut driver = Driver::open(disk, 2);
     driver.store.set_bounds(StoreBounds { compaction_bytes_min: 64 << 10, ..StoreBounds::default() });
     for number in 0..KEYS {

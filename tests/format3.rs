@@ -1,6 +1,6 @@
 //! Pins storage format 3. tests/fixtures/format-3/README.md describes the fixture.
 
-use crate::harness::fixture::{Driver, Fixture, ME, entry, formed, key, log_options};
+use crate::harness::fixture::{Driver, Fixture, ME, entry, initial_ring, key, log_options};
 use bytes::Bytes;
 use henge::message::ObjectId;
 use henge::unstable::consensus::{Batch, Delta, Register};
@@ -61,7 +61,7 @@ fn object() -> Vec<(Bytes, Entry)> {
 }
 
 fn write_directory(disk: FileDisk) {
-    replace(&disk, &log_options(1), (ME, Generation(1)), &[formed()]).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &initial_ring()).unwrap();
     let mut driver = Driver::open(disk, 2);
     for number in 0..KEYS {
         driver.store.apply(KEPT, &key(number), &pack(&entry(number)), None).unwrap();

@@ -1,6 +1,6 @@
 //! Pins storage format 4. tests/fixtures/format-4/README.md describes the fixture.
 
-use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, formed, key, log_options};
+use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, initial_ring, key, log_options};
 use henge::unstable::ring::PartitionId;
 use henge::unstable::server::file_disk::FileDisk;
 use henge::unstable::storage::{DedupEntry, StoreBounds, check, replace};
@@ -36,7 +36,7 @@ fn patch(driver: &mut Driver, name: u64, added: Range<u64>, removed: &[u64], ded
 }
 
 fn write_directory(disk: FileDisk) {
-    replace(&disk, &log_options(1), (ME, Generation(1)), &[formed()]).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &initial_ring()).unwrap();
     let mut driver = Driver::open(disk, 2);
     patch(&mut driver, 0, 0..40, &[], None);
     driver.store.set_bounds(StoreBounds { checkpoint_bytes_min: 1, ..StoreBounds::default() });

@@ -1,6 +1,6 @@
 //! Pins storage format 5. tests/fixtures/format-5/README.md describes the fixture.
 
-use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, formed, key, log_options};
+use crate::harness::fixture::{Driver, Fixture, ME, WALL_MS, entry, initial_ring, key, log_options};
 use henge::message::MemberId;
 use henge::unstable::ring::PartitionId;
 use henge::unstable::server::file_disk::FileDisk;
@@ -29,7 +29,7 @@ fn patch(driver: &mut Driver, change: &Entry, target: MemberId) -> u64 {
 }
 
 fn write_directory(disk: FileDisk) {
-    replace(&disk, &log_options(1), (ME, Generation(1)), &[formed()]).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &initial_ring()).unwrap();
     let mut driver = Driver::open(disk, 2);
     patch(&mut driver, &change(0..40, 0..0), TARGETS[0]);
     assert!(patch(&mut driver, &change(40..41, 0..1), TARGETS[0]) < 1_000);

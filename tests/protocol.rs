@@ -1,4 +1,4 @@
-//! Checks spec/protocol.md with a Python client written from that page alone.
+//! Checks spec/client-protocol.md with a Python client written from that page alone.
 
 use crate::harness;
 use crate::harness::Cluster;

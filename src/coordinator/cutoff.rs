@@ -15,7 +15,7 @@ impl From<CheckedTime> for Cutoff {
 }
 
 impl Cutoff {
-    /// For values that no peer stores: the private copy of a dry run, or those that a caller of the released API passes in.
+    /// For values that no peer stores: the private copy of a dry run.
     pub(super) fn unchecked(unix_ms: u64) -> Cutoff {
         Cutoff { unix_ms }
     }

@@ -14,7 +14,7 @@ pub(crate) fn delivery_message(
     let hint = store.hint_to_deliver(delivery.partition, &delivery.key)?;
     let Some((entry, _)) = hint.filter(|(_, lsn)| *lsn == delivery.position) else { return Ok(None) };
 
-    // `relief` makes the target sync before it acknowledges, because the ack lets this peer delete the hint.
+    // `needs_sync` makes the target sync before it acknowledges, because the ack lets this peer delete the hint.
     Ok(Some(Apply {
         operation,
         key: delivery.key.clone(),

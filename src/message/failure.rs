@@ -8,7 +8,7 @@ use std::fmt::Display;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// ReadOutcome whether the request may have had an effect, and whether a retry can succeed.
+    /// Says whether the request may have had an effect, and whether a retry can succeed.
     pub kind: FailureKind,
     /// What has failed and how to proceed, for people.
     pub message: String,

@@ -139,7 +139,7 @@ pub struct Applied {
     pub sync: SyncMode,
     /// The dots selected by the request's [`DotReport`].
     pub unsuperseded: Dots,
-    /// Whether a complete owner (one with no unrepaired data loss) applied it. Only then is `uncovered` authoritative.
+    /// Whether a complete owner (one with no unrepaired data loss) applied it. Only then is `unsuperseded` authoritative.
     pub complete: bool,
 }
 

@@ -72,7 +72,7 @@ pub enum Condition {
     NoObjectAbove(u64),
     /// No sibling is this large object.
     LacksObject(ObjectId),
-    /// The contents of the whole key do not have this digest, which is 0 for an absent key. See `spec/protocol.md`.
+    /// The contents of the whole key do not have this digest, which is 0 for an absent key. See `spec/client-protocol.md`.
     DigestDiffers(u128),
     /// There is a value of this type. A sorted set of the Redis frontend has none of them.
     HasType(ValueType),
@@ -123,7 +123,7 @@ pub enum Mutation {
     Add(i64),
     /// Like `Put`, but supersedes only the versions in a signed context. Others become siblings.
     PutWithContext(Body, Expiry, Bytes),
-    /// Writes a key from a backup, with its siblings, timestamps and expiry times. See `spec/protocol.md`. The result has
+    /// Writes a key from a backup, with its siblings, timestamps and expiry times. See `spec/client-protocol.md`. The result has
     /// a [`Restored`](super::Restored) as its number, and neither a new tag nor a receipt.
     Restore(Bytes, RestoreMode),
     /// Adds the first list of members to the set at a dotted path, and removes the second. A member of both is added. Adding

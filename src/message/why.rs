@@ -163,8 +163,8 @@ pub enum ReadOutcome {
 }
 
 impl From<VersionStatus> for u8 {
-    fn from(fate: VersionStatus) -> u8 {
-        fate as u8
+    fn from(status: VersionStatus) -> u8 {
+        status as u8
     }
 }
 
@@ -173,14 +173,14 @@ impl TryFrom<u8> for VersionStatus {
 
     fn try_from(number: u8) -> Result<VersionStatus, String> {
         use VersionStatus::*;
-        let fates = [Shown, SiblingNewest, SiblingOlder, Expired, Replaced];
-        fates.get(usize::from(number)).copied().ok_or_else(|| format!("unknown version fate {number}"))
+        let statuses = [Shown, SiblingNewest, SiblingOlder, Expired, Replaced];
+        statuses.get(usize::from(number)).copied().ok_or_else(|| format!("unknown version status {number}"))
     }
 }
 
 impl From<ReadOutcome> for u8 {
-    fn from(says: ReadOutcome) -> u8 {
-        says as u8
+    fn from(outcome: ReadOutcome) -> u8 {
+        outcome as u8
     }
 }
 
@@ -188,7 +188,7 @@ impl TryFrom<u8> for ReadOutcome {
     type Error = String;
 
     fn try_from(number: u8) -> Result<ReadOutcome, String> {
-        let says = [ReadOutcome::Unreachable, ReadOutcome::Missing, ReadOutcome::Found];
-        says.get(usize::from(number)).copied().ok_or_else(|| format!("unknown read response kind {number}"))
+        let outcomes = [ReadOutcome::Unreachable, ReadOutcome::Missing, ReadOutcome::Found];
+        outcomes.get(usize::from(number)).copied().ok_or_else(|| format!("unknown read response kind {number}"))
     }
 }

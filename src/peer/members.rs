@@ -88,12 +88,6 @@ impl Peer {
         self.env.cluster.checked_clock(now)
     }
 
-    /// The protocol that the cluster requires of its members; `None` outside a cluster. It may change in any release.
-    #[doc(hidden)]
-    pub fn cluster_protocol(&self) -> Option<u16> {
-        self.topology().map(|topology| topology.config().protocol)
-    }
-
     /// Whether messages from this generation of a member are accepted.
     pub(super) fn accepts_from(&self, from: MemberId, generation: Generation) -> bool {
         self.env.cluster.is_current(from, generation) && !is_fenced(&self.env.cluster, &self.replica, from, generation)

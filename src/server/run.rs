@@ -29,7 +29,7 @@ use crate::message::{Form, Request};
 use crate::peer::{Call, Event, Origin, Peer, PeerConfig};
 use crate::ring::{Change, ClusterId, MemberInfo};
 use crate::storage::{
-    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace_in,
+    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace,
 };
 use crate::system::wall_ms;
 use crate::transport::host_of;
@@ -140,7 +140,7 @@ async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce(
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
 
     tracing::info!(
-        name = %config.name, %address, member = %identity.member, start = identity.generation.0, dir = %config.dir.display(),
+        name = %config.name, %address, member = %identity.member, generation = identity.generation.0, dir = %config.dir.display(),
         frontend_threads, "ready"
     );
     ready();
@@ -266,7 +266,7 @@ fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, C
 
     let log = OpenOptions { quarantine: config.quarantine, ..OpenOptions::new(wall_ms(), rand::random()) };
     if let Some(Replacement { member, last, snapshot }) = &config.replace {
-        replace_in(&*disk, &log, (*member, *last), snapshot).map_err(open_error)?;
+        replace(&*disk, &log, (*member, *last), snapshot).map_err(open_error)?;
     }
 
     let store_options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };

@@ -63,7 +63,7 @@ pub use meta::completeness::ReplicaCompleteness;
 pub use meta::dedup::DedupEntry;
 pub use meta::identity::load_identity;
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
-pub use recovery::rebuild::{REFUSED_FILE, replace, replace_in, store_refusal};
+pub use recovery::rebuild::{REFUSED_FILE, replace, store_refusal};
 pub use store::collections::Part;
 pub(crate) use store::eviction::Excess;
 pub use store::exchange::clock_digest;

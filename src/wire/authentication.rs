@@ -226,7 +226,7 @@ mod tests {
         let secrets = [Secret::new(b"sixteen bytes or more").unwrap()];
         for end in [Side::Dialer, Side::Acceptor] {
             let hex = format!("{:x}", side(&secrets, b"").prove(&secrets[0], end));
-            assert!(crate::manual::page("protocol").contains(&hex), "the proof of the {end:?} is {hex}");
+            assert!(crate::manual::protocol().contains(&hex), "the proof of the {end:?} is {hex}");
         }
     }
 }

@@ -25,7 +25,7 @@ pub enum WireError {
         body_bytes: u64,
     },
     /// The frame's kind is unknown or not allowed here. The stream remains usable.
-    #[error("a frame of kind {number}{} is not a valid {expected}; see spec/protocol.md for the kinds", name(*.number))]
+    #[error("a frame of kind {number}{} is not a valid {expected}; see spec/client-protocol.md for the kinds", name(*.number))]
     UnknownKind {
         /// The kind's number.
         number: u8,

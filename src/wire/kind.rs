@@ -24,7 +24,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The name used in error messages and spec/protocol.md.
+            /// The name used in error messages and the specification.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Kind::$name => stringify!($name),)*

@@ -1,4 +1,4 @@
-//! Framing and encoding of the native protocol, specified in spec/protocol.md. The version is negotiated first, and
+//! Framing and encoding of the native protocol, specified in spec/. The version is negotiated first, and
 //! lengths are checked before allocating.
 //!
 //! A connection starts with a [`Hello`] in each direction, followed by any credentials. A client then sends

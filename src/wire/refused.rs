@@ -93,7 +93,7 @@ impl From<RefusalCode> for u8 {
     }
 }
 
-/// ReadOutcome that a peer is too old to share a cluster with this release, and what to do. The field names the peer.
+/// Says that a peer is too old to share a cluster with this release, and what to do. The field names the peer.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0} runs a release before {OLDEST_RELEASE}. Upgrade every peer to {OLDEST_RELEASE} first, or stop all peers and start them \

@@ -9,7 +9,9 @@ use super::request::{FORMAT_BYTES, FORMAT_COUNTER, FORMAT_JSON, FORMAT_SET, FORM
 use super::status::StatusBody;
 use super::{Frame, Kind, WireError, positional};
 use crate::message::bare_failure::BareFailure;
-use crate::message::{Ack, Conflict, Description, FallbackAck, Found, Members, Missing, Receipt, Reply, Value};
+use crate::message::{
+    Ack, Conflict, Description, Failure, FailureKind, FallbackAck, Found, Members, Missing, Receipt, Reply, Value,
+};
 use crate::ring::{MemberId, MemberInfo};
 use crate::vclock::Generation;
 use bytes::{Bytes, BytesMut};
@@ -40,7 +42,6 @@ pub fn decode_reply(frame: &Frame) -> Result<Reply, WireError> {
 }
 
 pub(super) const EXPECTED: &str = "reply";
-const ONLY_FOR_FRONTENDS: &str = "no client frame can query members";
 
 #[inline]
 pub(super) fn reply_kind(reply: &Reply) -> Kind {
@@ -53,9 +54,8 @@ pub(super) fn reply_kind(reply: &Reply) -> Kind {
         Reply::Status(_) => Kind::Status,
         Reply::Description(_) => Kind::Description,
         Reply::Formed => Kind::Formed,
-        Reply::Failed(_) => Kind::Failed,
+        Reply::Failed(_) | Reply::Members(_) | Reply::Diverged { .. } => Kind::Failed,
         Reply::Explained(_) => Kind::Explained,
-        Reply::Members(_) | Reply::Diverged { .. } => unreachable!("{ONLY_FOR_FRONTENDS}"),
     }
 }
 
@@ -97,7 +97,11 @@ pub(super) fn write_body(reply: &Reply, out: &mut BytesMut) {
         Reply::Formed => BodyWriter::write(out, |out| out.array(0)),
         Reply::Failed(failure) => positional::write(out, &BareFailure::from(failure)),
         Reply::Explained(explained) => positional::write(out, explained),
-        Reply::Members(_) | Reply::Diverged { .. } => unreachable!("{ONLY_FOR_FRONTENDS}"),
+        // No client frame can query members, but a faulty member may answer a forwarded request like this.
+        Reply::Members(_) | Reply::Diverged { .. } => {
+            let failure = Failure::new(FailureKind::Unknown, "an owner of the key has sent a reply of the wrong kind");
+            positional::write(out, &BareFailure::from(&failure));
+        }
     }
 }
 

@@ -93,14 +93,14 @@ fn every_kind_matches_the_golden_file() {
 
 #[test]
 fn the_protocol_page_lists_every_kind_and_its_number() {
-    let page = crate::manual::page("protocol");
+    let page = crate::manual::protocol();
     for kind in Kind::ALL {
         let row = format!("| {} | {} |", *kind as u8, kind.name());
-        assert!(page.contains(&row), "spec/protocol.md lacks `{row}`");
+        assert!(page.contains(&row), "the specification lacks `{row}`");
     }
     let golden = include_str!("../../tests/golden/frames.txt");
     for example in page.lines().filter_map(|line| line.strip_prefix("whole frame: ")) {
-        assert!(golden.contains(example), "an example in spec/protocol.md is not a golden frame: {example}");
+        assert!(golden.contains(example), "an example in spec/client-protocol.md is not a golden frame: {example}");
     }
     assert!(page.lines().filter(|line| line.starts_with("whole frame: ")).count() >= 4, "the page has worked examples");
 }
@@ -118,7 +118,7 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
         .collect();
     let golden: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(golden, actual, "{}", actual.join("\n"));
-    let page = crate::manual::page("protocol");
+    let page = crate::manual::protocol();
     let hash = twox_hash::XxHash3_64::oneshot(b"user7");
     assert!(page.contains(&format!("`user7` hashes to 0x{hash:016x} and lies in partition {};", hash >> 56)), "{hash:016x}");
 }
@@ -182,9 +182,9 @@ fn a_header_that_contradicts_itself_ends_the_stream() {
 #[test]
 fn unknown_kinds_and_malformed_bodies_are_recoverable() {
     let unknown = decode_request(&raw_frame(99, 7, b"\x90", b"")).unwrap_err();
-    assert_eq!(unknown.to_string(), "a frame of kind 99 is not a valid request; see spec/protocol.md for the kinds");
+    assert_eq!(unknown.to_string(), "a frame of kind 99 is not a valid request; see spec/client-protocol.md for the kinds");
     let reply = decode_request(&raw_frame(Kind::Formed as u8, 7, b"\x90", b"")).unwrap_err();
-    assert_eq!(reply.to_string(), "a frame of kind 39 (Formed) is not a valid request; see spec/protocol.md for the kinds");
+    assert_eq!(reply.to_string(), "a frame of kind 39 (Formed) is not a valid request; see spec/client-protocol.md for the kinds");
     let malformed = decode_request(&raw_frame(Kind::Get as u8, 7, b"\x97\x01", b"")).unwrap_err();
     assert_eq!(malformed.to_string(), "the body of a Get frame is malformed: key: expected a byte string");
     for error in [unknown, reply, malformed] {
@@ -398,4 +398,10 @@ fn a_claimed_length_allocates_nothing() {
     buffer.extend_from_slice(&(FRAME_BYTES_MAX as u32 - 4).to_be_bytes());
     assert!(take_frame(&mut buffer, FRAME_BYTES_MAX).unwrap().is_none());
     assert!(buffer.capacity() <= 64, "allocated {} bytes for a length field", buffer.capacity());
+}
+
+#[test]
+fn a_reply_that_no_client_can_ask_for_is_sent_as_a_failure() {
+    let frame = frame_of(encode(&Sample::Reply(1, Reply::Diverged { answered: 2 })));
+    assert!(matches!(decode_reply(&frame), Ok(Reply::Failed(failure)) if failure.kind == crate::message::FailureKind::Unknown));
 }

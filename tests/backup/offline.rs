@@ -2,7 +2,7 @@
 
 use super::contents::{self, KEYS};
 use super::{restore, sh, sh_json, start};
-use crate::harness::fixture::{Driver, ME, entry, formed, log_options};
+use crate::harness::fixture::{Driver, ME, entry, initial_ring, log_options};
 use crate::harness::values::key;
 use crate::harness::{Cluster, assert_contains, bytes, put, read, read_all, tools, write};
 use henge::message::{ObjectId, Put, Quorum, Value};
@@ -100,7 +100,7 @@ async fn directories_of_the_first_release_are_read() {
 /// Writes a data directory with a checkpoint, so that startup does not read its records.
 fn write_directory(dir: &Path, entries: &[(&str, Entry)]) {
     let disk = FileDisk::open(dir).unwrap();
-    replace(&disk, &log_options(1), (ME, Generation(1)), &[formed()]).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &initial_ring()).unwrap();
     let mut driver = Driver::open(disk, 2);
     (0..4).for_each(|partition| _ = driver.store.record_exchange(PartitionId(partition), None, &[]));
     for (key, entry) in entries {

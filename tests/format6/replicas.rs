@@ -6,7 +6,7 @@ use henge::unstable::membership::paxos::Ballot;
 use henge::unstable::membership::{Agent, Command, Control, Phase, RingConfig, RingState, Snapshot, Topology};
 use henge::unstable::ring::PartitionId;
 use henge::unstable::server::file_disk::FileDisk;
-use henge::unstable::storage::{StoreBounds, check, replace_in};
+use henge::unstable::storage::{StoreBounds, check, replace};
 use henge::unstable::vclock::{Actor, Generation, pack};
 
 const CHANGED: Fixture = Fixture { format: 6, name: "replicas-changed", write: write_changed, assert: assert_changed };
@@ -21,7 +21,7 @@ fn phases(from: &RingConfig, replicas: u8) -> impl Iterator<Item = RingConfig> {
 /// A store with one key and N = 5 in its checkpoint.
 fn checkpointed(disk: FileDisk) -> Driver {
     let config = phases(&RingConfig::initial(&formed()), 5).last().unwrap();
-    replace_in(&disk, &log_options(1), (ME, Generation(1)), &Snapshot { formed: formed(), config }).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &Snapshot { formed: formed(), config }).unwrap();
     let mut driver = Driver::open(disk, 2);
     driver.store.set_bounds(StoreBounds { checkpoint_bytes_min: 1, ..StoreBounds::default() });
     driver.store.apply(PARTITION, &key(0), &pack(&entry(0)), None).unwrap();

@@ -4,6 +4,7 @@ use super::process::run;
 use super::{Folder, tools};
 use bytes::Bytes;
 use henge::message::{ClusterId, MemberId, MemberInfo, SyncMode};
+use henge::unstable::membership::{RingConfig, Snapshot};
 use henge::unstable::ring::Change;
 use henge::unstable::server::file_disk::FileDisk;
 use henge::unstable::storage::{DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
@@ -131,4 +132,9 @@ impl Driver {
         }
         act(&mut self.store).unwrap()
     }
+}
+
+/// The ring of [`formed`], before any change.
+pub fn initial_ring() -> Snapshot {
+    Snapshot { formed: formed(), config: RingConfig::initial(&formed()) }
 }

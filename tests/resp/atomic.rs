@@ -101,7 +101,7 @@ async fn check_no_update_is_lost(redis: &mut Redis, addresses: &[String]) {
 
 async fn check_counter_beside_string(redis: &mut Redis, cluster: &Cluster) {
     assert_eq!(redis.call("SET both 100 NX").await, "+OK");
-    // This is the write of an unordered INCR that found the key missing just before (spec/protocol.md §4).
+    // This is the write of an unordered INCR that found the key missing just before (spec/client-protocol.md#expiry).
     let increment = Update { ttl_ms: 0b111 << 61, ..Update::increment("both".into(), "", 1) };
     cluster.client().await.update(increment).await.expect("written");
     let visible: i64 = redis.call("GET both").await.parse().expect("a number");

@@ -10,7 +10,7 @@ use henge::unstable::membership::Snapshot;
 use henge::unstable::message::Lsn;
 use henge::unstable::ring::PartitionId;
 use henge::unstable::storage::{
-    DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace_in, segment_path, store_refusal,
+    DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace, segment_path, store_refusal,
 };
 use henge::unstable::vclock::{Actor, Generation};
 use std::ops::Range;
@@ -38,7 +38,7 @@ impl Node {
     ) -> Result<(), String> {
         let options = self.open_options(time, rng);
         self.disk.set_faults(Faults { crash: crash_at, ..Default::default() });
-        let replaced = replace_in(&self.disk, &options, (self.member, last), snapshot);
+        let replaced = replace(&self.disk, &options, (self.member, last), snapshot);
         self.disk.set_faults(Faults::default());
         if crash_at.is_some() {
             self.lose_power(rng);

@@ -8,7 +8,7 @@ use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::{Get, Quorum, Update};
 
-/// The `ttl` of a write whose key a majority has shown to be permanent (spec/protocol.md §4).
+/// The `ttl` of a write whose key a majority has shown to be permanent (spec/client-protocol.md#expiry).
 pub(super) const READ_AS_PERMANENT: u64 = 0b111 << 61 | 0b11 << 48;
 
 /// Generates one client's requests.

@@ -131,7 +131,7 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
     output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
 }
 
-/// ReadOutcome which Redis port is for what. The serial port comes first, since most applications need commands that only it has.
+/// Says which Redis port is for what. The serial port comes first, since most applications need commands that only it has.
 fn show_redis_ports(args: &Args, rows: &[Row]) -> Result<(), Exit> {
     let scheme = if args.security().is_some() { "rediss" } else { "redis" };
     if let Some(address) = rows.iter().find_map(|row| row.spec.serial.as_deref()) {

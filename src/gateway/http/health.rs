@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 
 /// The start of the path of each port's probe.
 pub(super) const PORT_PREFIX: &str = "/readyz/";
-/// ReadOutcome that a ready peer has stepped back, and why, so that a load balancer can prefer the others.
+/// Says that a ready peer has stepped back, and why, so that a load balancer can prefer the others.
 const SLOW: &str = "henge-slow";
 
 /// Liveness: succeeds whenever the process can respond.

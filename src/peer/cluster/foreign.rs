@@ -62,7 +62,7 @@ impl Cluster {
         (encounter.last_ms - encounter.first_ms >= GRACE_MS).then(|| encounter.alarm.clone())
     }
 
-    /// ReadOutcome what the operator of a peer without a cluster should do. Forming one beside a running cluster would split the data.
+    /// Says what the operator of a peer without a cluster should do. Forming one beside a running cluster would split the data.
     pub fn advice_without_cluster(&self) -> &str {
         match &self.encounter {
             Some(encounter) => &encounter.alarm,

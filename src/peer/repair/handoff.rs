@@ -149,7 +149,7 @@ impl HintSender {
     /// Backs off after a hint's record could not be read. The hint is retried later.
     pub fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
         if let Some(member) = self.handoff.delivery(id).map(|delivery| delivery.member) {
-            tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
+            tracing::warn!(hint_target = ?member, reason, "cannot read a hint");
             self.handoff.on_refused(now.monotonic_ms, id, member);
         }
     }

@@ -110,7 +110,7 @@ pub(super) enum Refusal {
     RoundLacksMemory { name: String },
     #[error("hint storage on {name} is full; rejecting new hints")]
     HintsFull { name: String },
-    /// The store's released error types describe this only as text.
+    /// The store's error types describe this only as text.
     #[error("{0}")]
     Unreadable(String),
 }

@@ -188,11 +188,7 @@ impl Driver {
         }
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),
-            Response::Transaction(reply) => {
-                let placeholder = Err(Failure::new(FailureKind::Unknown, ""));
-                let reply = std::mem::replace(reply, placeholder);
-                self.queue_reply(to.client, |out| encode_transaction_reply(to.request, &reply, out));
-            }
+            Response::Transaction(reply) => self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out)),
             Response::Admin(reply) => {
                 self.complete_report(reply);
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
@@ -207,9 +203,7 @@ impl Driver {
     fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);
-
-        let reply = reply.take();
-        self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
+        self.queue_reply(to.client, |out| encode_reply(to.request, reply, out));
     }
 
     fn deliver_changes(&mut self, to: Origin, result: &mut ChangesResult) {

@@ -137,22 +137,8 @@ fn salvaged_membership(salvaged: &Salvaged, member: MemberId) -> Result<(Change,
 /// arrived. Idempotent.
 ///
 /// # Errors
-/// The directory belongs to a cluster as another member, or `member` is not in the membership list.
-pub fn replace<D: Disk>(
-    disk: &D,
-    options: &OpenOptions,
-    (member, last): (MemberId, Generation),
-    changes: &[Change],
-) -> Result<(), OpenError> {
-    let formed = ring::validate_changes(changes).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
-    replace_in(disk, options, (member, last), &Snapshot { formed: formed.clone(), config: RingConfig::initial(formed) })
-}
-
-/// Like [`replace`], in a cluster whose ring may have changed since its formation.
-///
-/// # Errors
 /// The directory belongs to a cluster as another member, the snapshot is invalid, or `member` is not one of its participants.
-pub fn replace_in<D: Disk>(
+pub fn replace<D: Disk>(
     disk: &D,
     options: &OpenOptions,
     (member, last): (MemberId, Generation),

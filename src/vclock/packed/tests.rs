@@ -184,7 +184,7 @@ fn duplicate_dot_is_rejected() {
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
     };
-    // `Entry::of` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
+    // `Entry::new` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
     let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
     let forged = (0..packed.len()).map(|at| {
         let mut bytes = packed.to_vec();

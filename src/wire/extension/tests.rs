@@ -282,7 +282,7 @@ fn a_slow_notice_matches_the_golden_file() {
 fn extension_kinds_are_documented_and_absent_from_version_1() {
     for &kind in ExtensionKind::ALL {
         assert!(Kind::from_number(kind as u8).is_none(), "{kind:?}");
-        assert!(crate::manual::page("protocol").contains(&format!("| {} | {kind:?} |", kind as u8)), "{kind:?}");
+        assert!(crate::manual::protocol().contains(&format!("| {} | {kind:?} |", kind as u8)), "{kind:?}");
     }
 }
 

@@ -48,7 +48,7 @@ struct Follower<'a> {
     has_warned_of_setting: bool,
 }
 
-/// ReadOutcome which way [`run`] would take, or for a Redis Cluster the weakest of them. It changes nothing at the servers.
+/// Says which way [`run`] would take, or for a Redis Cluster the weakest of them. It changes nothing at the servers.
 pub(super) async fn verdict(source: &Source) -> FollowVerdict {
     let probe_all = async {
         let mut weakest = Way::Replication;

@@ -1,4 +1,4 @@
-//! The messages of an inquiry. `spec/protocol.md` has their format.
+//! The messages of an inquiry. `spec/link-protocol.md` has their format.
 
 use crate::serial;
 use bytes::Bytes;

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(super) const RETURNED_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum VersionStatus {
+pub(super) enum HoldOutcome {
     Delivered,
     Undelivered,
 }
@@ -19,7 +19,7 @@ pub(super) enum VersionStatus {
 /// One peer's knowledge of the holds of a database.
 #[derive(Default)]
 pub(super) struct Holds {
-    fates: BTreeMap<HoldId, VersionStatus>,
+    outcomes: BTreeMap<HoldId, HoldOutcome>,
     /// In monotonic time.
     first_seen: BTreeMap<HoldId, Duration>,
     /// Until this monotonic time, a worker of this peer may still have to record a job whose pop is no longer held.
@@ -27,23 +27,23 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    pub fn record(&mut self, ids: &[HoldId], fate: VersionStatus) {
-        self.fates.extend(ids.iter().map(|id| (*id, fate)));
+    pub fn record(&mut self, ids: &[HoldId], outcome: HoldOutcome) {
+        self.outcomes.extend(ids.iter().map(|id| (*id, outcome)));
     }
 
     /// Restarts the timeouts of these holds, even if they have run out.
     pub fn renew(&mut self, ids: impl IntoIterator<Item = HoldId>) {
         for id in ids {
             self.first_seen.remove(&id);
-            if self.fates.get(&id) == Some(&VersionStatus::Undelivered) {
-                self.fates.remove(&id);
+            if self.outcomes.get(&id) == Some(&HoldOutcome::Undelivered) {
+                self.outcomes.remove(&id);
             }
         }
     }
 
     /// Forgets the holds that have ended. One whose entry the copy may yet get is kept.
     pub fn prune(&mut self, copy: &Replay) {
-        self.fates.retain(|id, _| id.position >= copy.position() || copy.dataset.holds().contains(id));
+        self.outcomes.retain(|id, _| id.position >= copy.position() || copy.dataset.holds().contains(id));
     }
 
     /// Gives up on the holds that have been unconfirmed for too long. Returns true if any hold has lasted for over `delay`, and
@@ -53,9 +53,9 @@ impl Holds {
         self.first_seen = dataset.holds().keys().map(|id| (id, earlier.get(&id).copied().unwrap_or(now))).collect();
 
         for (id, _) in self.first_seen.iter().filter(|(_, since)| now >= **since + timeout) {
-            self.fates.entry(*id).or_insert(VersionStatus::Undelivered);
+            self.outcomes.entry(*id).or_insert(HoldOutcome::Undelivered);
         }
-        self.first_seen.iter().any(|(id, since)| now > *since + delay && self.fates.contains_key(id))
+        self.first_seen.iter().any(|(id, since)| now > *since + delay && self.outcomes.contains_key(id))
     }
 
     /// Notes that a worker has taken a job, and may record it until this monotonic time.
@@ -67,21 +67,21 @@ impl Holds {
         now < self.expects_record_until.get()
     }
 
-    pub fn has_fates(&self) -> bool {
-        !self.fates.is_empty()
+    pub fn has_outcomes(&self) -> bool {
+        !self.outcomes.is_empty()
     }
 
-    /// Ends the holds whose fate is known, and returns how many were undone.
+    /// Ends the holds whose outcome is known, and returns how many were undone.
     ///
     /// Undoes no more once the batch has [`RETURNED_BYTES_MAX`] of effects.
     pub fn settle(&self, workspace: &mut Workspace) -> u64 {
         let mut returned = 0;
         // The latest first, which restores the order of a list.
-        for (id, fate) in self.fates.iter().rev() {
+        for (id, outcome) in self.outcomes.iter().rev() {
             if !workspace.dataset().holds().contains(id) {
                 continue;
             }
-            if *fate == VersionStatus::Undelivered {
+            if *outcome == HoldOutcome::Undelivered {
                 if workspace.effect_bytes() >= RETURNED_BYTES_MAX {
                     continue;
                 }
@@ -105,6 +105,6 @@ impl Holds {
 
 /// Undoes as many of these pops as fit in the batch, and returns their number.
 pub(super) fn undo(workspace: &mut Workspace, ids: &[HoldId]) -> u64 {
-    let fates = ids.iter().map(|id| (*id, VersionStatus::Undelivered)).collect();
-    Holds { fates, ..Holds::default() }.settle(workspace)
+    let outcomes = ids.iter().map(|id| (*id, HoldOutcome::Undelivered)).collect();
+    Holds { outcomes, ..Holds::default() }.settle(workspace)
 }

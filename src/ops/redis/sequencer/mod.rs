@@ -11,7 +11,7 @@
 //! | `queue`, `peeks` | The requests that wait for a round, and the reads that wait for a peek at the head |
 //! | `waiters` | The blocked commands |
 //! | `observers` | The watched and the cached keys (`watches`, `tracking`), and keyspace events (`notifier`) |
-//! | `holds` | The fates of unconfirmed pops |
+//! | `holds` | The outcomes of unconfirmed pops |
 //! | `contention` | Whether other peers are writing too |
 //! | `recovery` | The damage of a journal that cannot be loaded |
 //!

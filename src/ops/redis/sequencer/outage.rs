@@ -6,7 +6,7 @@
 use super::batch::Results;
 use super::copy::LocalCopy;
 use super::env::Env;
-use super::holds::{Holds, VersionStatus};
+use super::holds::{HoldOutcome, Holds};
 use super::inbox::Inbox;
 use super::peeks::Peeks;
 use super::queue::Queue;
@@ -109,7 +109,7 @@ pub(super) fn report_unknown(
     holds: &mut Holds,
 ) {
     let pops = results.queued.iter().chain(results.served.values()).filter_map(|outcome| outcome.hold);
-    holds.record(&Vec::from_iter(pops), VersionStatus::Undelivered);
+    holds.record(&Vec::from_iter(pops), HoldOutcome::Undelivered);
 
     let mut outcomes = results.queued.iter();
     let queued = queue.take_ready(|_| outcomes.next().is_some_and(|outcome| outcome.is_irrevocable()));

@@ -2,6 +2,7 @@
 
 use super::is_fenced;
 use super::*;
+use crate::membership::{RingConfig, Snapshot};
 use crate::storage::{OpenOptions, StoreOptions, replace};
 use crate::vclock::{Actor, Dot, DotSet};
 
@@ -186,7 +187,8 @@ fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
     let Change::Formed { founders, .. } = &changes[0];
     let log = OpenOptions { wall_ms: cluster.now.wall_ms, seed: 99, ..cluster.options.log };
     cluster.machines[0].disk.wipe();
-    replace(&cluster.machines[0].disk, &StoreOptions { log, ..cluster.options }.log, (founders[0].member, Generation(0)), &changes)
+    let ring = Snapshot { formed: changes[0].clone(), config: RingConfig::initial(&changes[0]) };
+    replace(&cluster.machines[0].disk, &StoreOptions { log, ..cluster.options }.log, (founders[0].member, Generation(0)), &ring)
         .expect("the disk is empty");
     cluster.start(0);
     cluster.connect(0);

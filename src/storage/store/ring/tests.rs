@@ -9,8 +9,7 @@ use crate::storage::checkpoint::{Part, checkpoint_path};
 use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, manifest_of, open, options, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{
-    CompletenessProgress, OpenError, OpenOptions, PullSources, Store, StoreBounds, StoreOpenError, check, replace, replace_in,
-    store_refusal,
+    CompletenessProgress, OpenError, OpenOptions, PullSources, Store, StoreBounds, StoreOpenError, check, replace, store_refusal,
 };
 use crate::vclock::Generation;
 
@@ -128,13 +127,19 @@ fn only_participants_are_replaced_and_they_have_no_votes() {
     let mut unsorted = snapshot.clone();
     unsorted.config.members.reverse();
     for (member, snapshot) in [(THIRD, &snapshot), (MemberId(1), &snapshot), (JOINER, &unsorted)] {
-        assert!(matches!(replace_in(&disk, &options, (member, Generation(1)), snapshot), Err(OpenError::NoMember(..))));
+        assert!(matches!(replace(&disk, &options, (member, Generation(1)), snapshot), Err(OpenError::NoMember(..))));
         assert_eq!(disk.used(), 0);
     }
-    replace_in(&disk, &options, (JOINER, Generation(1)), &snapshot).unwrap();
+    replace(&disk, &options, (JOINER, Generation(1)), &snapshot).unwrap();
     assert_eq!(open(&disk, 6).0.ring_state(), Some(&RingState::new(snapshot.config, None)));
     disk.wipe();
-    replace(&disk, &options, (OTHER, Generation(1)), std::slice::from_ref(&snapshot.formed)).unwrap();
+    replace(
+        &disk,
+        &options,
+        (OTHER, Generation(1)),
+        &Snapshot { formed: snapshot.formed.clone(), config: RingConfig::initial(&snapshot.formed) },
+    )
+    .unwrap();
     assert_eq!(open(&disk, 7).0.ring_state(), Some(&RingState::new(RingConfig::initial(&snapshot.formed), None)));
 }
 

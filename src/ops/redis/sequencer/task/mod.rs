@@ -8,7 +8,7 @@ use super::compaction::{Offers, compact};
 use super::contention::Contention;
 use super::copy::LocalCopy;
 use super::env::Env;
-use super::holds::{Holds, VersionStatus};
+use super::holds::{HoldOutcome, Holds};
 use super::inbox::Mail;
 use super::memory::eviction::Evictor;
 use super::notice::{Notice, Outbox, Report};
@@ -125,7 +125,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         }
 
         self.accept_confirmations();
-        if self.holds.has_fates() {
+        if self.holds.has_outcomes() {
             self.needs_upkeep = true;
             // After a failure, the holds time out at the other peers.
             _ = self.run_round().await;
@@ -280,7 +280,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         self.waiters.resume_postponed(self.copy.dataset());
 
         self.needs_upkeep |= !undelivered.is_empty();
-        self.holds.record(&undelivered, VersionStatus::Undelivered);
+        self.holds.record(&undelivered, HoldOutcome::Undelivered);
         self.holds.renew(renewed);
         self.accept_confirmations();
     }
@@ -293,7 +293,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
 
         let delivered = self.env.inbox().take_confirmations(self.queue.all().chain(self.peeks.reads()));
         if !delivered.is_empty() {
-            self.holds.record(&delivered, VersionStatus::Delivered);
+            self.holds.record(&delivered, HoldOutcome::Delivered);
             // If this peer dies before its next commit, the others need not deliver these again.
             self.announce(None, delivered);
         }
@@ -306,7 +306,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.copy.mark_behind();
         }
 
-        self.holds.record(&delivered, VersionStatus::Delivered);
+        self.holds.record(&delivered, HoldOutcome::Delivered);
         if head.position <= self.copy.position() {
             return;
         }
