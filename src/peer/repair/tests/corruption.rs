@@ -2,6 +2,7 @@
 
 use super::is_fenced;
 use super::*;
+use crate::membership::{RingConfig, Snapshot};
 use crate::storage::{OpenOptions, ReplicaCompleteness, StoreOptions, replace, store_refusal};
 
 /// Three peers that each own all partitions, with some keys; the first of them is down.
@@ -186,17 +187,18 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let (mut cluster, keys) = with_one_down();
     let changes = cluster.peer(1).store().membership().to_vec();
     let Change::Formed { founders, .. } = &changes[0];
+    let ring = Snapshot { formed: changes[0].clone(), config: RingConfig::initial(&changes[0]) };
     let member = founders[0].member;
     let last = cluster.peer(1).newest_generation(member).expect("the handshake has completed");
     let disk = &cluster.machines[0].disk;
     let old = Store::open(disk, &options(&cluster, false)).expect("the store opens").0.actor();
-    let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Generation(0)), &changes);
+    let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Generation(0)), &ring);
     assert!(occupied.is_err_and(|error| error.to_string().contains("belongs to member")));
     disk.wipe();
-    let outsider = replace(disk, &options(&cluster, false).log, (MemberId(5), Generation(0)), &changes);
+    let outsider = replace(disk, &options(&cluster, false).log, (MemberId(5), Generation(0)), &ring);
     assert!(outsider.is_err_and(|error| error.to_string().contains("is not in the list of members")));
     for _ in 0..2 {
-        replace(disk, &options(&cluster, false).log, (member, last), &changes).expect("replacing is idempotent");
+        replace(disk, &options(&cluster, false).log, (member, last), &ring).expect("replacing is idempotent");
     }
     // The generation must increase even though the wall clock has gone back.
     cluster.now.wall_ms -= 5_000;
