@@ -26,7 +26,7 @@ impl Fixture {
     fn check_acks(&mut self, id: WriteId, acked: &[u128], stood_in: &[(u128, &[u128])]) {
         let fallback = |(member, targets): &(u128, &[u128])| FallbackAck {
             member: MemberId(*member),
-            owed: members(targets).into_iter().collect(),
+            hint_targets: members(targets).into_iter().collect(),
         };
         let (owners, acked, stood_in) = (members(OWNERS), members(acked), stood_in.iter().map(fallback).collect::<Vec<_>>());
         let participants = Participants { owners: &owners, acked: &acked, stood_in: &stood_in };
