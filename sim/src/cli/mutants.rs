@@ -1,5 +1,5 @@
-//! `cargo sim mutants`: mutation testing. Each mutant in `henge::unstable::broken` breaks one rule of the store and must be detected by its
-//! model or directed run, or by a random seed if it has neither; the report states which.
+//! `cargo sim mutants`: mutation testing. Each mutant in `src/broken/` breaks one rule of the store and must be detected by
+//! its model or directed run, or by a random seed if it has neither; the report states which.
 //!
 //! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::tooling::build`) and forwards
 //! the command to it. Each mutant runs in its own process, so that a failed assertion also counts as detection.

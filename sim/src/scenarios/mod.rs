@@ -19,6 +19,7 @@ mod inquiries;
 mod installs;
 mod isolation;
 mod journal_damage;
+mod late_forwards;
 mod lifetimes;
 mod links;
 mod objects;

@@ -139,9 +139,13 @@ pub(super) fn late_accept(seed: u64, print_trace: bool) -> Vec<Violation> {
 
 /// Before the late batch arrives, c loses the disk with its promise to b.
 pub(super) fn late_accept_after_lost_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, owners @ [.., c]) = start_owners(seed, print_trace);
+    let (mut world, owners @ [a, _, c]) = start_owners(seed, print_trace);
     race_to_create(&mut world, owners);
     world.intercept(|_, _, _| Action::Send);
+    // A new round of a's would make c refuse the late batch, whatever c remembers.
+    let is_step =
+        |message: &ConsensusMessage| matches!(message, ConsensusMessage::Prepare { .. } | ConsensusMessage::Accept { .. });
+    hold(&mut world, move |from, _, message| from == a && is_step(message));
     world.lose_disk(c);
     world.wait_until("c votes again", World::all_owners_vote);
     release(&mut world);
@@ -156,6 +160,12 @@ pub(super) fn chosen_and_preempted(seed: u64, print_trace: bool) -> Vec<Violatio
     hold(&mut world, move |_, to, message| to == a && matches!(message, ConsensusMessage::Accepted { .. }));
     send(&mut world, a, [read(X).then(Mutation::Add(1))]);
     run(&mut world, b, [read(X)]);
+
+    // The receipt keeps a from adding again. But a lacks the value, and would delete it by taking its dot for unused.
+    wait(&mut world, SECOND);
+    hold(&mut world, |_, _, _| false);
+    wait(&mut world, 3 * SECOND);
+    run(&mut world, a, [read(X)]);
     audit(world)
 }
 

@@ -76,12 +76,12 @@ pub(super) fn describe(payload: &PeerMessage) -> String {
 
 /// Encodes a request.
 pub(super) fn of_request(id: u64, request: &Request) -> Result<Bytes, String> {
-    encode(|out| encode_request(id, &Request::from(request.clone()), out))
+    encode(|out| encode_request(id, request, out))
 }
 
 /// Encodes a response.
 pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
-    encode(|out| encode_reply(id, &Reply::from(reply.clone()), out))
+    encode(|out| encode_reply(id, reply, out))
 }
 
 /// Encodes a transaction.
@@ -91,7 +91,7 @@ pub(super) fn of_transaction(id: u64, transaction: &Transaction) -> Result<Bytes
 
 /// Encodes the response to a transaction.
 pub(super) fn of_transaction_reply(id: u64, reply: &TransactionResult) -> Result<Bytes, String> {
-    encode(|out| encode_transaction_reply(id, &reply.clone().map_err(Into::into), out))
+    encode(|out| encode_transaction_reply(id, reply, out))
 }
 
 /// Decodes a request or a transaction.
@@ -99,18 +99,17 @@ pub(super) fn call(frame: Bytes) -> Result<Call, String> {
     let frame = parse_frame(frame)?;
     let as_transaction =
         |error| decode_transaction(&frame).map(Call::Transaction).map_err(|other| format!("{error}; as a transaction: {other}"));
-    decode_request(&frame).map(|request| Call::Request(request.into())).or_else(as_transaction)
+    decode_request(&frame).map(Call::Request).or_else(as_transaction)
 }
 
 /// Decodes a response.
 pub(super) fn reply(frame: Bytes) -> Result<Reply, String> {
-    decode_reply(&parse_frame(frame)?).map(Reply::from).map_err(|error| error.to_string())
+    decode_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
 }
 
 /// Decodes the response to a transaction.
 pub(super) fn transaction_reply(frame: Bytes) -> Result<TransactionResult, String> {
-    let reply = decode_transaction_reply(&parse_frame(frame)?).map_err(|error| error.to_string())?;
-    Ok(reply.map_err(Into::into))
+    decode_transaction_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
 }
 
 fn encode(write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {

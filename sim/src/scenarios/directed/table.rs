@@ -8,8 +8,9 @@ use super::{
 use crate::model;
 use crate::scenarios::{
     abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, handovers, installs,
-    isolation, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor, restarts, rewrites,
-    ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites, transactions, upgrades,
+    isolation, late_forwards, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor,
+    restarts, rewrites, ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites,
+    transactions, upgrades,
 };
 use crate::scenarios::{appends, changes, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
 use henge::unstable::broken::Rule;
@@ -283,8 +284,18 @@ pub const DIRECTED: &[Directed] = &[
     Directed { name: "a proposer is a TTL ahead", run: clocks::proposer_is_a_ttl_ahead, detects: &[Rule::BlockTtlByLocalClock] },
     Directed { name: "scripts at two clocks store TIME", run: clocks::token_bucket, detects: &[Rule::ScriptTimeLocal] },
     Directed { name: "all clocks follow a step", run: clocks::all_clocks_follow_a_step, detects: &[Rule::HybridClockStandsStill] },
-    Directed { name: "a proposer is frozen for long", run: s3::proposer_thaws_late, detects: &[Rule::LateForwardRuns] },
-    Directed { name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once, detects: &[Rule::ForwardAbandonedEarly] },
+    Directed { name: "a proposer is frozen for long", run: s3::proposer_thaws_late, detects: &[] },
+    Directed { name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once, detects: &[] },
+    Directed {
+        name: "the owner of a forwarded write is frozen for long",
+        run: late_forwards::owner_thaws_late,
+        detects: &[Rule::LateForwardRuns],
+    },
+    Directed {
+        name: "the owner of a forwarded write is frozen briefly",
+        run: late_forwards::owner_thaws_at_once,
+        detects: &[Rule::ForwardAbandonedEarly],
+    },
     Directed {
         name: "a client times out at a frozen peer",
         run: abandonment::peer_is_frozen,

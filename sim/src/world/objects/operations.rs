@@ -7,7 +7,7 @@ use bytes::Bytes;
 use henge::message::{
     Body, Condition, Expire, Expiry, Failure, FailureKind, Get, KeyOperation, List, Put, Quorum, Remove, Transaction,
 };
-use henge::unstable::message::{Manifest, Reply, Request, is_internal_key};
+use henge::unstable::message::{Manifest, Reply, Request, is_internal_key, manifests_in};
 use henge::unstable::object::{Download, Publication, Upload};
 use std::ops::Range;
 use twox_hash::XxHash3_64;
@@ -112,7 +112,7 @@ impl Task {
         let (key, path, session) = (key.clone(), String::new(), Bytes::new());
         let get = Get { key, path, r, session, last_writer_wins: false, deadline_ms: 0, wants_context: true };
         Ok(match self.request(NativeRequest::Get(get)).await? {
-            Reply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
+            Reply::Found(found) => Visible { manifests: manifests_in(&found), context: found.context },
             Reply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
             other => unreachable!("a read got the response {other:?}"),
         })
@@ -196,7 +196,7 @@ impl Task {
 
     pub(crate) async fn request(&self, request: impl Into<Request>) -> Result<Reply, Failure> {
         match self.request_as(USER, request.into()).await {
-            Reply::Failed(failure) => Err(failure.into()),
+            Reply::Failed(failure) => Err(failure),
             reply => Ok(reply),
         }
     }
