@@ -3,6 +3,15 @@
 
 use super::{Now, Peer};
 use crate::membership::{Agent, PROTOCOL_MIN};
+use crate::storage::Store;
+
+/// Moves the directory of such a cluster to the current format, by logging its ring state again. That must precede any record which
+/// the release that wrote the directory would misread. Any other directory has this format, and starts also if its disk is full.
+pub(super) fn mark_format(store: &mut Store) {
+    if let Some(state) = store.ring_state_or_initial().filter(|state| state.config().awaits_upgrade()) {
+        store.set_ring_state(&state);
+    }
+}
 
 impl Peer {
     /// Why this peer takes no writes or transactions, and what to do about it. `None` once its cluster is upgraded.

@@ -132,7 +132,7 @@ const CHECK_MS: u64 = 250;
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
-        store.mark_format();
+        legacy::mark_format(&mut store);
 
         let env = Env::new(&store, config, seed, now);
         let channels = Channels::new(now, &env.cluster, store.generation());

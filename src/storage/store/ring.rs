@@ -61,6 +61,7 @@ impl Store {
     }
 
     /// Replaces the ring state, and requests a sync in every mode. Panics if the store is not formed.
+    /// Its record names the format of the directory, and no later record is durable before it.
     pub fn set_ring_state(&mut self, state: &RingState) -> Lsn {
         assert!(!self.index.membership().is_empty(), "a ring state follows the formation");
         let (position, _) = self.append(&Record::RingState(&state.encode()));
@@ -73,14 +74,6 @@ impl Store {
     pub(crate) fn ring_state_or_initial(&self) -> Option<RingState> {
         let formed = self.membership().first()?;
         Some(self.ring_state().cloned().unwrap_or_else(|| RingState::new(RingConfig::initial(formed), Some(self.actor()))))
-    }
-
-    /// Logs the ring state again, whose record names the directory's format. An earlier release may have written the directory, and
-    /// must refuse it before it could misread a later record. No later record is durable before this one.
-    pub(crate) fn mark_format(&mut self) {
-        if let Some(state) = self.ring_state_or_initial() {
-            self.set_ring_state(&state);
-        }
     }
 
     /// True if the partition has any key, context or clock here. Hints do not count.
