@@ -75,6 +75,11 @@ pub mod message {
     pub use crate::message::update::{UpdateCall, UpdateReply};
     pub use crate::message::values::BriefReply;
     pub use crate::message::why::Why;
+
+    /// The large objects among a value and its siblings.
+    pub fn manifests_in(found: &crate::message::Found) -> Vec<Manifest> {
+        found.manifests().collect()
+    }
 }
 
 pub mod serial {

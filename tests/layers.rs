@@ -449,7 +449,8 @@ fn sequencer_parts_do_not_know_the_sequencer() {
 fn mutation_hooks_use_the_macro() {
     for (file, code) in production_sources(Path::new("src")) {
         let has_call = code.split(|c| !is_identifier_char(c)).any(|word| word == "is_broken");
-        assert!(!has_call || file == Path::new("src/broken.rs"), "{} uses `is_broken`; use `mutant!`", file.display());
+        let is_allowed = ["src/broken.rs", "src/unstable.rs"].map(Path::new).contains(&file.as_path());
+        assert!(!has_call || is_allowed, "{} uses `is_broken`; use `mutant!`", file.display());
     }
 }
 

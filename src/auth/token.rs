@@ -70,7 +70,7 @@ impl Token {
     }
 
     /// The form in which peers store it.
-    pub fn hash(&self) -> TokenHash {
+    pub(crate) fn hash(&self) -> TokenHash {
         TokenHash::of(&self.0)
     }
 

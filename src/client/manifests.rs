@@ -1,7 +1,7 @@
 //! Peers answer a read of a large object with its manifest. This keeps callers from taking that for the value.
 
 use super::Client;
-use crate::message::{Condition, Found, Manifest, Reply, Transaction, TransactionResult};
+use crate::message::{Condition, Failure, Found, Manifest, Reply, Transaction, TransactionOutcome};
 use crate::ops::check_no_object;
 
 impl Client {
@@ -11,7 +11,7 @@ impl Client {
     /// `Unknown` if it may still take effect, at most once. After any other failure nothing was written. It is `Unavailable` unless
     /// a majority of the owners are reachable and support transactions, and `TooLarge` if it would return a large object. If that
     /// is only an older sibling, a transaction that writes succeeds and counts it in [`Found::hidden`].
-    pub async fn transact(&self, mut transaction: Transaction) -> TransactionResult {
+    pub async fn transact(&self, mut transaction: Transaction) -> Result<TransactionOutcome, Failure> {
         let is_read_only = transaction.is_read_only();
         // After the write it would be too late to fail.
         for operation in transaction.operations.iter_mut().filter(|operation| operation.wants_value && !is_read_only) {

@@ -1,7 +1,7 @@
 //! The protocol-level client. Most programs need only [`Db`](crate::Db), which is built on it.
 //!
-//! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the nearest owner of
-//! its key. Concurrent requests are multiplexed, and those queued together are sent in one write.
+//! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the nearest owner
+//! of its key. Concurrent requests are multiplexed, and those queued together are sent in one write.
 
 pub(crate) mod admin;
 mod changes;
@@ -34,7 +34,7 @@ pub(crate) mod upload;
 pub use crate::auth::{Token, TokenError};
 pub use crate::ops::Lookup as Read;
 pub use crate::transport::{ClientTls, TlsError};
-pub use crate::wire::Secret;
+pub use crate::wire::{Secret, SecretError};
 pub(crate) use admin::Admin;
 pub(crate) use connection::Connection;
 pub use connector::Connector;

@@ -4,8 +4,8 @@ use crate::message::*;
 use crate::ring::{ClusterId, MemberId, MemberInfo};
 use crate::vclock::{Actor, Generation};
 use crate::wire::{
-    Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_request, decode_transaction, encode_hello,
-    encode_refused, encode_reply, encode_transaction_reply, take_frame,
+    ExtensionKind, Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_request, decode_transaction,
+    encode_hello, encode_refused, encode_reply, encode_transaction_reply, take_frame,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -75,6 +75,9 @@ impl MockPeer {
                     decode_hello(&frame).unwrap();
                     handshake_done = true;
                     self.write_hello(&mut out);
+                } else if frame.kind() == ExtensionKind::Slow as u8 {
+                    // The client asks to be told if this peer steps back, which it never does.
+                    continue;
                 } else if let Ok(transaction) = decode_transaction(&frame) {
                     let Some(reply) = self.transact(&transaction) else { return Some(()) };
                     encode_transaction_reply(frame.id(), &reply, &mut out).unwrap();

@@ -406,8 +406,8 @@ impl Draft {
         &self.superseded
     }
 
-    /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. Also returns the plan's entry in decoded
-    /// form. Only a plan that `wants_context` can give its receipt one.
+    /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. Also returns the plan's entry in
+    /// decoded form. Only a plan that `wants_context` can give its receipt one.
     #[inline(always)]
     pub(crate) fn into_plan(
         self,

@@ -294,7 +294,7 @@ impl Manifest {
 
 impl Found {
     /// The large objects among the value and its siblings.
-    pub fn manifests(&self) -> impl Iterator<Item = Manifest> {
+    pub(crate) fn manifests(&self) -> impl Iterator<Item = Manifest> {
         self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).filter_map(Manifest::of)
     }
 }

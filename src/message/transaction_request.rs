@@ -1,4 +1,5 @@
-//! A transaction as the core and its frontends exchange it. Between peers its variants travel by name, so a later protocol can add more.
+//! A transaction as the core and its frontends exchange it. Between peers its variants travel by name, so a later protocol
+//! can add more.
 
 #[cfg(feature = "server")]
 use super::bucket_key::{BucketKey, Role};

@@ -84,7 +84,7 @@ impl TwoOwners {
         };
         for index in 0..2 {
             let request = Request::Form(Form { change: change.clone() });
-            owners.step(index, Event::Call { from: Origin { client: 0, request: 0 }, call: Call::Request(request.into()) });
+            owners.step(index, Event::Call { from: Origin { client: 0, request: 0 }, call: Call::Request(request) });
         }
         owners
     }

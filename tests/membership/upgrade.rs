@@ -37,7 +37,8 @@ async fn writes_wait_for_every_member_and_the_peers_say_so() {
     let probe = cluster.peers[0].http().get("/readyz").await;
     assert_eq!(probe.status, 503);
     assert_contains(&probe.text(), &[REASON]);
-    assert_contains(&henge(&["--peer", &at[0], "status"]).await.stdout, &[REASON]);
+    let status = henge(&["--peer", &at[0], "status"]).await.stdout;
+    assert_contains(&Vec::from_iter(status.split_whitespace()).join(" "), &[REASON]);
 
     // An old member would ignore the expiry.
     assert_contains(&run(&at[0], CREATE_EXPIRING_TOKEN, 4).await.stderr, &[REASON]);

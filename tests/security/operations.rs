@@ -211,7 +211,7 @@ const S3: &[(Need, &str, &str)] = &[
 
 /// Messages that are not operations: they authenticate, answer, continue a stream, set an option of their connection, or travel
 /// between peers.
-const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionResult, \
+const NOT_OPERATIONS: &str = "auth, Hello, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
     Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply, Slow, \
     ChangesReply, Feed";

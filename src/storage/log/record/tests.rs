@@ -83,7 +83,7 @@ fn records_round_trip() {
             assert!(bytes.len().is_multiple_of(frame::UNIT));
             assert_eq!(decode(&bytes, 4_096), Some((Lsn(77), *record)));
             if let Record::Batch(batch) = record {
-                assert_eq!(batch.iter().count(), 10);
+                assert_eq!(batch.iter().count(), 11);
             }
         });
         Ok(())

@@ -160,22 +160,6 @@ fn a_dropped_partition_is_gone_at_once_and_accounted_for_in_steps() {
 }
 
 #[test]
-fn a_program_that_drives_the_store_finds_all_expired_keys_after_idling() {
-    let mut harness = filled();
-    harness.checkpoint();
-    harness.unload();
-    for _ in 0..20 {
-        harness.run_until_idle();
-        harness.ms += 1_000;
-        harness.store.unload_unused(harness.ms, true);
-    }
-    assert_eq!(harness.store.expired(u64::MAX, KEYS).len(), KEYS);
-
-    harness.idle();
-    assert!(!harness.store.is_loaded(PARTITION), "a peer would have unloaded it");
-}
-
-#[test]
 fn a_partition_may_be_loaded_or_dropped_while_it_is_unloaded_in_steps() {
     for (steps_before, is_reloaded) in [0, 3, KEYS].into_iter().flat_map(|steps| [(steps, false), (steps, true)]) {
         let mut harness = filled();

@@ -112,14 +112,10 @@ fn forwarding_matches_the_golden_file() {
 #[test]
 fn every_read_and_write_of_a_client_can_be_forwarded_and_answered() {
     let bodies = testing::all().into_iter().filter_map(|sample| match sample {
-        Sample::Request(_, request) => match request {
-            request @ (Request::Read(_) | Request::Write(_)) => Some(ForwardBody::Request(request, None)),
-            _ => None,
-        },
-        Sample::Reply(_, reply) => match reply {
-            reply @ (Reply::Written(_) | Reply::Found(_) | Reply::Missing(_) | Reply::Failed(_)) => Some(ForwardBody::Reply(reply)),
-            _ => None,
-        },
+        Sample::Request(_, request @ (Request::Read(_) | Request::Write(_))) => Some(ForwardBody::Request(request, None)),
+        Sample::Reply(_, reply @ (Reply::Written(_) | Reply::Found(_) | Reply::Missing(_) | Reply::Failed(_))) => {
+            Some(ForwardBody::Reply(reply))
+        }
         _ => None,
     });
 
