@@ -81,13 +81,12 @@ interface PeerStatus {
   reads: number;
   writes: number;
   failed: number;
-  /** This and the next four are null for a peer of an older release. */
-  transactions: number | null;
-  transactions_failed: number | null;
+  transactions: number;
+  transactions_failed: number;
   /** Requests in each bucket of `Overview.latency`. */
-  latency: number[] | null;
-  syncs: number | null;
-  sync_seconds: number | null;
+  latency: number[];
+  syncs: number;
+  sync_seconds: number;
   memory_held_bytes: number;
   memory_cache_bytes: number;
   memory_bytes_max: number;
