@@ -25,7 +25,6 @@ pub(crate) use message::{FailedProposal, PeekRequest, PeekResponse, Proposal, Te
 pub use proposer::{Proposer, Stage};
 pub use quorum::Votes;
 pub use register::{Batch, Delta, Register};
-#[doc(hidden)]
 pub use ticket::Ticket;
 
 use crate::base::msgpack::BodyWriter;

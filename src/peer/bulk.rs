@@ -33,8 +33,7 @@ impl ChunkReads {
 
 impl Peer {
     /// Call this once for each message that is sent. If true, it belongs in the link's bulk queue, where it may be overtaken by any
-    /// later message that does not. It may change in any release.
-    #[doc(hidden)]
+    /// later message that does not.
     #[inline]
     pub fn take_is_bulk(&mut self, to: &[MemberId], message: &PeerMessage) -> bool {
         match message {

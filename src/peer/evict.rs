@@ -10,8 +10,7 @@ use crate::storage::LookupHint;
 const PULL_PAUSE_MS: u64 = 10;
 
 impl Peer {
-    /// Makes keys a cache. Like the next two methods, it may change in any release.
-    #[doc(hidden)]
+    /// Makes keys a cache.
     pub fn set_eviction_policy(&mut self, policy: EvictionPolicy) {
         // Until the collectors report, any of the stored chunks may be garbage.
         if self.env.cluster.partitions().any(|partition| self.replica.store().may_have_objects(partition)) {
@@ -27,13 +26,11 @@ impl Peer {
     }
 
     /// The number of keys that this peer has evicted since its start; `None` if no key is a cache.
-    #[doc(hidden)]
     pub fn evicted_keys(&self) -> Option<u64> {
         self.has_cache().then(|| self.eviction.evicted_keys())
     }
 
     /// Takes the size of the garbage that the local collector waits to delete, after each of its passes.
-    #[doc(hidden)]
     pub fn report_pending_chunks(&mut self, bytes: u64) {
         let me = self.env.cluster.me();
         mutant!(GarbageUnreported, return);

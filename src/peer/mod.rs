@@ -164,9 +164,6 @@ impl Peer {
     /// All events of a batch have the same `now`, and [`Peer::finish_batch`] follows the last. This amortizes shared work and runs
     /// the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `hints` come from
     /// [`Peer::prefetch_batch`], or are the default.
-    ///
-    /// Like those two methods, it may change in any release.
-    #[doc(hidden)]
     pub fn handle_event(&mut self, now: Now, event: &mut Event, hints: &mut LookupHints, outbox: &mut Vec<Effect>) {
         // Take the event's hints even if it is discarded, so that later events get their own.
         let lookup = hints.take(event.parts());
@@ -234,7 +231,6 @@ impl Peer {
     }
 
     /// Runs the work that a batch has deferred. After [`Peer::handle_event`], no other method may be called before this one.
-    #[doc(hidden)]
     pub fn finish_batch(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         if self.state != State::Stopping {
             self.run_deferred(now, outbox);
@@ -478,20 +474,17 @@ impl Peer {
         self.transactions.stats(&self.env.cluster, self.replica.store())
     }
 
-    /// The number of Redis writes that ran without the lock of their key's first owner. It may change in any release.
-    #[doc(hidden)]
+    /// The number of Redis writes that ran without the lock of their key's first owner.
     pub fn unordered_commands(&self) -> u64 {
         self.locks.unordered_commands()
     }
 
-    /// The hybrid clock as of the latest event, in Unix milliseconds; `None` if the clock is wrong. It may change in any release.
-    #[doc(hidden)]
+    /// The hybrid clock as of the latest event, in Unix milliseconds; `None` if the clock is wrong.
     pub fn hybrid_ms(&self) -> Option<u64> {
         (!self.env.cluster.has_wrong_clock()).then(|| self.env.clock.next(self.env.now.wall_ms).wall_ms())
     }
 
     /// The number of locks that this peer serves, holds or waits for, for the simulator's checkers.
-    #[doc(hidden)]
     pub fn locks_in_use(&self) -> usize {
         self.locks.len()
     }
@@ -589,7 +582,6 @@ impl Peer {
 
     /// Simulates long uptime: skips ahead until `remaining` dots remain in each partition, and `remaining` operation ids before the
     /// next multiple of 2^32.
-    #[doc(hidden)]
     pub fn fast_forward(&mut self, remaining: u32) {
         self.env.sequences.skip_operations(remaining);
         self.replica.store_mut().skip_dots(remaining);
@@ -627,8 +619,7 @@ impl Peer {
         self.repair.anti_entropy.set_round(round_ms);
     }
 
-    /// Sets the rate at which this peer pulls while it is busy. `None` is the default. It may change in any release.
-    #[doc(hidden)]
+    /// Sets the rate at which this peer pulls while it is busy. `None` is the default.
     pub fn set_repair_rate(&mut self, bytes_per_second: Option<NonZeroU64>) {
         self.repair.anti_entropy.set_rate(bytes_per_second);
     }

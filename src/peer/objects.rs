@@ -51,8 +51,7 @@ impl Peer {
         store.ensure_loaded(partition).then(|| store.list_internal(partition, after, SCAN_PAGE_KEYS_MAX))
     }
 
-    /// Like [`Peer::list_internal`], for the chunks and table pages of a group. Like the next two, it may change in any release.
-    #[doc(hidden)]
+    /// Like [`Peer::list_internal`], for the chunks and table pages of a group.
     pub fn list_group(&mut self, partition: PartitionId, group: KeyGroup) -> Option<Vec<(Bytes, u64)>> {
         let store = self.replica.store_mut();
         store.ensure_loaded(partition).then(|| store.list_group(partition, group))
@@ -71,13 +70,11 @@ impl Peer {
     }
 
     /// Reports the next write of the key as a change of this object.
-    #[doc(hidden)]
     pub fn watch_manifest(&mut self, key: &Bytes, id: ObjectId) {
         self.replica.store_mut().watch_manifest(self.env.cluster.partition_of(key), key, id);
     }
 
     /// Returns the changes since the last call. The next timer announces the `retired` objects to the other collectors.
-    #[doc(hidden)]
     pub fn exchange_object_changes(&mut self, retired: Vec<ObjectId>) -> ObjectChanges {
         self.replica.store_mut().note_retired(&retired);
         self.retired_objects.extend(retired);

@@ -13,14 +13,12 @@ use crate::limits::{PAUSE_MS, STALE_MS};
 use std::sync::Arc;
 
 impl Peer {
-    /// The peer's recent pauses and cuts. It may change in any release.
-    #[doc(hidden)]
+    /// The peer's recent pauses and cuts.
     pub fn interruptions(&self) -> Arc<Interruptions> {
         self.env.interruptions.clone()
     }
 
-    /// Names the client that waits for a write, before the event of its call. It may change in any release.
-    #[doc(hidden)]
+    /// Names the client that waits for a write, before the event of its call.
     #[inline]
     pub fn set_requester(&mut self, call: Origin, requester: SharedRequester) {
         self.env.outgoing.requesters.insert(call, requester);

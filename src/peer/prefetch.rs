@@ -37,7 +37,6 @@ impl LookupHints {
 
 impl Peer {
     /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::handle_event`] when there are several events.
-    #[doc(hidden)]
     pub fn prefetch_batch<'a>(&'a self, events: impl Iterator<Item = &'a Event> + Clone) -> LookupHints {
         let Some(placement) = self.env.cluster.placement() else { return LookupHints::default() };
 

@@ -53,7 +53,6 @@ pub use entry::Entry;
 pub(crate) use entry::strip_context;
 pub use expires_at::ExpiresAt;
 pub(crate) use expiry::{Expiries, at_path, unused_at};
-#[doc(hidden)]
 pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, POSITION_BITS, member_position};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};

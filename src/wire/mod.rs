@@ -39,24 +39,17 @@ pub use error::WireError;
 pub use extension::access::{
     decode_access_reply, decode_access_request, decode_token_sync, encode_access_reply, encode_access_request, encode_token_sync,
 };
-#[doc(hidden)]
 pub use extension::addresses::{FrontendAddresses, decode_frontend_addresses, encode_frontend_addresses};
-#[doc(hidden)]
 pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
 pub(crate) use extension::changes::{decode_changes_reply, encode_changes_request};
 #[cfg(feature = "server")]
 pub(crate) use extension::changes::{decode_changes_request, decode_feed, encode_changes_reply};
-#[doc(hidden)]
 pub use extension::channels::{decode_channels, encode_channels};
-#[doc(hidden)]
 pub use extension::folders::{decode_folders, decode_reverse_list, encode_folders, encode_reverse_list};
 pub(crate) use extension::forwarding::{decode_forwarding, encode_forwarding};
-#[doc(hidden)]
 pub use extension::fragment::{Reassembly, encode_fragment};
-#[doc(hidden)]
 pub use extension::lock::{decode_lock, encode_lock};
 pub use extension::partial_fetch::{decode_partial_fetch, encode_partial_fetch};
-#[doc(hidden)]
 pub use extension::retired::{decode_retired, encode_retired};
 pub(crate) use extension::rounds::{decode_rounds, encode_rounds};
 pub use extension::stream::{
@@ -70,7 +63,6 @@ pub use extension::{
     ExtensionError, ExtensionKind, decode_admin_reply, decode_admin_request, decode_control, encode_admin_reply,
     encode_admin_request, encode_control,
 };
-#[doc(hidden)]
 pub use extension::{decode_heartbeat, encode_heartbeat};
 pub(crate) use extension::{decode_slow, encode_slow};
 pub use frame::{Frame, take_frame};

@@ -41,7 +41,6 @@ use crate::limits::{RESP_REQUESTS_MAX, RESP_THREAD_REQUESTS_MIN};
 pub use crate::ops::redis::Feature;
 pub(crate) use crate::ops::redis::{Allowance, Policy, Quorums};
 use crate::ops::redis::{SerialDatabases, SerialSettings};
-#[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
 use crate::server::{Ability, Gateway, LocalClient, SERIAL_FRONTEND, Serve};
 pub(crate) use encoding::encode_command;

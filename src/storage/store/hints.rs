@@ -112,8 +112,7 @@ impl Store {
         Ok(ApplyOutcome { position, held: KeyState::Absent, newest })
     }
 
-    /// Like [`Store::store_hint`], but logs a small change to a large hint as a delta, which needs storage format 5.
-    #[doc(hidden)]
+    /// Like [`Store::store_hint`], but logs a small change to a large hint as a delta.
     pub fn patch_hint(
         &mut self,
         partition: PartitionId,

@@ -171,13 +171,11 @@ impl Store {
     }
 
     /// For the simulator: from now on each installed result is compared with a merge, if the key's record is in memory.
-    #[doc(hidden)]
     pub fn audit_installs(&mut self) {
         self.install_audit = Some(InstallAudit::default());
     }
 
     /// The number of comparisons that have failed since [`Store::audit_installs`].
-    #[doc(hidden)]
     pub fn wrong_installs(&self) -> u64 {
         self.install_audit.map_or(0, |audit| audit.wrong)
     }
