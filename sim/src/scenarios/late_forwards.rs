@@ -8,7 +8,7 @@ use crate::oracle::Violation;
 use crate::request::NativeRequest;
 use crate::world::calls::Call;
 use bytes::Bytes;
-use henge::message::{Body, Get, Put, Quorum, Value};
+use henge::message::{Body, Get, Put, Quorum, Retry, Value};
 use henge::unstable::message::Reply;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -37,11 +37,14 @@ fn owner_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
 
         let has_ended = Rc::new(Cell::new(false));
         let flag = has_ended.clone();
-        world.call(CLIENT, sender, &Call::Request(write("old").into()), DEADLINE_MS, move |_, _| flag.set(true));
+        // An owner that has been paused returns any write without a token.
+        let retry = Retry { session: 1, number: index as u64 + 1, first: None };
+        let first = Call::Request(write("old", Some(retry)).into());
+        world.call(CLIENT, sender, &first, DEADLINE_MS, move |_, _| flag.set(true));
         world.wait_until("the first write ends", |_| has_ended.get());
         // A write without a context supersedes only older timestamps.
         wait(&mut world, MOMENT);
-        let is_acked = is_written(&mut world, other, write("new"));
+        let is_acked = is_written(&mut world, other, write("new", None));
         expect(&mut world, "scenario", is_acked, "a write beside a frozen owner failed");
 
         wait(&mut world, delay);
@@ -54,8 +57,8 @@ fn owner_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
     finish(world)
 }
 
-fn write(value: &'static str) -> NativeRequest {
-    NativeRequest::Put(Put { body: Body::Bytes(value.into()), deadline_ms: DEADLINE_MS, ..put(KEY, 0) })
+fn write(value: &'static str, retry: Option<Retry>) -> NativeRequest {
+    NativeRequest::Put(Put { body: Body::Bytes(value.into()), deadline_ms: DEADLINE_MS, retry, ..put(KEY, 0) })
 }
 
 fn read() -> NativeRequest {
