@@ -8,7 +8,7 @@ use crate::cli::Exit;
 use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
-use crate::membership::{Command, Consent, Proposal, Resources, RingConfig, RingReport, Topology};
+use crate::membership::{Command, Consent, PROTOCOL_MIN, Proposal, Resources, RingConfig, RingReport, Topology};
 use crate::ring::{MemberId, MemberInfo, PartitionId, Placement};
 use crate::server::names::DisplayNames;
 use serde::Serialize;
@@ -164,8 +164,10 @@ impl Plan {
         if !awaited.is_empty() && self.next.phase().is_some() {
             warn(&format!("the change cannot end until these members return or are removed: {awaited}"));
         }
-        if self.next.protocol > survey.config().protocol {
-            warn(&format!("from now on, no peer can be rolled back to a release without protocol {}", self.next.protocol));
+        // The peers raise an older protocol by themselves, and the command may remove the member that they wait for.
+        let protocol = self.next.protocol.max(PROTOCOL_MIN);
+        if protocol > survey.config().protocol {
+            warn(&format!("from now on, no peer can be rolled back to a release without protocol {protocol}"));
         }
     }
 

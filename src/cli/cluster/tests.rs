@@ -63,6 +63,13 @@ fn contact(survey: &mut Survey) -> &mut RingReport {
     survey.reports.get_mut(&survey.contact).unwrap()
 }
 
+fn set_protocol(survey: &mut Survey, protocol: u16) {
+    let mut config = survey.config().clone();
+    config.protocol = protocol;
+    survey.topology = Topology::new(&contact(survey).ring.as_ref().unwrap().formed, config.clone(), None).unwrap();
+    contact(survey).ring.as_mut().unwrap().config = config;
+}
+
 fn plan(survey: &Survey, intent: &Intent, joiners: &[RingReport], consent: Consent) -> Result<Plan, Exit> {
     Plan::new(survey, joiners, intent.command(survey, joiners)?.unwrap(), consent)
 }
@@ -170,14 +177,19 @@ fn an_upgrade_needs_current_binaries() {
     let mut survey = survey(3, 3);
     assert_eq!(Intent::Upgrade.command(&survey, &[]), Ok(None));
 
-    let mut config = survey.config().clone();
-    config.protocol = PROTOCOL - 1;
-    survey.topology = Topology::new(&contact(&mut survey).ring.as_ref().unwrap().formed, config.clone(), None).unwrap();
-    contact(&mut survey).ring.as_mut().unwrap().config = config;
+    set_protocol(&mut survey, PROTOCOL - 1);
     assert_eq!(Intent::Upgrade.command(&survey, &[]), Ok(Some(Command::Upgrade(PROTOCOL))));
 
     contact(&mut survey).members[1].protocol = Some(PROTOCOL - 1);
     assert_refused(Intent::Upgrade.command(&survey, &[]), "upgrade henge on p2");
+}
+
+#[test]
+fn a_removal_warns_about_the_upgrade_that_it_sets_off() {
+    let mut survey = survey(4, 3);
+    set_protocol(&mut survey, 7);
+    let removal = plan(&survey, &Intent::Remove(vec!["p4".into()]), &[], Consent::default()).unwrap();
+    assert!(removal.warnings.iter().any(|text| text.ends_with("a release without protocol 9")), "{:?}", removal.warnings);
 }
 
 #[test]
