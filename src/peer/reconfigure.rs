@@ -193,6 +193,11 @@ impl Peer {
         if config.epoch > 0 {
             tracing::info!(epoch = config.epoch, phase = config.phase().map_or("stable", Phase::name), "ring configuration");
         }
+        if config.awaits_upgrade() {
+            tracing::warn!("the cluster's minimum protocol is {}: writes wait until every member is up", config.protocol);
+        } else if self.topology().is_some_and(|former| former.config().protocol < config.protocol) {
+            tracing::info!("the cluster's minimum protocol is now {}", config.protocol);
+        }
 
         self.requests.end_epoch(&mut self.env.cx(now, outbox), &mut self.replica);
         self.locks.end_epoch(&self.env.cluster);

@@ -5,7 +5,7 @@ use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::Redis;
 use henge::unstable::membership::PROTOCOL_MIN;
 
-const REASON: &str = "takes no writes or transactions until its cluster is upgraded, which waits for peer-3";
+const REASON: &str = "serves only plain reads until its cluster is upgraded, which waits for peer-3";
 const CREATE_EXPIRING_TOKEN: &str = "token create brief --rights read --ttl 1h";
 
 async fn without_third_peer(name: &str) -> Cluster {

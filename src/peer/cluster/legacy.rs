@@ -28,7 +28,7 @@ impl Cluster {
         let unlinked = members.filter(|member| *member != self.me && !self.has_link(*member));
         let names = Vec::from_iter(unlinked.map(|member| self.name_of(member))).join(", ");
 
-        let state = format!("{} takes no writes or transactions until its cluster is upgraded", self.config.name);
+        let state = format!("{} serves only plain reads until its cluster is upgraded", self.config.name);
         if names.is_empty() {
             return format!("{state}, on which the members are agreeing: try again shortly");
         }
