@@ -45,7 +45,7 @@ pub enum ConsensusMessage {
     ReadPartsResult(ReadResponse, Vec<Size>),
     /// A proposal has waited too long for its locks, and its sender must take them.
     Contended { id: OperationId },
-    /// The transaction was not started, because a better owner has taken over. Its sender chooses anew.
+    /// The transaction was not started, because a better owner has taken over. Its sender chooses an owner again.
     Moved { id: OperationId },
     /// The next ticket of a sender that has gone idle, which frees its receipts. There is no response.
     Idle { partition: u16, ticket: Ticket },

@@ -177,12 +177,12 @@ pub enum ServeError {
     },
     /// A frontend without TLS or without tokens would listen on a non-loopback address without `--insecure`.
     #[error(
-        "the --{door} listener at {listen} would be reachable from other machines without encryption or without tokens; set up both \
+        "the --{frontend} listener at {listen} would be reachable from other machines without encryption or without tokens; set up both \
          (docs/operate/security.md), listen on 127.0.0.1 behind a TLS proxy, or pass --insecure"
     )]
     PlaintextListener {
         /// The frontend's name.
-        door: &'static str,
+        frontend: &'static str,
         /// The frontend's listen address.
         listen: SocketAddr,
     },

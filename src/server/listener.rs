@@ -65,7 +65,7 @@ pub(super) async fn frontend_address(gateway: &Gateway, config: &Config) -> Resu
     let listen = resolve(&gateway.listen).await?;
     let is_protected = config.frontends_require_tls() && config.requires_token();
     if !listen.ip().is_loopback() && !is_protected && !gateway.insecure {
-        return Err(ServeError::PlaintextListener { door: gateway.name, listen });
+        return Err(ServeError::PlaintextListener { frontend: gateway.name, listen });
     }
     Ok(listen)
 }

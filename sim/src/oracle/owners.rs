@@ -34,7 +34,8 @@ pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerSt
         }
         let (other, theirs) = *first.get_or_insert((owner, entry));
         if unpurged(theirs, wall_ms) != unpurged(entry, wall_ms) {
-            let (ours, theirs) = (entry.live(), theirs.live());
+            let ours = entry.live();
+            let theirs = theirs.live();
             report(format!("{owner} and {other} differ in key {}: {ours:?} and {theirs:?}", key.0));
         }
     }
