@@ -65,7 +65,7 @@ impl App {
     pub async fn handle(&self, request: axum::http::Request<Incoming>, is_tls: bool) -> Response {
         let (parts, mut incoming) = request.into_parts();
         let awaits_continue = parts.headers.contains_key(EXPECT);
-        let mut response = match self.resolve(parts, is_tls).await {
+        let mut response = match self.resolve(parts, is_tls) {
             Ok(request) if request.method == Method::OPTIONS => cors::preflight(self, request).await,
             Ok(request) if let Some(probe) = Probe::of(&request) => Box::pin(probe.answer(&self.client)).await,
             Ok(request) => Ok(self.serve(request, &mut incoming).await),
@@ -82,13 +82,9 @@ impl App {
     }
 
     /// Parses a request's head, and finds its bucket in the host or in the path.
-    async fn resolve(&self, parts: Parts, is_tls: bool) -> Result<Request, Error> {
+    fn resolve(&self, parts: Parts, is_tls: bool) -> Result<Request, Error> {
         let mut request = Request::parse(parts, is_tls)?;
-
-        // A subdomain may also be just a name by which path-style clients reach this peer.
-        if let Some(subdomain) = subdomain(&request.headers, &self.domains)
-            && (request.needs_virtual_bucket() || Box::pin(self.names_bucket(&subdomain)).await?)
-        {
+        if let Some(subdomain) = subdomain(&request.headers, &self.domains) {
             request.set_virtual_bucket(subdomain);
         }
 
@@ -96,21 +92,6 @@ impl App {
             return Err(Code::InvalidURI.because("a path must start with the name of a bucket"));
         }
         Ok(request)
-    }
-
-    /// True if a subdomain, or its first label, is a bucket. In the second case the client's endpoint lacks an `--s3-domain`, and
-    /// the request must fail instead of reaching the bucket in its path.
-    async fn names_bucket(&self, subdomain: &str) -> Result<bool, Error> {
-        let first_label = subdomain.split_once('.').map(|(label, _)| label);
-        for name in std::iter::once(subdomain).chain(first_label) {
-            match self.buckets.open(self.client.clone(), name).await {
-                Ok(_) => return Ok(true),
-                Err(error) if error.code == Code::NoSuchBucket => {}
-                // A guess could write to the wrong bucket.
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(false)
     }
 
     async fn serve(&self, request: Request, incoming: &mut Incoming) -> Response {
@@ -156,9 +137,15 @@ impl App {
 
         let decoded_length = request.headers.get("x-amz-decoded-content-length").and_then(|text| text.to_str().ok()?.parse().ok());
         let length = decoded_length.or(incoming.size_hint().exact());
+        let is_virtual = request.is_virtual;
         let mut call = self.authenticate(request, incoming, is_verified)?;
         let _body_memory = self.budget.admit_body(length).await?;
-        call.route_within_budget().await
+        call.route_within_budget().await.map_err(|mut error| {
+            if is_virtual && error.code == Code::NoSuchBucket {
+                error.message += "; the host name gave that bucket, so add the host to --s3-domain if buckets are in the path";
+            }
+            error
+        })
     }
 
     /// True for a new or replaced peer until it has its links.

@@ -116,7 +116,7 @@ def test_a_presigned_url_is_bound_to_its_virtual_host(cluster, s3, bucket, versi
 def test_other_hosts_are_path_style(cluster, s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"value")
     s3.create_bucket(Bucket=DOMAIN.split(".")[0])
-    for host in "localhost", "storage.localhost", DOMAIN, f"proxy.{DOMAIN}", f"{bucket}.elsewhere.test":
+    for host in "localhost", DOMAIN, f"{bucket}.elsewhere.test":
         client = connect(cluster, endpoint(cluster, host), "path")
         assert read_bucket(client, bucket) == {"k": b"value"}
         assert bucket in [entry["Name"] for entry in client.list_buckets()["Buckets"]]
@@ -127,6 +127,16 @@ def test_a_bucket_under_an_unknown_subdomain_is_refused(cluster, s3, bucket):
     with fails(404, "NoSuchBucket"):
         connect(cluster, endpoint(cluster, "storage.localhost"), "virtual").put_object(Bucket=bucket, Key=f"{bucket}/k")
     assert keys(s3, bucket) == []
+
+
+@plaintext_only
+def test_a_subdomain_is_the_bucket_even_if_that_is_missing(cluster, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="today", Body=b"kept")
+    hosted = connect(cluster, endpoint(cluster, DOMAIN), "virtual")
+    for request in hosted.put_object, hosted.get_object, hosted.delete_object:
+        with pytest.raises(hosted.exceptions.NoSuchBucket, match="--s3-domain"):
+            request(Bucket="missing", Key=f"{bucket}/today")
+    assert read_bucket(s3, bucket) == {"today": b"kept"}
 
 
 def test_the_location_of_an_upload_is_its_url(cluster, s3, bucket):
