@@ -131,9 +131,6 @@ async fn nothing_that_would_change_the_result_is_ignored() {
     assert_eq!(s3.call(&format!("GET /bucket/{}", "k".repeat(5_000))).outcome(), "400 KeyTooLongError");
     assert_eq!(s3.call("GET /bucket/key?response-content-type=a%0D%0Ab%3A%20c").outcome(), "400 InvalidArgument");
     assert_unchanged(&s3);
-    s3.send(Request::new("PUT /public").header("x-amz-acl", "public-read")).ok();
-    let with_acl = |acl| s3.send(Request::new("PUT /public/key").header("x-amz-acl", acl)).outcome();
-    assert_eq!(["private", "public-read"].map(with_acl), ["501 NotImplemented", "200"]);
     // An upload belongs to its key.
     assert_eq!(s3.send(completion(&upload.replace("/key", "/other"), &part)).outcome(), "404 NoSuchUpload");
     s3.send(completion(&upload, &part)).ok();

@@ -195,7 +195,7 @@ const S3: &[(Need, &str, &str)] = &[
     (Need::Write, "PUT tagging", "PUT /aaa?tagging=\n<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>"),
     (Need::Read, "GET tagging", "GET /aaa?tagging=\n"),
     (Need::Write, "DELETE tagging", "DELETE /aaa?tagging=\n"),
-    (Need::Write, "PUT acl", "PUT /aaa?acl= x-amz-acl:public-read\n"),
+    (Need::Write, "PUT acl", "PUT /aaa?acl= x-amz-acl:private\n"),
     (Need::Write, "PUT policy", "PUT /aaa?policy=\n{\"Statement\":[]}"),
     (Need::Write, "DELETE policy", "DELETE /aaa?policy=\n"),
     (

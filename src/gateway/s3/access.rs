@@ -22,15 +22,30 @@ pub(super) fn take_public_acl(request: &mut Request) -> Result<Option<bool>, Err
     }
 }
 
+/// The error for a request to give a bucket the ACL `public-read`.
+///
+/// On Amazon S3 that ACL allows only listing, and each object has its own. henge stores no ACL with an object, so it could not keep
+/// the private ones private.
+pub(super) fn public_acl_refused() -> Error {
+    Code::NotImplemented.because("an ACL cannot make a bucket public; allow s3:GetObject or s3:ListBucket in the bucket's policy")
+}
+
 pub(super) async fn put_acl(call: &mut Call<'_>) -> Answer {
     let is_public = take_public_acl(&mut call.request)?;
     let body = call.document(CONFIGURATION_BYTES_MAX).await?;
     let is_public = match is_public {
         Some(is_public) if body.is_empty() => is_public,
-        _ => return Err(unsupported("an ACL other than private and public-read")),
+        _ => return Err(unsupported("an ACL other than private")),
     };
 
-    call.bucket().await?.configure(|configuration| configuration.is_public = is_public).await.map(|()| empty())
+    let bucket = call.bucket().await?;
+    call.client.principal().authorize(Action::Write(&bucket.key(b"")))?;
+    if !is_public {
+        bucket.configure(|configuration| configuration.is_public = false).await?;
+    } else if !bucket.configuration().is_public {
+        return Err(public_acl_refused());
+    }
+    Ok(empty())
 }
 
 /// Changes nothing, but accepts an ACL that agrees with the bucket.

@@ -1,6 +1,6 @@
 //! Creates, lists, describes and deletes buckets.
 
-use super::access::take_public_acl;
+use super::access::{public_acl_refused, take_public_acl};
 use super::list::take_limit;
 use super::policy::allows_location;
 use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
@@ -59,7 +59,7 @@ pub(super) async fn list(call: &mut Call<'_>) -> Answer {
 
 pub(super) async fn create(call: &mut Call<'_>) -> Answer {
     let mut settings = Configuration::default();
-    settings.is_public = take_public_acl(&mut call.request)?.unwrap_or(false);
+    let is_public = take_public_acl(&mut call.request)?.unwrap_or(false);
 
     let body = call.document(CONFIGURATION_BYTES_MAX).await?;
     if !body.is_empty() {
@@ -70,6 +70,12 @@ pub(super) async fn create(call: &mut Call<'_>) -> Answer {
             tags.finish()?;
         }
         configuration.finish()?;
+    }
+
+    if is_public {
+        // rclone sends its objects' ACL with the CreateBucket that precedes an upload, and needs to hear that the bucket exists.
+        call.app.buckets.check_absent(&call.client, &call.request.bucket).await?;
+        return Err(public_acl_refused());
     }
 
     call.app.buckets.create(&call.client, &call.request.bucket, settings).await?;

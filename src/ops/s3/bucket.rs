@@ -67,30 +67,33 @@ impl Buckets {
         Ok((Bucket { backend, buckets: self.clone(), name: name.to_string(), configuration: configuration.into() }, version))
     }
 
-    pub async fn create(&self, backend: &impl S3Backend, name: &str, settings: Configuration) -> Result<(), Error> {
+    /// Fails unless the user may create a bucket of this name, and there is none.
+    pub async fn check_absent(&self, backend: &impl S3Backend, name: &str) -> Result<(), Error> {
         if !is_bucket_name(name) {
             let rule =
                 "3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each end and around each dot";
             return Err(Code::InvalidBucketName.because(format!("a bucket's name has {rule}, and is not an IP address")));
         }
 
-        let exists = || Code::BucketAlreadyOwnedByYou.because(format!("the bucket {name} exists already"));
-        let root = format!("{name}/");
-
         // Another frontend may just have deleted the key, without waiting for caches.
         self.cache.borrow_mut().remove(name);
         // Some clients create their bucket before every upload, whatever their rights.
+        let root = format!("{name}/");
         if backend.may(Action::Locate(root.as_bytes())) && self.cached(backend, name).await?.is_some() {
-            return Err(exists());
+            return Err(exists_already(name));
         }
-        backend.authorize(Action::Write(root.as_bytes()))?;
+        Ok(backend.authorize(Action::Write(root.as_bytes()))?)
+    }
+
+    pub async fn create(&self, backend: &impl S3Backend, name: &str, settings: Configuration) -> Result<(), Error> {
+        self.check_absent(backend, name).await?;
 
         let created_ms = backend.runtime().wall_ms();
         let creation_id = backend.object_layer().random() as u32;
         let new = Configuration { created_ms, creation_id, ..settings };
         match swap(backend, name, Condition::Absent, Some(&new)).await {
             Ok(Verdict::Applied { .. }) => Ok(()),
-            Ok(Verdict::ConditionFailed { .. }) => Err(exists()),
+            Ok(Verdict::ConditionFailed { .. }) => Err(exists_already(name)),
             // The outcome is unknown. The creation id shows whether the stored bucket is this request's.
             Err(error) if error.code == Code::InternalError => match read(backend, name, Consistency::Linearizable).await {
                 Ok(Some((stored, _))) if stored == new => Ok(()),
@@ -290,6 +293,10 @@ impl<B: S3Backend> Bucket<B> {
 
 fn too_long(name: &[u8]) -> Error {
     Code::KeyTooLongError.because(format!("a key has at most {NAME_BYTES_MAX} bytes, got {}", name.len()))
+}
+
+fn exists_already(name: &str) -> Error {
+    Code::BucketAlreadyOwnedByYou.because(format!("the bucket {name} exists already"))
 }
 
 fn no_such_bucket(name: &str) -> Error {

@@ -12,7 +12,7 @@ pub struct Configuration {
     pub(super) creation_id: u32,
     /// A deletion has begun. Any write of an object cancels it.
     pub(super) is_deleting: bool,
-    /// The canned ACL `public-read`: anyone may read and list all objects.
+    /// Anyone may read and list all objects. Up to 0.7.0, the canned ACL `public-read` set this. Now a request can only clear it.
     pub is_public: bool,
     pub policy: Option<Policy>,
     pub cors: Vec<CorsRule>,

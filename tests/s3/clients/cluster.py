@@ -114,6 +114,13 @@ def tags(s3: Any, bucket: str, key: str) -> dict[str, str]:
     return {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket=bucket, Key=key)["TagSet"]}
 
 
+def publish(s3: Any, bucket: str) -> None:
+    """Lets anyone read and list all objects."""
+    resources = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
+    statement = {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": resources}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+
+
 def overdue_rule(prefix: str) -> str:
     """Input for `mc ilm rule import`, which unlike `add` takes a date in the past."""
     rule = {"Status": "Enabled", "Filter": {"Prefix": prefix}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}

@@ -17,6 +17,7 @@ from cluster import (
     fails,
     keys,
     overdue_rule,
+    publish,
     read_bucket,
     run,
 )
@@ -153,7 +154,8 @@ def test_uploads_and_expiry_continue_through_a_rolling_restart(deployment, site)
 def test_without_cors_rules_a_page_can_do_only_what_was_signed(deployment, site):
     deployment.form_from(deployment.started)
     s3 = client(deployment.started[0])
-    s3.create_bucket(Bucket=BUCKET, ACL="public-read")
+    s3.create_bucket(Bucket=BUCKET)
+    publish(s3, BUCKET)
     target = {"Bucket": BUCKET, "Key": "k"}
 
     site.fill_form(s3, "a.png", b"picture")

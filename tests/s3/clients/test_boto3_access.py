@@ -7,7 +7,7 @@ import pytest
 import requests
 from botocore import UNSIGNED
 from botocore.config import Config
-from cluster import CHUNKED_BYTES, data, fails, keys, read, read_bucket
+from cluster import CHUNKED_BYTES, data, fails, keys, publish, read, read_bucket
 
 ORIGIN = "https://app.example"
 
@@ -74,15 +74,40 @@ def test_a_public_bucket_is_readable_but_not_writable(cluster, s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"value")
     with fails(403, "AccessDenied"):
         read(anonymous, bucket, "k")
-    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    publish(s3, bucket)
     with fails(403, "AccessDenied"):
         anonymous.put_object(Bucket=bucket, Key="k", Body=b"defaced")
     with fails(403, "AccessDenied"):
         anonymous.delete_object(Bucket=bucket, Key="k")
     assert read_bucket(anonymous, bucket) == {"k": b"value"}
-    s3.put_bucket_acl(Bucket=bucket, ACL="private")
-    with fails(403, "AccessDenied"):
-        read(anonymous, bucket, "k")
+
+
+def test_no_acl_publishes_a_bucket(cluster, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"value")
+    with fails(501, "NotImplemented"):
+        s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    with fails(409, "BucketAlreadyOwnedByYou"):
+        s3.create_bucket(Bucket=bucket, ACL="public-read")
+    assert error(cluster.request("GET", f"/{bucket}/k")) == (403, "AccessDenied")
+
+    with fails(501, "NotImplemented"):
+        s3.create_bucket(Bucket=f"{bucket}-new", ACL="public-read")
+    with fails(404):
+        s3.head_bucket(Bucket=f"{bucket}-new")
+
+
+def test_a_bucket_that_has_the_public_acl_keeps_it_until_it_is_made_private(cluster, s3, bucket):
+    old = f"{bucket}-old"
+    cluster.henge("put", f".buckets/{old}", json.dumps({"is_public": True}))
+    s3.put_bucket_acl(Bucket=old, ACL="public-read")
+    s3.put_object(Bucket=old, Key="k", Body=b"value")
+    assert cluster.request("GET", f"/{old}/k").content == b"value"
+    for request in s3.put_object, s3.put_object_acl:
+        with fails(501, "NotImplemented"):
+            request(Bucket=old, Key="k", ACL="private")
+
+    s3.put_bucket_acl(Bucket=old, ACL="private")
+    assert error(cluster.request("GET", f"/{old}/k")) == (403, "AccessDenied")
 
 
 def test_a_policy_makes_a_prefix_public(cluster, s3, bucket):
@@ -180,8 +205,8 @@ def test_an_object_accepts_the_acl_that_it_has(cluster, s3, bucket):
     with fails(403, "AccessDenied"):
         cluster.client_with_token(bucket, "--rights", "read").put_object_acl(Bucket=bucket, Key="k", ACL="private")
 
-    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    publish(s3, bucket)
     s3.put_object_acl(Bucket=bucket, Key="k", ACL="public-read")
-    for options in [{"ACL": "private"}, {"ACL": "public-read-write"}, {"GrantRead": "id=other"}, {"AccessControlPolicy": {"Grants": []}}]:
+    for options in [{"ACL": "public-read-write"}, {"GrantRead": "id=other"}, {"AccessControlPolicy": {"Grants": []}}]:
         with fails(501, "NotImplemented"):
             s3.put_object_acl(Bucket=bucket, Key="k", **options)

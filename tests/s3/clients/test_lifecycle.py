@@ -8,7 +8,7 @@ from email.utils import parsedate_to_datetime
 import boto3
 import pytest
 import requests
-from cluster import CHUNKED_BYTES, TIMEOUT_SECONDS, data, fails, keys, parse_variables
+from cluster import CHUNKED_BYTES, TIMEOUT_SECONDS, data, fails, keys, parse_variables, publish
 from peers import Up, wait_until
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
@@ -160,7 +160,8 @@ def test_a_pass_aborts_the_uploads_that_are_selected_and_old(request, tmp_path, 
         variables = parse_variables((tmp_path / "s3.env").read_text())
         session = boto3.Session(variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"])
         s3 = session.client("s3", variables["AWS_REGION"], endpoint_url=f"http://{peer['s3']}")
-        s3.create_bucket(Bucket="media", ACL="public-read")
+        s3.create_bucket(Bucket="media")
+        publish(s3, "media")
         for name in ["old/a", "other", "young/a"]:
             s3.create_multipart_upload(Bucket="media", Key=name)
         set_rules(s3, "media", rule("old", Expiration={}) | abort_after(1), rule("young") | abort_after(5))

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlencode
 
 import pytest
-from cluster import CHUNKED_BYTES, data, fails, read, tags
+from cluster import CHUNKED_BYTES, data, fails, publish, read, tags
 
 AWKWARD = {"größe & <b>": "a+b=c/%41 ", "empty": ""}
 
@@ -87,7 +87,7 @@ def test_a_counter_is_not_turned_into_bytes(cluster, s3, bucket):
 
 
 def test_the_public_does_not_see_tags(cluster, s3, bucket):
-    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    publish(s3, bucket)
     s3.put_object(Bucket=bucket, Key="k", Body=b"value", Tagging="a=1")
     response = cluster.request("GET", f"{s3.meta.endpoint_url}/{bucket}/k", headers={"x-amz-tagging-directive": "ACCESS"})
     assert response.content == b"value"
@@ -95,7 +95,7 @@ def test_the_public_does_not_see_tags(cluster, s3, bucket):
 
 
 def test_a_token_for_other_keys_does_not_see_the_tags_of_a_public_object(cluster, s3, bucket):
-    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    publish(s3, bucket)
     s3.put_object(Bucket=bucket, Key="k", Body=b"value", Tagging="a=1")
     stranger = cluster.client_with_token(f"{bucket}-stranger", "--rights", "write", "--prefix", f"{bucket}/own/")
     reader = cluster.client_with_token(f"{bucket}-reader", "--rights", "read", "--prefix", f"{bucket}/k")
