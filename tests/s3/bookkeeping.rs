@@ -149,8 +149,24 @@ async fn no_frontend_lets_a_token_change_a_bucket_without_rights_in_it() {
 }
 
 #[tokio::test]
+async fn a_new_bucket_takes_the_keys_of_another_application_only_on_request() {
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-name-in-use").await;
+    assert_eq!(redis.call("SET users/1 secret").await, "+OK");
+
+    let refused = s3.call("PUT /users");
+    assert_eq!(refused.outcome(), "409 BucketNotEmpty");
+    assert_contains(&refused.fields("Message")[0], &["users/1", "henge put .buckets/users"]);
+    assert_eq!(s3.call("GET /users/1").outcome(), "404 NoSuchBucket");
+    assert_eq!(s3.call("PUT /kept").outcome(), "409 BucketAlreadyOwnedByYou");
+    s3.call("PUT /user").ok();
+
+    run(&cluster, &["put", ".buckets/users", "{}"]).await;
+    assert_eq!(s3.call("GET /users/1").text(), "secret");
+}
+
+#[tokio::test]
 async fn a_foreign_value_affects_only_its_bucket_and_loses_no_object() {
-    let Setup { cluster: _cluster, s3, mut redis, .. } = setup("s3-foreign-bucket").await;
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-foreign-bucket").await;
     for command in ["SET .buckets/text \"secret\"", "SADD .buckets/set a", "INCR .buckets/counter", "HSET .buckets/hash cors 1"] {
         assert!(!redis.call(command).await.starts_with('-'), "{command}");
     }
@@ -160,12 +176,12 @@ async fn a_foreign_value_affects_only_its_bucket_and_loses_no_object() {
     assert_eq!(refused.outcome(), "400 InvalidRequest");
     assert!(!refused.fields("Message")[0].contains("secret"), "{refused:?}");
 
-    redis.pipeline(&["SET text/a data", "FLUSHDB", "DEL .buckets/text"].map(String::from)).await;
-    s3.call("PUT /text").ok();
+    redis.pipeline(&["SET text/a data", "FLUSHDB"].map(String::from)).await;
+    run(&cluster, &["put", ".buckets/text", "{}"]).await;
     assert_eq!(s3.call("GET /text/a").text(), "data");
 
-    // This time, the bucket is in the cache.
-    assert_eq!(redis.call("DEL .buckets/text").await, ":1");
+    // The bucket is still in the cache.
+    assert_eq!(redis.call("DEL text/a .buckets/text").await, ":2");
     s3.call("PUT /text").ok();
 
     assert_eq!(redis.call("MSET .uploads/kept/a 1 .uploads/kept/b 1").await, "+OK");

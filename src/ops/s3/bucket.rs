@@ -85,8 +85,16 @@ impl Buckets {
         Ok(backend.authorize(Action::Write(root.as_bytes()))?)
     }
 
-    pub async fn create(&self, backend: &impl S3Backend, name: &str, settings: Configuration) -> Result<(), Error> {
+    pub async fn create(self: &Rc<Self>, backend: &impl S3Backend, name: &str, settings: Configuration) -> Result<(), Error> {
         self.check_absent(backend, name).await?;
+
+        // The bucket would serve another application's keys, and its lifecycle rules could delete them.
+        let bucket = Bucket { backend: backend.clone(), buckets: self.clone(), name: name.into(), configuration: Rc::default() };
+        if let Some(object) = bucket.first_object().await? {
+            // Another request may have created the bucket meanwhile, and written that key.
+            let is_created = read(backend, name, Consistency::Linearizable).await?.is_some();
+            return Err(if is_created { exists_already(name) } else { name_in_use(name, &bucket.key(&object)) });
+        }
 
         let created_ms = backend.runtime().wall_ms();
         let creation_id = backend.object_layer().random() as u32;
@@ -246,6 +254,13 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     async fn check_empty(&self) -> Result<(), Error> {
+        let Some(name) = self.first_object().await? else { return Ok(()) };
+        let name = String::from_utf8_lossy(&name);
+        Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {name:?}", self.name)))
+    }
+
+    /// The name of the first object, if there is one.
+    async fn first_object(&self) -> Result<Option<Bytes>, Error> {
         // A scan also lists a key whose last writer's value has expired, if an older sibling has not. That is no object.
         let describe = async |name: &Bytes| Ok(self.read_undated(&self.key(name), Consistency::Strict).await?.map(drop));
 
@@ -253,11 +268,10 @@ impl<B: S3Backend> Bucket<B> {
         loop {
             let listing = Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, &describe).await?;
             if let Some((name, ())) = listing.entries.first() {
-                let name = String::from_utf8_lossy(name);
-                return Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {name:?}", self.name)));
+                return Ok(Some(name.clone()));
             }
 
-            let Some(next) = listing.next else { return Ok(()) };
+            let Some(next) = listing.next else { return Ok(None) };
             query.after = next;
         }
     }
@@ -303,9 +317,21 @@ fn no_such_bucket(name: &str) -> Error {
     Code::NoSuchBucket.because(format!("there is no bucket {name:?}"))
 }
 
+/// Clients take `BucketAlreadyExists` for success, and would not show the message.
+fn name_in_use(name: &str, key: &[u8]) -> Error {
+    let key = String::from_utf8_lossy(key);
+    let remedy = format!("choose another name, or adopt all keys under {name}/ with: {}", adoption(name));
+    Code::BucketNotEmpty.because(format!("the key {key:?} exists, and would become an object of the bucket; {remedy}"))
+}
+
+/// The command that gives a bucket the default configuration, whichever keys are in it.
+fn adoption(name: &str) -> String {
+    format!("henge put {BUCKETS_ROOT}{name} '{{}}'")
+}
+
 /// Anyone can get this error, so it must not quote the value.
 fn not_a_configuration(name: &str) -> Error {
-    let remedy = "delete that key and create the bucket again, which keeps its objects";
+    let remedy = format!("restore it from a backup, or keep the objects and reset the settings with: {}", adoption(name));
     Code::InvalidRequest.because(format!("the key {BUCKETS_ROOT}{name} is not a bucket's configuration; {remedy}"))
 }
 
