@@ -55,6 +55,11 @@ pub(crate) fn bucket_of_prefix(prefix: &[u8]) -> Option<Bytes> {
     Some(format!("{BUCKETS_ROOT}{bucket}").into())
 }
 
+/// True if a prefix lies inside a possible bucket, or among the keys that describe buckets and uploads.
+pub(crate) fn is_s3_prefix(prefix: &[u8]) -> bool {
+    BucketKey::of(prefix).is_some() || [BUCKETS_ROOT, UPLOADS_ROOT].iter().any(|root| prefix.starts_with(root.as_bytes()))
+}
+
 /// No valid name starts with a dot, so no object's key is that of a bucket or an upload.
 pub(crate) fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| {

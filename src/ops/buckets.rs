@@ -1,6 +1,6 @@
-//! Tells the keys of S3 buckets from others, so that a delete of many keys can spare them.
+//! Tells the keys of S3 buckets from others, so that a delete or a listing of many keys can spare them.
 
-use super::{Backend, unexpected_reply};
+use super::{Backend, Page, unexpected_reply};
 use crate::base::concurrent::for_each_concurrent;
 use crate::limits::BATCH_IN_FLIGHT_MAX;
 use crate::message::bucket_key::{BUCKETS_ROOT, BucketKey, Role};
@@ -14,8 +14,16 @@ pub(crate) struct ExistingBuckets(BTreeSet<String>);
 impl ExistingBuckets {
     /// Finds the buckets that these keys belong to, with one read for each name.
     pub async fn of(backend: &impl Backend, keys: &[Bytes], deadline_ms: u32) -> Result<ExistingBuckets, Failure> {
+        ExistingBuckets::tested_by(keys, |name| bucket_exists(backend, name, deadline_ms)).await
+    }
+
+    /// Like [`ExistingBuckets::of`], with another test of a bucket's name.
+    pub async fn tested_by<'a, F: Future<Output = Result<bool, Failure>>>(
+        keys: &'a [Bytes],
+        exists: impl Fn(&'a str) -> F,
+    ) -> Result<ExistingBuckets, Failure> {
         let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().filter_map(|key| Some(BucketKey::of(key)?.bucket))));
-        let reads = (0..names.len()).map(|index| bucket_exists(backend, names[index], deadline_ms));
+        let reads = (0..names.len()).map(|index| exists(names[index]));
 
         let mut buckets = BTreeSet::new();
         let mut failed = None;
@@ -37,6 +45,22 @@ impl ExistingBuckets {
 
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains(name)
+    }
+
+    /// Removes all keys of these buckets from a page. If it ends inside one, the next page begins behind that.
+    pub fn remove_from(&self, page: Page) -> Page {
+        let Page { keys, mut next } = page;
+        let in_bucket = |key| BucketKey::of(key).filter(|key| self.contains(key.bucket));
+
+        // The size of a bucket then costs nothing. UTF-8 never has the byte 0xff, and other names are merely listed.
+        if let Some(next) = &mut next
+            && let Some(BucketKey { bucket, role: Role::Object }) = keys.last().and_then(|key| in_bucket(key))
+        {
+            let end = Bytes::from([bucket.as_bytes(), b"/\xff"].concat());
+            next.after = end.max(next.after.clone());
+        }
+
+        Page { keys: keys.iter().filter(|key| in_bucket(key).is_none()).cloned().collect(), next }
     }
 
     /// True for an object in one of these buckets, and for any key that describes a bucket or an upload.

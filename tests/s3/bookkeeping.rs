@@ -39,6 +39,37 @@ async fn setup(name: &str) -> Setup {
     Setup { cluster, s3, redis: Redis::connect(&resp_address).await, resp_address }
 }
 
+/// The lines of `henge scan`, which skips no bucket.
+async fn all_keys(cluster: &Cluster) -> String {
+    let output = henge(&["--peer", &cluster.peers[0].address, "scan"]).await;
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.stdout
+}
+
+#[tokio::test]
+async fn redis_lists_the_keys_of_a_bucket_only_for_a_pattern_inside_it() {
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-listings").await;
+    s3.begin_upload("/kept/upload", &[]);
+    assert_eq!(redis.call("RANDOMKEY").await, redis.call("GET missing").await);
+    assert_eq!(redis.call("SET keptsake/a v").await, "+OK");
+
+    for command in ["KEYS *", "KEYS k*", "KEYS kept*", "KEYS */*", "SCAN 0 COUNT 1000", "RANDOMKEY"] {
+        let reply = redis.call(command).await;
+        assert!(reply.contains("keptsake/a") && reply.matches('/').count() == 1, "{command}: {reply}");
+    }
+    assert_eq!(redis.call("DBSIZE").await, ":1");
+    assert_contains(&redis.call("KEYS kept/*").await, &["kept/chunked", "kept/empty", "kept/inline", "kept/parts"]);
+    assert_contains(&redis.call("KEYS .buckets/*").await, &[".buckets/kept"]);
+    assert_contains(&redis.call("SCAN 0 MATCH .uploads/*").await, &[".uploads/kept/upload"]);
+
+    // This token may not read the key of the bucket.
+    let token_file = cluster.folder.path().join("token").display().to_string();
+    run(&cluster, &["token", "create", "k", "--rights", "read", "--prefix", "k", "-o", &token_file]).await;
+    let outside = redis.call("KEYS k*").await;
+    assert_eq!(redis.call_args(&["AUTH", std::fs::read_to_string(&token_file).unwrap().trim()]).await, "+OK");
+    assert_eq!(redis.call("KEYS k*").await, outside);
+}
+
 #[tokio::test]
 async fn clearing_the_cache_of_django_keeps_the_buckets() {
     if !tools::available("python3", &["-c", "import django, redis"]) {
@@ -54,12 +85,12 @@ async fn clearing_the_cache_of_django_keeps_the_buckets() {
 
 #[tokio::test]
 async fn flushdb_deletes_exactly_the_keys_outside_buckets() {
-    let Setup { cluster: _cluster, s3, mut redis, .. } = setup("s3-flushdb").await;
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-flushdb").await;
     s3.call("PUT /many").ok();
     let upload = s3.begin_upload("/many/upload", &[]);
     let part = s3.upload_part(&upload, 1, b"data");
     redis.pipeline(&Vec::from_iter((0..1_100).map(|number| format!("SET many/{number} v")))).await;
-    let spared = redis.call("KEYS *").await;
+    let spared = all_keys(&cluster).await;
 
     let others = ["a", "many", "many.b/a", "many0", "man/a", "views/a", ".buckets/No", ".uploads/a", ".uploads/gone/a"];
     for commands in [&["FLUSHDB"][..], &["MULTI", "FLUSHDB ASYNC", "EXEC"]] {
@@ -67,7 +98,7 @@ async fn flushdb_deletes_exactly_the_keys_outside_buckets() {
         for command in commands {
             redis.call(command).await;
         }
-        assert_eq!(redis.call("KEYS *").await, spared);
+        assert_eq!(all_keys(&cluster).await, spared);
     }
 
     s3.send(completion(&upload, &[part])).ok();
@@ -96,7 +127,7 @@ async fn flushall_deletes_buckets_and_frees_their_uploads() {
     s3.call("HEAD /kept").ok();
     assert_eq!(redis.call("FLUSHALL").await, "+OK");
     assert_eq!(s3.call("PUT /kept/late").outcome(), "404 NoSuchBucket");
-    assert_eq!(redis.call("KEYS *").await, "[]");
+    assert_eq!(all_keys(&cluster).await, "");
     wait_for_usage(&cluster, [0, 0]).await;
 
     s3.call("PUT /kept").ok();

@@ -75,19 +75,7 @@ async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Fl
     }
 
     // Reading the buckets after each page also finds one that was created during the flush.
-    let Page { keys, mut next } = page;
-    let buckets = ExistingBuckets::of(&*db.backend, &keys, scan.deadline_ms).await?;
-    let spared = |key| BucketKey::of(key).filter(|key| buckets.contains(key.bucket));
-
-    // Skip the rest of a bucket, so that its size costs nothing. UTF-8 never has the byte 0xff, and other names are merely listed.
-    if let Some(next) = &mut next
-        && let Some(BucketKey { bucket, role: Role::Object }) = keys.last().and_then(|key| spared(key))
-    {
-        let end = Bytes::from([bucket.as_bytes(), b"/\xff"].concat());
-        next.after = end.max(next.after.clone());
-    }
-
-    Ok(Page { keys: keys.iter().filter(|key| spared(key).is_none()).cloned().collect(), next })
+    Ok(ExistingBuckets::of(&*db.backend, &page.keys, scan.deadline_ms).await?.remove_from(page))
 }
 
 async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: FlushScope) -> Result<(), Response> {

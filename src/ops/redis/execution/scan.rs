@@ -8,12 +8,14 @@ use super::random::random_index;
 use super::workspace::Workspace;
 use crate::auth::Action;
 use crate::limits::{KEY_BYTES_MAX, RESP_COUNTED_KEYS_MAX};
+use crate::message::bucket_key::{BUCKETS_ROOT, is_s3_prefix};
 use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, is_reserved_name, key_name};
+use crate::ops::buckets::{ExistingBuckets, bucket_exists};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::inquiry::message::{Answer, Question};
 use crate::ops::redis::response::Response;
-use crate::ops::{Backend, Page, Runtime, Scan};
+use crate::ops::{Backend, Lookup, Page, Part, Read, Runtime, Scan};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -42,7 +44,7 @@ impl<B: RedisBackend> Database<B> {
             return Err(Response::error("invalid cursor: it belongs to another database"));
         }
 
-        let page = self.fetch_page(&Scan { after, ..scan_of(self.selected, prefix, count) }).await?;
+        let page = self.visible_page(&Scan { after, ..scan_of(self.selected, prefix, count) }).await?;
         let next = if let Some(next) = page.next {
             self.listener.reads.cursors().advance(self.backend.user(), cursor, next.after)
         } else {
@@ -83,8 +85,32 @@ impl<B: RedisBackend> Database<B> {
             return Ok((keys, (position != 0).then_some(PageStart { position, scan: None })));
         }
 
-        let page = self.fetch_page(&start.scan.unwrap_or_else(|| scan_of(self.selected, prefix, count))).await?;
+        let page = self.visible_page(&start.scan.unwrap_or_else(|| scan_of(self.selected, prefix, count))).await?;
         Ok((page.keys, page.next.map(|scan| PageStart { position: 0, scan: Some(scan) })))
+    }
+
+    /// Reads a page of the sharded port without the keys of S3 buckets, unless the scan starts inside one. Clients that clear a cache
+    /// delete whatever they have listed.
+    async fn visible_page(&self, scan: &Scan) -> Result<Page, Response> {
+        let page = self.fetch_page(scan).await?;
+        if is_s3_prefix(&scan.prefix) {
+            return Ok(page);
+        }
+
+        let buckets = Box::pin(ExistingBuckets::tested_by(&page.keys, |name| self.is_bucket(name))).await?;
+        Ok(buckets.remove_from(page))
+    }
+
+    /// Reads the bucket's key with the quorum of a scan, so that a listing needs no more peers than that. A token that may not
+    /// read the key needs a majority.
+    async fn is_bucket(&self, name: &str) -> Result<bool, Failure> {
+        let key = Bytes::from(format!("{BUCKETS_ROOT}{name}"));
+        if !self.backend.may(Action::Read(&key)) {
+            return bucket_exists(&*self.backend, name, 0).await;
+        }
+
+        let read = Read { part: Part::SUMMARY, r: self.quorums.r, last_writer_wins: true, ..Read::of(key) };
+        Ok(matches!(read.send(&*self.backend).await?, Lookup::Found(_)))
     }
 
     /// Reads a page of the sharded port.
@@ -105,7 +131,7 @@ impl<B: RedisBackend> Database<B> {
         let mut count = 0;
         let mut scan = Scan::of(self.selected.key(b""));
         while count <= RESP_COUNTED_KEYS_MAX {
-            let page = self.fetch_page(&scan).await?;
+            let page = self.visible_page(&scan).await?;
             count += page.keys.len();
             let Some(next) = page.next else { return Ok(count) };
             scan = next;
@@ -133,7 +159,7 @@ impl<B: RedisBackend> Database<B> {
         for after in start.into_iter().chain([Bytes::new()]) {
             let mut next = Some(Scan { after, page_keys: WINDOW_KEYS as u32, ..Scan::of(self.selected.key(b"")) });
             while let Some(scan) = next.filter(|_| window.len() < WINDOW_KEYS) {
-                let page = self.fetch_page(&scan).await?;
+                let page = self.visible_page(&scan).await?;
                 window.extend(page.keys);
                 next = page.next;
             }
