@@ -89,6 +89,7 @@ async fn cli_paths_index_into_arrays() {
     assert_contains(&store.stdout("why u.tags.0").await, &["tags"]);
     assert_contains(&store.stderr("patch u.tags.2 z", 4).await, &["tags.2", "length 2"]);
     assert_contains(&store.stderr("incr u.tags.0", 4).await, &["`tags.0` holds a string"]);
+    assert_contains(&store.stderr("patch u.tags[0] y", 2).await, &["write .0"]);
     store.stdout("del u.tags.1").await;
     store.stderr("query u.tags.1", 1).await;
     assert_eq!(store.stdout("get u").await, r#"{"tags":["z"]}"#);
@@ -108,15 +109,32 @@ async fn a_key_with_dots_is_not_silently_taken_for_a_path() {
     store.stderr("get a@example", 1).await;
 
     assert_eq!(store.stdout("incr a@example --path org").await, "1");
-    for line in ["put a@example.org {}", r#"patch a@example.org --merge {"n":2}"#, "query a@example.org", "del a@example.org"] {
+    for line in ["put a@example.org {}", r#"patch a@example.org --merge {"n":2}"#, "query a@example.org"] {
         assert_contains(&store.stderr(line, 0).await, &["warning", "path org of key a@example"]);
     }
-    assert_eq!(store.stdout("get a@example").await, "{}");
+    for line in ["del a@example.org", "patch a@example.org 5", "incr a@example.org"] {
+        assert_contains(&store.stderr(line, 2).await, &["ambiguous", r"'a@example\.org'", "'a@example' ", "'org'"]);
+    }
+    assert_eq!(store.stdout("get a@example").await, r#"{"org":1}"#);
     assert_eq!(store.stdout(r"query a@example\.org.n").await, "2");
     store.stdout(r"del a@example\.org").await;
     assert_contains(&store.stderr("expire a@example.org 5", 1).await, &["whole key"]);
     store.stdout("del a@example.org").await;
-    assert_contains(&store.stderr("del a@example other", 0).await, &["one key at a time"]);
+    assert_eq!(store.stdout("get a@example").await, "{}");
+}
+
+#[tokio::test]
+async fn a_delete_in_the_syntax_of_redis_does_not_claim_success() {
+    let store = Store::start("documents-del").await;
+    store.stdout(r#"put cart:1 {"n":1}"#).await;
+    store.stdout("put cart:2 {}").await;
+    assert_contains(&store.stderr("del cart:1 cart:2", 2).await, &["one key at a time"]);
+    assert_contains(&store.stderr("del cart:*", 2).await, &["--prefix"]);
+
+    for line in ["del cart:1 missing", "del missing", "del missing?page=1"] {
+        store.stdout(line).await;
+    }
+    assert_eq!(store.stdout("scan").await, "cart:1\ncart:2");
 }
 
 #[tokio::test]
@@ -165,7 +183,6 @@ async fn commands_report_values_that_they_cannot_change() {
 async fn input_that_is_probably_misread_gets_a_warning() {
     let store = Store::start("documents-warnings").await;
     for (line, input, warning) in [
-        ("patch k.tags[0] 1", "", "write .0"),
         ("patch k.a ```json\n[1]\n```", "", "stored as a string"),
         ("put k -", "// exported\n{}", "has comments"),
         ("put k -", "", "input is empty"),

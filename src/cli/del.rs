@@ -5,7 +5,7 @@ use super::del_prefix::Deletion;
 use super::dotted_key::{self, Access};
 use super::key_path::{Database, KeyPath};
 use super::request_flags::WriteFlags;
-use super::{Exit, GlobalArgs, output};
+use super::{Exit, GlobalArgs};
 use crate::client::Client;
 use crate::ops::{Change, Write};
 
@@ -85,20 +85,26 @@ async fn delete(target: Target<'_>, args: &Args, client: &Client, json: bool) ->
 
 async fn delete_key(argument: &str, write: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
-        dotted_key::check(args.db, argument, Access::Existing, client).await?;
+        dotted_key::check(args.db, argument, Access::Delete, client).await?;
     }
     let Some(receipt) = args.condition.write("deleted", write, &args.flags, client, json).await? else { return Ok(()) };
     if !receipt.covered.is_empty() {
         return Ok(());
     }
 
-    if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty()) {
-        // `del a b` removes two keys in Redis.
-        output::eprint_line(format!("warning: nothing was deleted at path {path} of key {argument}; del takes one key at a time"));
-    } else if argument.contains(['*', '?']) {
-        output::eprint_line(format!(
-            "warning: there is no key {argument}; del takes no patterns, but `del --prefix TEXT` deletes the keys that begin with TEXT"
-        ));
-    }
-    Ok(())
+    // Nothing was deleted. These two forms mean something else in Redis, and success would say that the keys are gone.
+    let misuse = match &args.path {
+        Some(path) if !path.is_empty() && is_key(path, args, client).await => {
+            format!("key {argument} has no path {path}, and del takes one key at a time")
+        }
+        None if argument.contains('*') => {
+            format!("there is no key {argument}, and del takes no patterns; `del --prefix TEXT` deletes the keys that begin with TEXT")
+        }
+        _ => return Ok(()),
+    };
+    Err(Exit::new(Exit::USAGE, format!("{misuse}; nothing was deleted")))
+}
+
+async fn is_key(name: &str, args: &Args, client: &Client) -> bool {
+    dotted_key::exists(&args.db.id.key(name.as_bytes()), "", client).await == Ok(true)
 }

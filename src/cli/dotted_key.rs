@@ -13,45 +13,54 @@ const LOOKUP_DEADLINE_MS: u32 = 2_000;
 /// How a command uses the path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// The command reads or removes an existing value.
-    Existing,
+    /// The command reads an existing value.
+    Read,
+    /// The command removes an existing value.
+    Delete,
     /// The command sets the path, which is often new.
     Set,
     /// The command increments a counter, which may be new.
     Increment,
 }
 
-/// Checks a `KEY.path` argument against stored keys that extend past its first dot. Fails with exit code 2 if only such a key
-/// exists; warns if the parsed target exists too.
+/// Checks a `KEY.path` argument against stored keys that extend past its first dot. If it has another likely meaning, a write fails
+/// with exit code 2. A read fails only if nothing exists at the parsed target, and otherwise warns.
 pub(super) async fn check(db: Database, argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
     let parsed = KeyPath::parse(db, argument, None)?;
+    let meaning = describe(&parsed);
+    let flag = if access == Access::Increment { "--path " } else { "" };
+    let explicit = format!("for {meaning} write {} {flag}{}", quote(&output::key_text(&parsed.key)), quote(&parsed.path));
+    let refuse = |code: u8, doubt: String| Exit::new(code, format!("{doubt}; {explicit}; nothing was done"));
+    let doubt = |code: u8, doubt: String| {
+        if access != Access::Read {
+            return Err(refuse(code, doubt));
+        }
+        output::eprint_line(format!("warning: using {meaning}; {doubt}"));
+        Ok(())
+    };
+
     let mut subscripts = parsed.path.split('[').skip(1).filter_map(|rest| rest.split_once(']'));
     if let Some((index, _)) = subscripts.find(|(index, _)| index.parse::<usize>().is_ok()) {
-        output::eprint_line(format!("warning: [{index}] is part of a member name here; write .{index} for an array element"));
+        doubt(Exit::USAGE, format!("[{index}] is part of a member name here; write .{index} for an array element"))?;
     }
 
     match find_alternative(argument, &parsed, access, client).await {
-        Ok(None) => {}
+        Ok(None) => Ok(()),
         Ok(Some((other, parsed_exists))) => {
-            let meaning = describe(&parsed);
             let key = output::key_text(&other.key);
-            let spelling = quote(&other.to_argument());
-            if !parsed_exists {
-                let flag = if access == Access::Increment { "--path " } else { "" };
-                let explicit = format!("{} {flag}{}", quote(&output::key_text(&parsed.key)), quote(&parsed.path));
-                let message = format!(
-                    "{argument} means {meaning}, which does not exist, but the key {key} does; nothing was done. \
-                     For that key write {spelling}; for {meaning} write {explicit}"
-                );
-                return Err(Exit::new(Exit::USAGE, message));
+            let selection = format!("for that key write {}", quote(&other.to_argument()));
+            if parsed_exists {
+                doubt(Exit::USAGE, format!("{argument} is ambiguous, since the key {key} also exists; {selection}"))
+            } else {
+                let cause = format!("{argument} means {meaning}, which does not exist, but the key {key} does");
+                Err(refuse(Exit::USAGE, format!("{cause}; {selection}")))
             }
-            output::eprint_line(format!("warning: using {meaning}; the key {key} also exists (select it with {spelling})"));
         }
-        Err(_) => {
-            output::eprint_line(format!("warning: using {}; could not check whether {argument} is a key itself", describe(&parsed)))
+        Err(failure) => {
+            let cause = format!("could not check whether {argument} is a key itself: {}", failure.message);
+            doubt(Exit::from(failure).code, cause)
         }
     }
-    Ok(())
 }
 
 /// For commands that write a literal key: warns if the argument also names an existing path of another key.
@@ -74,7 +83,7 @@ async fn find_alternative(
     client: &Client,
 ) -> Result<Option<(KeyPath, bool)>, Failure> {
     for other in alternative_parses(argument, parsed) {
-        if exists(&other.key, if access == Access::Existing { &other.path } else { "" }, client).await? {
+        if exists(&other.key, if matches!(access, Access::Read | Access::Delete) { &other.path } else { "" }, client).await? {
             let path = if access == Access::Set { "" } else { &parsed.path };
             return Ok(Some((other, exists(&parsed.key, path, client).await?)));
         }
@@ -96,7 +105,7 @@ fn alternative_parses(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
     parses.filter(|candidate| candidate != parsed).collect()
 }
 
-async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
+pub(super) async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
     let (lookup, _) = lookup_of(key, path).send_or_stale(client).await?;
     Ok(matches!(lookup, Lookup::Found(_)))
 }

@@ -41,7 +41,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
-        dotted_key::check(args.db, &args.key, Access::Existing, client).await?;
+        dotted_key::check(args.db, &args.key, Access::Read, client).await?;
     }
     get::read(command(&args)?, client, json).await
 }
