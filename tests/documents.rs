@@ -158,7 +158,7 @@ async fn byte_order_marks_do_not_change_the_meaning_of_input() {
     store.pipe("put k -", "\u{feff}{\"a\":".as_bytes(), 2).await;
     store.pipe("put k -", "\u{feff}text".as_bytes(), 0).await;
     assert_eq!(store.stdout("get k").await, "\u{feff}text");
-    assert_contains(&store.pipe("put k -", b"{\"a\":\"\xe9\"}", 0).await.stderr, &["not UTF-8"]);
+    assert_contains(&store.pipe("put k -", b"{\"a\":\"\xe9\"}", 2).await.stderr, &["not UTF-8"]);
     store.pipe("load - --key a", &utf16(u16::to_le_bytes), 0).await;
     assert_eq!(store.stdout("query é.a").await, "é");
 }
@@ -180,14 +180,22 @@ async fn commands_report_values_that_they_cannot_change() {
 }
 
 #[tokio::test]
-async fn input_that_is_probably_misread_gets_a_warning() {
-    let store = Store::start("documents-warnings").await;
-    for (line, input, warning) in [
-        ("patch k.a ```json\n[1]\n```", "", "stored as a string"),
+async fn input_that_is_probably_misread_is_refused() {
+    let store = Store::start("documents-misread").await;
+    store.stdout(r#"put k {"a":1}"#).await;
+    for (line, input, cause) in [
+        ("patch k.a ```json\n[1]\n```", "", "a code fence"),
         ("put k -", "// exported\n{}", "has comments"),
         ("put k -", "", "input is empty"),
+        ("put k - --type image/png", "", "input is empty"),
     ] {
-        assert_contains(&store.pipe(line, input.as_bytes(), 0).await.stderr, &[warning]);
+        assert_contains(&store.pipe(line, input.as_bytes(), 2).await.stderr, &[cause, "--raw"]);
+    }
+    assert_eq!(store.stdout("get k").await, r#"{"a":1}"#);
+
+    for input in ["// exported\n{}", ""] {
+        store.pipe("put k - --raw", input.as_bytes(), 0).await;
+        assert_eq!(store.stdout("get k").await, input);
     }
 }
 

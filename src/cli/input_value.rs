@@ -1,10 +1,10 @@
 //! Interpretation of values given on the command line.
 //!
 //! * Valid JSON is a document or scalar: `{"a": 1}`, `[1, 2]`, `42`, `true`, `"two words"`.
-//! * Invalid JSON that starts with a bracket or double quote is an error.
+//! * Invalid JSON that starts with a bracket or double quote is an error. So is JSON with comments, or in another encoding.
 //! * Any other text is a string: `hello` is equivalent to `"hello"`.
 
-use super::{Exit, output};
+use super::Exit;
 use crate::message::Body;
 use crate::vclock::{DocumentError, Path, leaves_from_json, strip_bom};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ pub(super) fn argument_json(text: &str, path: &Path) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), path) {
         Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(text.as_bytes()) => {
-            warn_if_almost_json(text.as_bytes(), "a string");
+            refuse_almost_json(text.as_bytes())?;
             Ok(serde_json::Value::from(text).to_string().into())
         }
         Err(error) => Err(invalid_value(&error)),
@@ -32,27 +32,24 @@ pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
     match leaves_from_json(&bytes, &Path::ROOT) {
         Ok(_) => Ok(Body::Json(bytes.slice_ref(strip_bom(&bytes)))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => {
-            if bytes.is_empty() {
-                output::eprint_line("warning: standard input is empty; storing an empty value");
-            }
-            warn_if_almost_json(&bytes, "bytes");
+            refuse_almost_json(&bytes)?;
             Ok(Body::Bytes(bytes))
         }
         Err(error) => Err(invalid_value(&error)),
     }
 }
 
-/// Warns about input that would be a document but for its encoding, comment lines or a Markdown fence.
-fn warn_if_almost_json(bytes: &[u8], stored_as: &str) {
+/// Fails on input that would be a document but for its encoding, comment lines or a Markdown fence.
+fn refuse_almost_json(bytes: &[u8]) -> Result<(), Exit> {
     let text = String::from_utf8_lossy(strip_bom(bytes)).replace('\0', "");
     let is_content = |line: &&str| !["//", "#", "```"].iter().any(|mark| line.trim_start().starts_with(mark));
     let content: String = text.split_inclusive('\n').filter(is_content).collect();
     if looks_like_json(content.as_bytes()) && leaves_from_json(content.as_bytes(), &Path::ROOT).is_ok() {
         let cause = if content.len() < text.len() { "has comments or a code fence" } else { "is not UTF-8" };
-        output::eprint_line(format!(
-            "warning: the value resembles JSON but {cause}, so it is stored as {stored_as}, not as a document"
-        ));
+        let message = format!("the value resembles JSON but {cause}; nothing was written; to store it as it is, use put --raw");
+        return Err(Exit::new(Exit::USAGE, message));
     }
+    Ok(())
 }
 
 /// Decodes UTF-16 that starts with a byte order mark, as Windows tools write it.

@@ -34,7 +34,7 @@ pub struct Args {
     /// Store the contents of this file verbatim; above 1 MiB, with the content type that its extension suggests
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Store the input verbatim, without parsing it as JSON or guessing a content type
+    /// Store the input verbatim, even if it is empty, without parsing it as JSON or guessing a content type
     #[arg(long)]
     raw: bool,
     /// Store the input verbatim with this content type, such as image/png; application/json stores a document instead
@@ -124,7 +124,7 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
 
     let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {
         (Some(file), _) => InputFile::open(file)?,
-        (None, "-") => InputFile::stdin()?,
+        (None, "-") => piped_input(args)?,
         (None, text) if is_verbatim(args) => return Ok((upload, Contents::Small(body_of(args, text.to_owned().into())?))),
         (None, text) => return Ok((upload, Contents::Small(Body::Json(argument_json(text, &Path::ROOT)?)))),
     };
@@ -137,6 +137,15 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
 
     let body = if args.file.is_some() || is_verbatim(args) { body_of(args, input.head)? } else { piped_body(input.head)? };
     Ok((upload, Contents::Small(body)))
+}
+
+/// A pipe carries no error, but a command that fails has usually printed nothing.
+fn piped_input(args: &Args) -> Result<InputFile, Exit> {
+    let input = InputFile::stdin()?;
+    if input.head.is_empty() && !args.raw {
+        return Err(Exit::new(Exit::USAGE, "standard input is empty; nothing was written; to store an empty value, use --raw"));
+    }
+    Ok(input)
 }
 
 /// An object's content type: the declared one, or else the one that the file's extension suggests.
