@@ -27,15 +27,6 @@ pub enum CopiesError {
     Disk(String, DiskError),
 }
 
-/// The partitions that too few of the copies hold.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Coverage {
-    /// The number of partitions without a complete replica.
-    pub missing: u64,
-    /// The others that have too few to be sure of every write that a majority acknowledged.
-    pub below_quorum: u64,
-}
-
 impl<D: Disk> Copies<D> {
     /// Combines stores. One member may appear several times.
     ///
@@ -59,18 +50,15 @@ impl<D: Disk> Copies<D> {
         (0..self.0[0].1.partitions()).map(PartitionId)
     }
 
-    /// Counts the partitions that too few of the copies hold.
-    pub fn coverage(&self) -> Coverage {
-        let mut coverage = Coverage::default();
-        for partition in self.partitions() {
-            let replicas = self.0.iter().filter_map(|(_, store)| Some((store.member(), store.complete_replica_of(partition)?)));
+    /// Counts the partitions of which the copies have too few complete replicas to be sure of every write that a majority has
+    /// acknowledged.
+    pub fn missing_partitions(&self) -> u64 {
+        let is_missing = |partition: &PartitionId| {
+            let replicas = self.0.iter().filter_map(|(_, store)| Some((store.member(), store.complete_replica_of(*partition)?)));
             let (members, owners): (BTreeSet<_>, BTreeSet<usize>) = replicas.unzip();
-            match owners.last() {
-                None => coverage.missing += 1,
-                Some(owners) => coverage.below_quorum += u64::from(2 * members.len() < *owners),
-            }
-        }
-        coverage
+            owners.last().is_none_or(|owners| 2 * members.len() < *owners)
+        };
+        self.partitions().filter(is_missing).count() as u64
     }
 
     /// The users' keys with this prefix that any copy has in a partition. Some may turn out to be deleted.

@@ -13,7 +13,7 @@ mod tests;
 
 pub use block::{BLOCK_BYTES, BlockWriter, check_blocks};
 pub(crate) use block::{FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL};
-pub use copies::{Copies, CopiesError, Coverage};
+pub use copies::{Copies, CopiesError};
 pub use reader::{Reader, Record};
 pub use record::{Encoder, Losses, Origin, Totals};
 

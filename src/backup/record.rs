@@ -38,7 +38,7 @@ pub struct Totals {
 /// Data missing from the source directories of an offline backup. A backup with any loss is *partial*.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Losses {
-    /// Partitions without a complete replica.
+    /// Partitions with less than half of their replicas, which may lack acknowledged writes.
     pub missing_partitions: u64,
     /// Keys that may lack a version, or are left out.
     pub damaged_keys: u64,

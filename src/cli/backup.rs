@@ -47,7 +47,7 @@ pub struct Args {
     /// Read these copies of data directories, or the directories in them, instead of a cluster. They are not changed
     #[arg(long, num_args = 1.., value_name = "DIR", help_heading = "Offline")]
     from_dir: Vec<PathBuf>,
-    /// Write a backup, marked as partial, even if the directories lack partitions or have damaged keys
+    /// Write a backup, marked as partial, even if the directories have too few replicas or damaged keys
     #[arg(long, requires = "from_dir", help_heading = "Offline")]
     allow_partial: bool,
 }

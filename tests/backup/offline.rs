@@ -2,12 +2,13 @@
 
 use super::contents::{self, KEYS};
 use super::{restore, sh, sh_json, start};
-use crate::harness::fixture::{Driver, ME, entry, initial_ring, log_options};
+use crate::harness::fixture::{Driver, ME, entry, formed, log_options};
 use crate::harness::values::key;
 use crate::harness::{Cluster, assert_contains, bytes, put, read, read_all, tools, write};
 use henge::message::{ObjectId, Put, Quorum, Value};
+use henge::unstable::membership::{RingConfig, Snapshot};
 use henge::unstable::message::Manifest;
-use henge::unstable::ring::{PartitionId, partition_of};
+use henge::unstable::ring::{Change, PartitionId, partition_of};
 use henge::unstable::server::file_disk::FileDisk;
 use henge::unstable::storage::{StoreBounds, replace};
 use henge::unstable::vclock::{DotSet, Entry, Generation, Kind, Version, pack};
@@ -57,9 +58,9 @@ async fn copies_taken_peer_by_peer_yield_all_keys_and_no_deleted_one() {
     assert_contains(&sh(&source, "henge backup x --from-dir peer-1", 2).await.stderr, &["a peer is running"]);
     assert_contains(&sh(&source, "henge backup x --from-dir copies/peer-1/log", 2).await.stderr, &["not a henge data directory"]);
     let missing = sh(&source, "henge backup x --from-dir copies/peer-2", 6).await;
-    assert_contains(&missing.stderr, &["of 16 partitions are missing", "--allow-partial"]);
+    assert_contains(&missing.stderr, &["of 16 partitions have less than half", "--allow-partial"]);
     let partial = sh(&source, "test ! -e x; henge backup x --from-dir copies/peer-2 --allow-partial", 0).await;
-    assert_contains(&partial.stderr, &["the backup is partial", "less than half of their replicas"]);
+    assert_contains(&partial.stderr, &["the backup is partial", "too few replicas of 16 partitions"]);
     assert_eq!(sh_json(&source, "henge restore x --verify --json", 6).await["state"], "partial");
 
     target.peers[0].stop().await;
@@ -85,6 +86,21 @@ async fn hints_are_included() {
 }
 
 #[tokio::test]
+async fn one_directory_of_three_gives_only_a_partial_backup() {
+    let mut cluster = start("offline-minority", 3, 4).await;
+    cluster.peers[2].stop().await;
+    sh(&cluster, "henge put missed 1", 0).await;
+    for peer in &mut cluster.peers[..2] {
+        peer.stop().await;
+    }
+
+    assert_contains(&sh(&cluster, "henge backup one --from-dir peer-3", 6).await.stderr, &["--allow-partial"]);
+    sh(&cluster, "henge backup one --from-dir peer-3 --allow-partial", 0).await;
+    assert_eq!(sh_json(&cluster, "henge restore one --verify --json", 6).await["state"], "partial");
+    assert_eq!(sh_json(&cluster, "henge backup two --json --from-dir peer-2 peer-3", 0).await["backup"]["keys"], 1);
+}
+
+#[tokio::test]
 async fn directories_of_the_first_release_are_read() {
     if tools::available("tar", &["--version"]) {
         let (cluster, archive) =
@@ -97,10 +113,19 @@ async fn directories_of_the_first_release_are_read() {
     }
 }
 
+/// The ring of a cluster whose only member is [`ME`].
+fn lone_ring() -> Snapshot {
+    let mut formed = formed();
+    let Change::Formed { replicas, founders, .. } = &mut formed;
+    *replicas = 1;
+    founders.retain(|founder| founder.member == ME);
+    Snapshot { config: RingConfig::initial(&formed), formed }
+}
+
 /// Writes a data directory with a checkpoint, so that startup does not read its records.
 fn write_directory(dir: &Path, entries: &[(&str, Entry)]) {
     let disk = FileDisk::open(dir).unwrap();
-    replace(&disk, &log_options(1), (ME, Generation(1)), &initial_ring()).unwrap();
+    replace(&disk, &log_options(1), (ME, Generation(1)), &lone_ring()).unwrap();
     let mut driver = Driver::open(disk, 2);
     (0..4).for_each(|partition| _ = driver.store.record_exchange(PartitionId(partition), None, &[]));
     for (key, entry) in entries {

@@ -4,7 +4,7 @@ use super::sink::{SerialData, Sink};
 use super::summary::{self, KEYS_LISTED, Summary, quoted};
 use super::{Args, bucket};
 use crate::auth::{BUCKETS_ROOT, is_bucket_key};
-use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
+use crate::backup::{Copies, CopiesError, Losses, Origin};
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::{Exit, output};
 use crate::message::bucket_key::bucket_of_prefix;
@@ -23,17 +23,11 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
     let prefix = filter.prefix();
     let mut copies = open_all(&args.from_dir)?;
 
-    let Coverage { missing, below_quorum } = copies.coverage();
+    let missing = copies.missing_partitions();
     let partitions = copies.partitions().len();
     if missing > 0 && !args.allow_partial {
-        let message = format!("{missing} of {partitions} partitions are missing from these directories; {PARTIAL_ADVICE}");
-        return Err(Exit::new(Exit::DAMAGED, message));
-    }
-    if below_quorum > 0 {
-        output::eprint_line(format!(
-            "henge: warning: {below_quorum} of {partitions} partitions have less than half of their replicas in these directories, \
-             so writes that those replicas missed are not in the backup"
-        ));
+        let cause = format!("{missing} of {partitions} partitions have less than half of their replicas in these directories");
+        return Err(Exit::new(Exit::DAMAGED, format!("{cause}, so acknowledged writes may be missing; {PARTIAL_ADVICE}")));
     }
 
     let progress = summary::progress(Some(partitions as u64));
