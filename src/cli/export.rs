@@ -33,7 +33,8 @@ use std::time::{Duration, Instant};
                   snapshot, but it has every key that exists throughout. Large objects, older siblings, and the types and \
                   expiries of a document's parts cannot be exported; `henge backup` keeps them. The summary goes to standard \
                   error, or with -o to standard output. Exit code 0: no loss was found; 3: the cluster stayed down; 4: the \
-                  output cannot be written; 5: the export is complete, but the listed keys were changed or omitted."
+                  output cannot be written; 5: the export is complete, but the listed keys were changed or omitted, or the \
+                  cluster also has serial databases."
 )]
 pub struct Args {
     #[command(flatten)]
@@ -56,6 +57,9 @@ pub struct Args {
     /// Export the serial databases and the function libraries instead of the other keys
     #[arg(long)]
     serial: bool,
+    /// Export only the keys outside the serial databases, and do not count those as omitted
+    #[arg(long, conflicts_with = "serial")]
+    sharded: bool,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -117,6 +121,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
     let patience = Duration::from_secs(args.patience.into());
     let filter = args.filter.parse()?;
+    let is_of_everything = filter == KeyFilter::AllDatabases && !args.sharded;
     let client = global.connect().await?;
 
     let started = Instant::now();
@@ -146,11 +151,12 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         output::print_line(report)?
     }
 
-    match summary.inexact.count {
-        0 => Ok(()),
-        _ if global.json && is_stdout => Err(Exit::silent(Exit::SIBLINGS)),
-        count => Err(Exit::new(Exit::SIBLINGS, format!("{} changed or omitted; `henge backup` is lossless", plural(count, "key")))),
-    }
+    let shortfall = match summary.inexact.count {
+        0 if !is_of_everything || summary.serial_databases.is_empty() => return Ok(()),
+        0 => "the serial databases were omitted; export them with --serial, and the other keys with --sharded".to_string(),
+        count => format!("{} changed or omitted; `henge backup` is lossless", plural(count, "key")),
+    };
+    Err(if global.json && is_stdout { Exit::silent(Exit::SIBLINGS) } else { Exit::new(Exit::SIBLINGS, shortfall) })
 }
 
 /// Writes every key, and commits the file.

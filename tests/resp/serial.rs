@@ -379,7 +379,9 @@ async fn an_export_rebuilds_the_serial_databases() {
     let cluster = start("serial-export", 1, &[]).await;
     let mut redis = connect(&cluster, 0).await;
     last_reply(&mut redis, &format!("{FILL}; XADD empty MAXLEN 0 7-7 f v")).await;
-    assert_contains(&run(&cluster, "export -o $/lines --json", 0).await, &["\"serial_dbs\":[0,3]"]);
+    for (flags, code) in [("", 5), (" --sharded", 0), (" --db 0", 0)] {
+        assert_contains(&run(&cluster, &format!("export -o $/lines --json{flags}"), code).await, &["\"serial_dbs\":[0"]);
+    }
     let commands = run(&cluster, "export --serial", 0).await;
 
     assert_eq!(redis.call("FLUSHALL").await, "+OK");
