@@ -12,4 +12,6 @@ pub(crate) mod msgpack;
 pub(crate) mod prefetch;
 #[cfg(feature = "server")]
 pub(crate) mod recency;
+#[cfg(feature = "server")]
+pub(crate) mod redacted;
 pub(crate) mod varint;

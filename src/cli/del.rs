@@ -98,7 +98,9 @@ async fn delete_key(argument: &str, write: Write, args: &Args, client: &Client, 
             format!("key {argument} has no path {path}, and del takes one key at a time")
         }
         None if argument.contains('*') => {
-            format!("there is no key {argument}, and del takes no patterns; `del --prefix TEXT` deletes the keys that begin with TEXT")
+            format!(
+                "there is no key {argument}, and del takes no patterns; `del --prefix TEXT` deletes the keys that begin with TEXT"
+            )
         }
         _ => return Ok(()),
     };

@@ -121,6 +121,17 @@ async fn the_slow_log_names_who_sent_what_and_shows_a_token_only_its_own_command
     .await;
     assert_contains(&admin.call("SLOWLOG GET 1").await, &[&format!("[hset cart] {address} shop]]")]);
 
+    let session = "sess:0123456789abcdefghijklmnopq";
+    until("both kinds of line have the key's beginning", async || {
+        redis.call(&format!("GET {session}")).await;
+        let log = peer.stderr();
+        let has_line = |kind| log.lines().any(|line| line.contains(kind) && line.contains("key=sess:0123456789a..."));
+        ["slow command", "slow request"].into_iter().all(has_line).then_some(())
+    })
+    .await;
+    assert!(!peer.stderr().contains(session));
+    assert_contains(&admin.call("SLOWLOG GET 1").await, &[session]);
+
     assert_eq!(admin.call("SLOWLOG RESET").await, "+OK");
     for command in ["MULTI", "INCR n", "EXEC"] {
         redis.call(command).await;

@@ -54,7 +54,8 @@ impl Summary {
     /// Describes what a partial backup lacks.
     pub fn losses(&self) -> Option<String> {
         let Losses { missing_partitions, damaged_keys } = self.losses;
-        let partitions = (missing_partitions > 0).then(|| format!("too few replicas of {}", plural(missing_partitions, "partition")));
+        let partitions =
+            (missing_partitions > 0).then(|| format!("too few replicas of {}", plural(missing_partitions, "partition")));
         let keys = (damaged_keys > 0).then(|| plural(damaged_keys, "damaged key"));
         let losses = Vec::from_iter(partitions.into_iter().chain(keys));
         (!losses.is_empty()).then(|| format!("its data directories had {}", losses.join(" and ")))

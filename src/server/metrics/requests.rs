@@ -3,6 +3,7 @@
 //! These are the coordinator's requests. A client's command may take several, and `server::monitor` times it as a whole.
 
 use crate::base::prefetch::prefetch;
+use crate::base::redacted::Redacted;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockedCall;
 use crate::message::operation::{OperationError, Outcome};
@@ -162,8 +163,6 @@ const OUTCOMES: [&str; 14] = [
 
 /// Maximum slow requests logged per second. The rest are only counted.
 const SLOW_LOGS_PER_SECOND: u32 = 10;
-/// Keys are truncated to this length in logs.
-const LOGGED_KEY_BYTES_MAX: usize = 64;
 
 /// A histogram of seconds.
 pub(in crate::server) fn histogram() -> Histogram {
@@ -494,10 +493,9 @@ fn failure_outcome(failure: &Failure) -> usize {
     3 + failure.kind as usize
 }
 
-/// The name of a key for logs, truncated and escaped.
+/// The name of a key for logs.
 pub(super) fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
-    let name = if JournalKey::database(key).is_some() { b"(journal)" } else { key_name(key) };
-    name[..name.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
+    Redacted(if JournalKey::database(key).is_some() { b"(journal)" } else { key_name(key) })
 }
 
 /// `None` for database 0, which logs leave out.

@@ -2,6 +2,7 @@
 
 use super::{Caller, KeyList};
 use crate::activity::SlowCommand;
+use crate::base::redacted::Redacted;
 use crate::server::metrics::LogLimiter;
 use crate::system::wall_ms;
 use std::collections::VecDeque;
@@ -81,7 +82,7 @@ impl SlowLog {
                 token,
                 command,
                 db = key.as_ref().map(|key| key.database).filter(|database| *database > 0),
-                key = key.as_ref().map(|key| tracing::field::display(key.name.escape_ascii())),
+                key = key.as_ref().map(|key| tracing::field::display(Redacted(&key.name))),
                 took_ms = microseconds / 1_000,
                 batch = (batch > 1).then_some(batch),
                 "slow command"

@@ -4,6 +4,7 @@
 
 use super::Store;
 use crate::base::cold_sort;
+use crate::base::redacted::Redacted;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{database_suffix, is_internal_key, key_name};
 use crate::ring::PartitionId;
@@ -87,11 +88,11 @@ impl NearLimit {
 
 impl fmt::Display for LargeKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = String::from_utf8_lossy(key_name(&self.key));
+        let name = Redacted(key_name(&self.key));
         let Size { leaves, bytes } = self.size;
         write!(
             f,
-            "the key {name:?}{} is at {}% of its limit, with {leaves} of {DOCUMENT_LEAVES_MAX} members and {bytes} of \
+            "the key \"{name}\"{} is at {}% of its limit, with {leaves} of {DOCUMENT_LEAVES_MAX} members and {bytes} of \
              {DOCUMENT_BYTES_MAX} bytes",
             database_suffix(&self.key),
             permille_of_limit(self.size) / 10
