@@ -589,7 +589,7 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
     std::fs::write(&file, "correct-horse-battery\n").unwrap();
     let cluster = Cluster::new("http-token", 3)
         .serving(&[Frontend::Http])
-        .flags(&["--client-token-file", &file.display().to_string()])
+        .flags(&["--insecure", "--client-token-file", &file.display().to_string()])
         .form()
         .await;
     let one = cluster.peers[0].http();

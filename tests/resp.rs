@@ -359,7 +359,7 @@ async fn commands_require_authentication() {
     std::fs::write(&token, "correct-horse-battery\n").expect("a file");
     let cluster = Cluster::new("resp-auth", 1)
         .serving(&[Frontend::Resp])
-        .flags(&["--client-token-file", &token.display().to_string()])
+        .flags(&["--insecure", "--client-token-file", &token.display().to_string()])
         .form()
         .await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;

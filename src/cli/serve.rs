@@ -400,6 +400,7 @@ pub(super) fn exit_code(error: &ServeError) -> u8 {
         ServeError::Address { .. }
         | ServeError::PlaintextListener { .. }
         | ServeError::NoSecret { .. }
+        | ServeError::OpenNativePort
         | ServeError::NoAdvertise { .. } => Exit::USAGE,
         ServeError::PortInUse { .. } | ServeError::Listen { .. } => Exit::UNAVAILABLE,
         ServeError::Store { .. } => Exit::REFUSED,

@@ -110,6 +110,11 @@ impl Config {
         self.tls.as_ref().is_some_and(ServerTls::is_required)
     }
 
+    /// True if the native port serves a client without credentials, with all rights.
+    pub(super) fn is_native_port_open(&self) -> bool {
+        self.secret.is_none() && !self.requires_tls()
+    }
+
     pub(super) fn frontends_require_tls(&self) -> bool {
         self.frontend_tls.as_ref().map_or(self.requires_tls(), FrontendTls::is_required)
     }
@@ -175,6 +180,12 @@ pub enum ServeError {
         /// The listen address.
         listen: SocketAddr,
     },
+    /// The frontends need a token, but anyone could create one at the native port.
+    #[error(
+        "the frontends would need a token, but any user of this machine could create an admin token at the native port; protect \
+         that with TLS (see `henge tls init`) or a --secret-file, or pass --insecure"
+    )]
+    OpenNativePort,
     /// A frontend without TLS or without tokens would listen on a non-loopback address without `--insecure`.
     #[error(
         "the --{frontend} listener at {listen} would be reachable from other machines without encryption or without tokens; set up both \

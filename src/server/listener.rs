@@ -45,7 +45,7 @@ pub(super) async fn reserve(config: &Config) -> Result<ReservedPort, ServeError>
 /// Resolves and validates the native listen address.
 pub(super) async fn native_address(config: &Config) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&config.listen).await?;
-    if !listen.ip().is_loopback() && config.secret.is_none() && !config.requires_tls() {
+    if !listen.ip().is_loopback() && config.is_native_port_open() {
         return Err(ServeError::NoSecret { listen });
     }
     if config.advertise.is_none() && listen.ip().is_unspecified() {
@@ -60,12 +60,16 @@ pub(super) async fn reserve_frontend(gateway: &Gateway, config: &Config) -> Resu
     Ok(ReservedPort { socket, local_addr, address: local_addr.to_string() })
 }
 
-/// Resolves a frontend's listen address. A non-loopback one requires TLS and tokens, or `insecure`.
+/// Resolves a frontend's listen address. Unless it is `insecure`, a non-loopback one requires TLS and tokens, and tokens require a
+/// protected native port.
 pub(super) async fn frontend_address(gateway: &Gateway, config: &Config) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&gateway.listen).await?;
     let is_protected = config.frontends_require_tls() && config.requires_token();
     if !listen.ip().is_loopback() && !is_protected && !gateway.insecure {
         return Err(ServeError::PlaintextListener { frontend: gateway.name, listen });
+    }
+    if config.requires_token() && config.is_native_port_open() && !gateway.insecure {
+        return Err(ServeError::OpenNativePort);
     }
     Ok(listen)
 }

@@ -67,7 +67,7 @@ def cluster(
     token_file.touch(mode=0o600)
     token_file.write_text(token)
     redis_ports = ["--resp", f"127.0.0.1:{resp_port}", "--resp-serial", f"127.0.0.1:{serial_port}"]
-    options = [[*redis_ports, "--slow-ms", "1"], [], ["--client-token-file", str(token_file)]]
+    options = [[*redis_ports, "--slow-ms", "1"], [], ["--client-token-file", str(token_file), "--insecure"]]
     members = [start_peer(f"peer-{number}", *extra) for number, extra in enumerate(options, 1)]
     form(members)
     return members

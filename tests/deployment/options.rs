@@ -23,6 +23,8 @@ async fn config_check_agrees_with_serve() {
         ("unused", "join = 'localhost:1'\nfound = true", 2, "set only one"),
         ("unused", "seeds = ['localhost']", 2, "--seeds"),
         ("unused", "http-allowed-hosts = ['http://proxy']", 2, "--http-allowed-hosts"),
+        ("unused", "http = '127.0.0.1:1'\nclient-token = 'chosen-in-advance'", 2, "create an admin token at the native port"),
+        ("unused", "resp = '127.0.0.1:1'\nrequire-token = true", 2, "create an admin token at the native port"),
         ("unused", "client-token = ''", 2, "invalid --client-token"),
         ("unused", "client-token = 'chosen-in-advance'\nclient-token-file = 'token'", 2, "only one of --client-token"),
         ("unused", "resp-w = 0", 2, "invalid quorum 0: expected one, quorum"),

@@ -29,7 +29,7 @@ def loopback() -> None:
 @pytest.fixture
 def cluster(pytestconfig: pytest.Config) -> Iterator[peers.Cluster]:
     program = pytestconfig.getoption("--henge").resolve()
-    with peers.temporary_cluster(program, ["--require-token"], frontends=list(FRONTENDS.values())) as cluster:
+    with peers.temporary_cluster(program, ["--require-token", "--insecure"], frontends=list(FRONTENDS.values())) as cluster:
         cluster.form_from(cluster.start_peers(3), "--partitions", "16")
         yield cluster
         for peer in cluster.members:

@@ -31,7 +31,7 @@ async fn nothing_happens_without_the_token_and_an_allowed_host() {
     let folder = Folder::new("http-access-token");
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery").unwrap();
-    let arguments = ["--client-token-file", file.to_str().unwrap(), "--http-allowed-hosts", "db.example"];
+    let arguments = ["--insecure", "--client-token-file", file.to_str().unwrap(), "--http-allowed-hosts", "db.example"];
     let cluster = Cluster::new("http-access", 3).serving(&[Frontend::Http]).flags(&arguments).form().await;
     let endpoints = cluster.endpoints();
     let (endpoint, token) = (&endpoints[0], ("Authorization", "Bearer correct-horse-battery"));
