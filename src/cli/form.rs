@@ -2,7 +2,7 @@
 
 use super::cluster::survey::inspect;
 use super::layout::plural;
-use super::{Exit, GlobalArgs, output};
+use super::{Exit, GlobalArgs, output, shared_hosts};
 use crate::client::{Admin, Client, Connector};
 use crate::limits;
 use crate::membership::{PROTOCOL, RingConfig};
@@ -156,7 +156,10 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
 
     let (change, new) = match existing_bootstrap(&descriptions)? {
         Some(change) => (change, false),
-        None => (new_change(&descriptions, replicas, partitions, initial_protocol(addresses, &connector).await?), true),
+        None => {
+            shared_hosts::check(descriptions.iter().map(|(_, description)| &description.info))?;
+            (new_change(&descriptions, replicas, partitions, initial_protocol(addresses, &connector).await?), true)
+        }
     };
     let config = newest_config(&descriptions, &change, &connector).await;
     check_members(&descriptions, &change, &config)?;

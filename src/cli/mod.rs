@@ -60,6 +60,7 @@ mod serial;
 mod serial_capacity;
 mod serial_keys;
 mod serve;
+mod shared_hosts;
 mod shared_options;
 mod shell;
 mod signals;

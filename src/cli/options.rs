@@ -237,6 +237,9 @@ pub struct PeerOptions {
     pub tls_key: Option<PathBuf>,
 }
 
+/// The zone of a peer that has not been given one.
+pub(super) const DEFAULT_ZONE: &str = "default";
+
 /// The options whose values are never shown. Each has a twin with the suffix `-file`.
 const SECRET_OPTIONS: [&str; 2] = ["client-token", "s3-secret-key"];
 
@@ -276,7 +279,7 @@ impl PeerOptions {
     fn defaults() -> PeerOptions {
         PeerOptions {
             listen: Some("127.0.0.1:7401".to_string()),
-            zone: Some("default".to_string()),
+            zone: Some(DEFAULT_ZONE.to_string()),
             weight: Some(1),
             found: Some(false),
             sync: Some(SyncMode::Always),

@@ -4,10 +4,10 @@ use super::intent::has_majority;
 use super::refused;
 use super::survey::Survey;
 use crate::base::cold_sort;
-use crate::cli::Exit;
 use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
+use crate::cli::{Exit, shared_hosts};
 use crate::membership::{Command, Consent, PROTOCOL_MIN, Proposal, Resources, RingConfig, RingReport, Topology};
 use crate::ring::{MemberId, MemberInfo, PartitionId, Placement};
 use crate::server::names::DisplayNames;
@@ -99,6 +99,9 @@ impl Plan {
             )));
         }
 
+        if !joiners.is_empty() {
+            shared_hosts::check(after.members().iter())?;
+        }
         plan.check_capacity(survey, joiners)?;
         plan.warn_about_command(survey);
         plan.warn_about_layout();
