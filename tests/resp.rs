@@ -208,7 +208,6 @@ async fn check_unsupported_commands(address: &str) {
     for (command, message) in [
         ("SET a 1 IFDEQ 0", "digests"),
         ("DELEX a IFDNE 0", "digests"),
-        ("EVAL x 0", "--resp-allow scripts"),
         ("FCALL f 0", "--resp-serial"),
         ("BLPOP a 0", "--resp-serial"),
         ("HEXPIRE a 1 FIELDS 1 b", "--resp-serial"),

@@ -38,7 +38,7 @@ x-environment: &environment
   HENGE_RESP_SERIAL: 0.0.0.0:7801
   HENGE_S3: 0.0.0.0:7701
   # For the sharded port. The serial port always allows all commands.
-  HENGE_RESP_ALLOW: batch-multi,scripts
+  HENGE_RESP_ALLOW: batch-multi
   HENGE_CLIENT_TOKEN: ${REDIS_PASSWORD:?run the first command in compose.yaml}
   HENGE_S3_ACCESS_KEY: ${S3_ACCESS_KEY:-henge}
   HENGE_S3_SECRET_KEY: ${S3_SECRET_KEY:?run the first command in compose.yaml}

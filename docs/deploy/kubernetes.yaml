@@ -119,7 +119,7 @@ spec:
             - { name: HENGE_RESP_SERIAL, value: "0.0.0.0:7801" }
             - { name: HENGE_S3, value: "0.0.0.0:7701" }
             # For the sharded port. The serial port always allows all commands.
-            - { name: HENGE_RESP_ALLOW, value: "batch-multi,scripts" }
+            - { name: HENGE_RESP_ALLOW, value: "batch-multi" }
             - { name: HENGE_CLIENT_TOKEN_FILE, value: /etc/henge/token }
           ports:
             - { name: native, containerPort: 7401 }

@@ -109,11 +109,14 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_MASTER_NAMES", value_name = "NAME,...", value_delimiter = ',', help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_list")]
     pub resp_master_names: Option<Vec<String>>,
-    /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
+    /// Optional Redis commands to allow: batch-multi (MULTI and MSET across hash tags), flush (FLUSHDB and FLUSHALL)
     #[arg(long, env = "HENGE_RESP_ALLOW", value_name = "FEATURE,...", value_delimiter = ',')]
     #[arg(help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_list")]
     pub resp_allow: Option<Vec<String>>,
+    /// Refuse Lua scripts at the sharded port; some cache libraries then count without atomicity
+    #[arg(long, env = "HENGE_RESP_NO_SCRIPTS", num_args = 0..=1, default_missing_value = "true", help_heading = "Frontends")]
+    pub resp_no_scripts: Option<bool>,
     /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all
     #[arg(long, env = "HENGE_RESP_LINEARIZABLE", value_name = "PREFIX", help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_repeated")]
@@ -287,6 +290,7 @@ impl PeerOptions {
             repair_rate: Some(limits::PULL_BYTES_PER_SECOND),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             object_lease: Some(limits::OBJECT_LEASE_MS),
+            resp_no_scripts: Some(false),
             resp_r: Some(Quorum::Default),
             resp_w: Some(Quorum::Default),
             s3_upload_lifetime: Some(limits::UPLOAD_LIFETIME_MS),

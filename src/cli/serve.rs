@@ -329,7 +329,12 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let http = options.http.clone().map(|listen| http::gateway(listen, insecure, token.clone(), hosts));
 
     let feature = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-allow: {error}")));
-    let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
+    let mut allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
+    if options.resp_no_scripts != Some(true) {
+        allowed.push(resp::Feature::Scripts);
+    } else if allowed.contains(&resp::Feature::Scripts) {
+        return Err(Exit::new(Exit::USAGE, "--resp-no-scripts contradicts --resp-allow scripts; set only one of them"));
+    }
     let linearizable = prefixes(&options.resp_linearizable);
     let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
     let policy = resp::Policy { allowed, linearizable, quorums, is_serial: false, allowance: allowance(options)? };

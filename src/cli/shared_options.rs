@@ -24,6 +24,7 @@ pub(super) fn of_peer(options: &PeerOptions) -> Result<SharedOptions, Exit> {
         ("object-lease", options.object_lease.map(format_lease)),
         ("resp-allow", has_resp.then(|| names(&options.resp_allow))),
         ("resp-linearizable", has_resp.then(|| prefixes(&options.resp_linearizable))),
+        ("resp-no-scripts", has_resp.then(|| options.resp_no_scripts.unwrap_or_default().to_string())),
         ("s3-upload-lifetime", options.s3_upload_lifetime.map(format_lease)),
         (SERIAL_EVICT_OPTION, has_serial.then(|| databases(&options.serial_evict))),
         (SERIAL_MEMORY_OPTION, has_serial.then(|| format_size(options.serial_memory_bytes()))),

@@ -98,7 +98,7 @@ pub struct Args {
     /// Sentinel master names to list besides mymaster, for clients that look theirs up in the list, such as redis-py
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
     resp_master_names: Vec<resp::MasterName>,
-    /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
+    /// Optional Redis commands to allow: batch-multi (MULTI and MSET across hash tags), flush (FLUSHDB and FLUSHALL)
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', help_heading = "Network")]
     resp_allow: Vec<resp::Feature>,
     /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all

@@ -28,6 +28,7 @@ async fn config_check_agrees_with_serve() {
         ("unused", "client-token = ''", 2, "invalid --client-token"),
         ("unused", "client-token = 'chosen-in-advance'\nclient-token-file = 'token'", 2, "only one of --client-token"),
         ("unused", "resp-w = 0", 2, "invalid quorum 0: expected one, quorum"),
+        ("unused", "resp-allow = 'scripts'\nresp-no-scripts = true", 2, "contradicts"),
         ("unused", "resp-allow = 'flush,lua'", 2, "expected batch-multi, flush or scripts"),
         ("blank", "serial-evict = ''\nmaxmemory-policy = ''", 0, ""),
         ("unused", "serial-evict = ['0', 'cache:']", 2, "a database is a number from 0 to 15"),

@@ -5,7 +5,7 @@ mod lanes;
 
 use super::metered::Metered;
 use crate::harness::http::Request;
-use crate::harness::{Cluster, Frontend, henge};
+use crate::harness::{Cluster, Frontend, assert_contains, henge};
 use crate::resp_client::{Redis, encoded};
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
@@ -219,4 +219,13 @@ async fn the_cache_keeps_the_order_of_a_pipeline_and_no_script_that_does_not_com
     assert!(redis.call("SCRIPT LOAD return(").await.starts_with("-ERR Error compiling"));
     assert_eq!(redis.call(&format!("SCRIPT EXISTS {valid} {invalid}")).await, "[:0 :0]");
     cluster.check_events();
+}
+
+#[tokio::test]
+async fn the_sharded_port_runs_scripts_unless_they_are_turned_off() {
+    for (flags, reply) in [(&[][..], ":1"), (&["--resp-allow", "flush"], ":1"), (&["--resp-no-scripts"], "--resp-no-scripts")] {
+        let cluster = Cluster::new("resp-scripts-default", 1).serving(&[Frontend::Resp]).flags(flags).form().await;
+        let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+        assert_contains(&redis.call_args(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "n"]).await, &[reply]);
+    }
 }

@@ -46,7 +46,7 @@ async fn contents(site: &Site) -> String {
 #[tokio::test]
 async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_the_least_rights() {
     let mut site = Site::new("security-matrix", 2).await;
-    site.peers.iter_mut().for_each(|peer| peer.arguments.extend(["--log-filter".into(), "trace".into()]));
+    site.peers.iter_mut().for_each(|peer| peer.arguments.extend(["--log-filter", "trace", "--resp-no-scripts"].map(String::from)));
     site.form(2).await;
     let admin = Identity::of(site.read("admin.token").trim());
     let table = operations::all();

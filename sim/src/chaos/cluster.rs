@@ -346,7 +346,6 @@ impl Cluster {
         if self.config.has_frontends {
             let Frontends { resp, http, s3, serial } = *peer.frontends.borrow();
             command.args(["--resp", &format!("127.0.0.1:{resp}"), "--http", &format!("127.0.0.1:{http}")]);
-            command.args(["--resp-allow", "scripts"]);
             if self.config.local_peer == Some(index) {
                 command.args(["--resp-r", "1", "--resp-w", "1"]);
             }

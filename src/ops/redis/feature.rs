@@ -1,4 +1,4 @@
-//! Commands that are off by default, because they cannot be atomic as they are in Redis, or run clients' code.
+//! Commands that a listener can refuse, because they cannot be atomic as they are in Redis, or run clients' code.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ pub enum Feature {
     BatchMulti,
     /// `flush`: FLUSHDB and FLUSHALL.
     Flush,
-    /// `scripts`: EVAL, EVALSHA and SCRIPT.
+    /// `scripts`: EVAL, EVALSHA and SCRIPT. `henge serve` allows them unless it is told not to.
     Scripts,
 }
 

@@ -9,7 +9,7 @@ pub(super) const JSON_IN_SERIAL: &str = "serial databases have no JSON documents
 pub(super) const FLUSHALL_IN_BLOCK: &str = "a block or script stays in one database: use FLUSHDB, or send FLUSHALL on its own";
 /// The script commands, unless they are allowed.
 pub(super) const SCRIPT: &str =
-    "scripts are disabled: start the peer with --resp-allow scripts, or use the serial port (--resp-serial)";
+    "scripts are disabled: start the peer without --resp-no-scripts, or use the serial port (--resp-serial)";
 /// INFO, COMMAND and PUBSUB in a script.
 pub(super) const INFO_IN_SCRIPT: &str = "INFO, COMMAND and PUBSUB are not supported in a script: run them outside of it";
 /// The other commands of RedisJSON.
