@@ -2,10 +2,11 @@
 //!
 //! This file collects a connection's block. `block` runs it as one conditional write, through `execution::optimistic`;
 //! `batch` runs it as a pipeline. If it has scripts, `offload` makes it a `job` for another thread.
-//! On the serial port, `serial` passes it to its database instead.
+//! On the serial port, `serial` passes it to its database instead. `implicit` makes a block of a single command.
 
 mod batch;
 mod block;
+mod implicit;
 mod offload;
 mod serial;
 
@@ -16,7 +17,7 @@ use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
 use crate::message::{KeyStep, TransactionRequest};
-use crate::ops::redis::arguments::{check_key, require_one_tag, share_tag};
+use crate::ops::redis::arguments::{check_key, share_tag};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::{Database, Mode};
@@ -24,7 +25,6 @@ use crate::ops::redis::execution::optimistic::NotRun;
 use crate::ops::redis::execution::watch::{Watch, Watched, Watches};
 use crate::ops::redis::feature::Feature;
 use crate::ops::redis::response::{CommandFuture, CommandResult, Response};
-use crate::ops::redis::script::Script;
 use crate::ops::redis::sequencer::watches::Watch as SerialWatch;
 use crate::ops::redis::table::command::{Args, Command, Control, Handler, Local};
 use crate::ops::redis::table::property::Flag;
@@ -33,6 +33,7 @@ use crate::ops::redis::unsupported;
 use crate::ops::{Backend, Part};
 pub(super) use block::Block;
 use bytes::Bytes;
+pub(super) use implicit::{run_as_block, wrap_in_block};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -444,53 +445,4 @@ async fn run<B: RedisBackend>(
     }
 
     Ok(batch::run(&env, &db, items, turn).await)
-}
-
-/// Runs a command as a block, if it needs one.
-#[inline]
-pub(super) fn wrap_in_block<B: RedisBackend>(
-    env: &Environment,
-    db: &Rc<Database<B>>,
-    command: &Command<B>,
-    args: &Args,
-) -> Option<CommandFuture> {
-    if !command.needs_block(args) && !is_linearizable_compound(db, command, args) {
-        return None;
-    }
-    Some(Box::pin(run_as_block(env.clone(), db.clone(), args.clone(), None)))
-}
-
-/// True if a command is on linearizable keys of one hash tag, and takes several operations.
-#[inline]
-fn is_linearizable_compound<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> bool {
-    if !command.keys(args).any(|key| db.is_linearizable(key)) {
-        return false;
-    }
-
-    let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
-    let is_compound = keys.len() > 1 && !command.has(Flag::OneTransaction);
-    is_compound && share_tag(keys.iter())
-}
-
-/// Runs one command as a block. If its script has been looked up, the block keeps it, since the cache may evict it.
-pub(super) async fn run_as_block<B: RedisBackend>(
-    env: Environment,
-    db: Rc<Database<B>>,
-    args: Args,
-    script: Option<Arc<Script>>,
-) -> CommandResult {
-    let command = Command::<B>::of(&args);
-    let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
-    require_one_tag(&keys)?;
-
-    let shared = env.shared.clone();
-    let error = match Block::new(env, &db, [args].into(), script).run(&db, &keys, &Watched::new()).await {
-        Ok(Response::Array(mut replies)) => return Ok(replies.swap_remove(0)),
-        Ok(error) => error,
-        Err(NotRun::TooLarge(reason)) => {
-            ErrorCode::Generic.sharded_limit(format!("the command is too large for one linearizable operation: {reason}"))
-        }
-        Err(not_run) => return Err(not_run.into()),
-    };
-    Err(if command.runs_script() { shared.engine.report_abort(error) } else { error })
 }
