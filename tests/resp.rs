@@ -119,7 +119,7 @@ async fn last_reply(redis: &mut Redis, script: &str) -> String {
 
 #[tokio::test]
 async fn strings_keys_and_scans_work_as_in_redis() {
-    let cluster = Cluster::new("resp-strings", 3).serving(&[Frontend::Resp]).form().await;
+    let cluster = Cluster::new("resp-strings", 3).serving(&[Frontend::Resp]).flags(&["--resp-allow", "batch-multi"]).form().await;
     let addresses = cluster.resp_addresses();
     let mut redis = Redis::connect(&addresses[0]).await;
     assert_replies(
@@ -532,7 +532,7 @@ async fn redis_cli_and_redis_benchmark_work() {
     if !tools::available("redis-cli", &["--version"]) {
         return;
     }
-    let cluster = Cluster::new("resp-tools", 3).serving(&[Frontend::Resp]).form().await;
+    let cluster = Cluster::new("resp-tools", 3).serving(&[Frontend::Resp]).flags(&["--resp-allow", "batch-multi"]).form().await;
     let addresses = cluster.resp_addresses();
     let port = addresses[0].rsplit_once(':').expect("a port").1.to_string();
     let cli = async |arguments: &[&str]| {
@@ -558,7 +558,7 @@ async fn a_redis_py_session_works() {
     if !tools::available("python3", &["-c", "import redis"]) {
         return;
     }
-    let cluster = Cluster::new("resp-python", 3).serving(&[Frontend::Resp]).form().await;
+    let cluster = Cluster::new("resp-python", 3).serving(&[Frontend::Resp]).flags(&["--resp-allow", "batch-multi"]).form().await;
     let addresses = cluster.resp_addresses();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resp_session.py");
     let ports: Vec<&str> = addresses.iter().map(|address| address.rsplit_once(':').expect("a port").1).collect();

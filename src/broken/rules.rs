@@ -805,6 +805,8 @@ rules! {
     PublisherAwaitsFrozenPeer("publisher_awaits_frozen_peer", "peer", Gate),
     /// A block publishes in each attempt, whether or not that commits.
     PublishedBeforeCommit("published_before_commit", "ops", Gate),
+    /// An MSET writes each key on its own, although they share a hash tag.
+    MsetInterleaves("mset_interleaves", "ops", Gate),
     /// A pipelined message does not wait for the writes before it.
     MessageOvertakesWrite("message_overtakes_write", "ops", Gate),
     /// A peer keeps its scripts when it learns of another peer's SCRIPT FLUSH.

@@ -200,7 +200,7 @@ async fn the_bytes_of_mget_and_exec_count_for_the_key_that_has_them() {
     let cluster = Cluster::new("activity-bytes", 1).serving(&[Frontend::Resp, Frontend::Http]).form().await;
     let peer = &cluster.peers[0];
     let mut redis = Redis::connect(peer.resp()).await;
-    redis.call(&format!("MSET a {0} b {0}", "x".repeat(100_000))).await;
+    redis.pipeline(&["a", "b"].map(|key| format!("SET {key} {}", "x".repeat(100_000)))).await;
 
     let poll = async || peer.http().get("/activity").await.ok().json();
     let idle = until("a sample", async || Some(poll().await).filter(|activity| activity["seconds"] != 0.0)).await;

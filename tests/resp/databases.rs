@@ -116,7 +116,8 @@ async fn a_backup_of_format_3_is_restored() {
 
 #[tokio::test]
 async fn dbsize_is_the_sum_over_the_partitions() {
-    let cluster = Cluster::new("resp-dbsize", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never"]);
+    let cluster =
+        Cluster::new("resp-dbsize", 3).serving(&[Frontend::Resp]).flags(&["--sync", "never", "--resp-allow", "batch-multi"]);
     let cluster = cluster.form_with(&["--replicas", "1"]).await;
 
     // One peer has all keys of a hash tag, and DBSIZE lists only the first 11,000.

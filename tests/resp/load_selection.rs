@@ -76,7 +76,7 @@ async fn a_comparison_deletes_only_keys_of_its_own_load_in_a_selection_that_was_
             let mut follower = Process::start(servers.cluster.folder.path(), &format!("follower{database}{flag}"), &arguments);
             until("the first copy ends", async || follower.stderr().contains("s behind").then_some(())).await;
 
-            henge.call("MSET k:later 1 k:same untouched").await;
+            last_reply(&mut henge, "SET k:later 1; SET k:same untouched").await;
             let unseen = format!("MULTI; CONFIG SET notify-keyspace-events KE; DEL k:gone; SET k:changed 2; {events}; EXEC");
             assert_eq!(last_reply(&mut servers.redis, &unseen).await, "[+OK :1 +OK +OK]");
             follower.signal(Signal::INT);

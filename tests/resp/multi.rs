@@ -1,6 +1,6 @@
 //! MULTI blocks and flushing: atomicity under concurrency, the options, limits and rights.
 
-use super::{info_number, last_reply};
+use super::{assert_replies, info_number, last_reply};
 use crate::harness::{Cluster, Frontend, assert_contains, henge, until};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
@@ -45,6 +45,21 @@ fn non_atomic_blocks() -> [(String, &'static str); 4] {
         (format!("MULTI; {}EXEC", "INCR a; ".repeat(300)), "-EXECABORT "),
         (format!("MULTI; SET a {}; EXPIRE a 5000; EXEC", "x".repeat(1_100_000)), "-EXECABORT "),
     ]
+}
+
+#[tokio::test]
+async fn an_mset_is_atomic_or_refused() {
+    let cluster = Cluster::new("resp-mset", 1).serving(&[Frontend::Resp]).form().await;
+    let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+    let many = String::from_iter((0..257).map(|number| format!(" {{t}}{number} v")));
+    let large = format!(" {{t}}a 1 {{t}}b {}", "x".repeat(2 << 20));
+    for (pairs, code) in [(" a 1 b 2", "-CROSSSLOT"), (&many, "-ERR"), (&large, "-ERR")] {
+        let refused = redis.call(&format!("MSET{pairs}")).await;
+        assert!(refused.starts_with(code) && refused.contains("--resp-allow batch-multi"), "{refused}");
+    }
+
+    let accepted = [("DBSIZE", ":0"), ("MSET {t}a 1 {t}b 2", "+OK"), ("MSET a 1 a 2", "+OK"), ("MGET {t}a {t}b a", "[1 2 2]")];
+    assert_replies(&mut redis, &accepted).await;
 }
 
 #[tokio::test]

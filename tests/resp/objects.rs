@@ -8,8 +8,11 @@ use henge::unstable::client::RawClient;
 
 #[tokio::test]
 async fn string_commands_work_on_large_values() {
-    let cluster =
-        Cluster::new("resp-objects", 1).serving(&[Frontend::Resp, Frontend::Http]).flags(&["--object-lease", "2s"]).form().await;
+    let cluster = Cluster::new("resp-objects", 1)
+        .serving(&[Frontend::Resp, Frontend::Http])
+        .flags(&["--object-lease", "2s", "--resp-allow", "batch-multi"])
+        .form()
+        .await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     let mut other = Redis::connect(cluster.peers[0].resp()).await;
     check_queued_reply_outlives_its_lease(&mut redis, &mut other, &cluster).await;

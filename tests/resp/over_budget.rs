@@ -19,7 +19,7 @@ async fn three_peers_over_their_budget_refuse_only_growth_and_recover_by_deletes
     let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
     let health = async || henge(&["status", "--peer", &cluster.peers[0].address]).await.stdout;
 
-    assert_eq!(sharded.call("MSET kept 1 doomed 2").await, "+OK");
+    assert_replies(&mut sharded, &[("SET kept 1", "+OK"), ("SET doomed 2", "+OK")]).await;
     assert_eq!(serial.call("RPUSH jobs a b").await, ":2");
     serial.pipeline(&Vec::from_iter((0..LARGE_KEYS).map(|key| format!("SETRANGE {key} 999999 x")))).await;
 

@@ -403,8 +403,9 @@ async fn a_refusal_at_the_sharded_port_gives_the_address_of_an_open_serial_port(
         for refused in [
             "LPUSH jobs a",
             "RENAME a b",
+            "MSET a 1 b 2",
             "MSETNX a 1 b 2",
-            "EVAL return 0",
+            "EVAL return 2 a b",
             "MULTI; SET a 1; SET b 2; EXEC",
             "CONFIG SET notify-keyspace-events KEA",
             "WATCH a b",

@@ -78,7 +78,7 @@ impl Call {
 
 async fn start(name: &str, memory: &str) -> Cluster {
     machine::reserve_a_core();
-    let flags = ["--memory", memory, "--sync", "never", "--resp-allow", "scripts"];
+    let flags = ["--memory", memory, "--sync", "never", "--resp-allow", "batch-multi"];
     let cluster = Cluster::new(name, 1).serving(&[Frontend::Resp, Frontend::Serial]).flags(&flags);
     cluster.form_with(&["--replicas", "1", "--partitions", "16"]).await
 }

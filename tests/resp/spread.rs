@@ -84,7 +84,7 @@ async fn the_serial_port_lists_and_kills_the_clients_of_all_peers() {
 
 #[tokio::test]
 async fn a_scan_continues_at_any_peer_but_only_for_its_token() {
-    let cluster = start("spread-scan", 3, &["--resp-allow", "scripts"]).await;
+    let cluster = start("spread-scan", 3, &["--resp-allow", "batch-multi"]).await;
     let token = run(&cluster, "token create other --rights read", 0).await;
     let mut other = Redis::connect(cluster.peers[0].resp()).await;
     assert_eq!(other.call(&format!("AUTH {}", token.trim())).await, "+OK");

@@ -147,7 +147,7 @@ const RESP: &[(Need, &str)] = &[
     (Need::Write, "set a:k 1, setex a:k 99 1, psetex a:k 99000 1, setnx a:k 1, getset a:k 1, append a:k 1, getex a:k ex 99"),
     (
         Need::Write,
-        "mset both:k 1 a:k 1, msetnx both:{t} 1 a:{t} 1, incr a:n, incrby a:n 2, decr a:n, decrby a:n 2, sadd a:s x, srem a:s x",
+        "mset both:{t} 1 a:{t} 1, msetnx both:{t} 1 a:{t} 1, incr a:n, incrby a:n 2, decr a:n, decrby a:n 2, sadd a:s x, srem a:s x",
     ),
     (Need::Write, "expire a:k 99, pexpire a:k 99000, expireat a:k 1, pexpireat a:k 1, persist a:k"),
     (Need::Write, "getdel a:k, delex a:k, delifeq a:k 1, del both:k a:k, unlink both:k a:k"),

@@ -308,6 +308,22 @@ pub(super) fn block_races_on_each_key(seed: u64, print_trace: bool) -> Vec<Viola
     finish(world)
 }
 
+/// An MSET waits for the lock of one of its keys, and must not have written the other meanwhile.
+pub(super) fn mset_waits_for_one_key(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    let [first, second, third] = owners(&world, PLAIN);
+    let increment = begin_stalling_increment(&mut world, PLAIN, third, 2 * MOMENT);
+    let mset = begin(&mut world, PLAIN, second, "MSET $ 10 % 10");
+    wait(&mut world, NO_WAIT);
+
+    let read = begin(&mut world, PLAIN, first, "EXISTS %");
+    let is_unwritten = world.join(read) == Some(Response::Integer(0));
+    expect(&mut world, "redis", is_unwritten, "a part of an MSET took effect while the rest was waiting");
+    world.join(increment);
+    world.join(mset);
+    finish(world)
+}
+
 /// An owner that has missed a write of a linearizable key is cut off from the others, and has a fallback node.
 pub(super) fn linearizable_key_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, false), print_trace);

@@ -7,7 +7,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Feature {
-    /// `batch-multi`: a MULTI block without WATCH that cannot be one write runs as a non-atomic batch.
+    /// `batch-multi`: an MSET, or a MULTI block without WATCH, that cannot be one write runs as a non-atomic batch.
     BatchMulti,
     /// `flush`: FLUSHDB and FLUSHALL.
     Flush,

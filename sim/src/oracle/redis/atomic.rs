@@ -14,7 +14,7 @@ pub enum Guarantee {
     #[default]
     Linearizable,
     /// Plain commands in a healthy cluster. A plain read sees all earlier writes and any of those that it overlaps, whatever other
-    /// reads have seen. If it overlaps any, it takes effect on each of its two keys separately, as a plain MSET or DEL always does.
+    /// reads have seen. If it overlaps any, it takes effect on each of its two keys separately, as a plain DEL always does.
     OrderedWrites,
     /// Plain commands under faults. The same holds until a write is [disturbed](History::disturb), or ends as unknown.
     OrderedUntilDisturbed,
@@ -216,7 +216,7 @@ impl History {
     /// The parts of a call, each of which has its own place in the order.
     fn parts_of(&self, call: &Call) -> &'static [Option<usize>] {
         let is_divisible = self.plain_command(call).is_some_and(|command| match command[0] {
-            "MSET" | "DEL" | "UNLINK" => true,
+            "DEL" | "UNLINK" => true,
             "MGET" | "EXISTS" => self.is_racing_read(call),
             _ => false,
         });

@@ -150,6 +150,13 @@ fn a_plain_command_on_two_keys_is_ordered_on_each_but_not_atomic() {
     assert!(passes(Guarantee::Linearizable, ":2", "[nil,nil]") && !passes(Guarantee::Linearizable, ":1", "[1,nil]"));
 }
 
+#[test]
+fn an_mset_is_atomic() {
+    let msets = [("MSET a 1 b 1", "OK"), ("MSET a 2 b 2", "OK")];
+    let passes = |values| race_passes(Guarantee::OrderedWrites, &[&msets, &[("MGET a b", values)]]);
+    assert_eq!(["[1,1]", "[2,2]", "[1,2]"].map(passes), [true, true, false]);
+}
+
 fn set(names: &[&str]) -> Response {
     Response::Set(names.iter().map(|name| reply(name)).collect())
 }

@@ -211,6 +211,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LockFirstKeyOnly],
     },
     Directed {
+        name: "an MSET waits for one of its keys",
+        run: ordering::mset_waits_for_one_key,
+        detects: &[Rule::MsetInterleaves],
+    },
+    Directed {
         name: "a stale owner is cut off",
         run: ordering::linearizable_key_at_a_stale_owner,
         detects: &[Rule::LinearizableReadPlain],

@@ -126,7 +126,7 @@ pub(crate) fn psetex(args: &[Bytes]) -> Result<Operation, Response> {
     Ok(Operation::Put(args[3].clone(), parse_expiry(b"PX", &args[2], "psetex")?))
 }
 
-/// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
+/// `MSET key value …`, which is atomic only inside a block. For a duplicate key, the last value wins.
 pub(crate) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let is_plain = |(key, value): &(&Bytes, &Bytes)| db.batches_write(key) && value.len() <= limits::VALUE_BYTES_MAX;
     let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(db, &args[1..], "mset")?.into_iter().partition(is_plain);

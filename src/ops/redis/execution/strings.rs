@@ -128,7 +128,7 @@ impl<B: RedisBackend> Database<B> {
         if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
             if pairs.len() > 1 {
                 return Err(Response::error(format!(
-                    "a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
+                    "a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or SET"
                 )));
             }
             return self.run(key, create(value).into()).await;

@@ -236,7 +236,7 @@ impl<B: RedisBackend> Command<B> {
 
     /// True if the sharded port has it only for keys that share a hash tag, or only as an option.
     pub(crate) fn is_restricted_on_sharded_port(&self) -> bool {
-        let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction);
+        let writes_atomically = self.has(Flag::AlwaysBlock) || self.has(Flag::OneTransaction) || matches!(self.keys, Keys::Pairs);
         let is_optional = self.runs_script() || matches!(self.handler, Handler::Flush(_));
         let is_restricted = is_optional || self.runs_block() || (writes_atomically && !matches!(self.keys, Keys::First));
         is_restricted && self.refusal(false).is_none()
@@ -245,6 +245,14 @@ impl<B: RedisBackend> Command<B> {
     /// True if the sharded port must run the command as a block. Without STORE, a command such as GEORADIUS only reads.
     pub(in crate::ops::redis) fn needs_block(&self, args: &[Bytes]) -> bool {
         self.has(Flag::AlwaysBlock) && !matches!(self.keys, Keys::FirstAndStore(destination) if destination(args).is_none())
+    }
+
+    /// The handler of a command that sets several keys, for the case that they cannot be one block. `None` for one key, and if the
+    /// last key lacks its value, which the handler reports.
+    pub(in crate::ops::redis) fn block_or_batch(&self, args: &Args) -> Option<HandlerFn<B>> {
+        let (Keys::Pairs, &Handler::Write(run)) = (self.keys, &self.handler) else { return None };
+        let has_several_keys = self.keys(args).any(|key| key != args[1]);
+        (has_several_keys && args.len() % 2 == 1 && !self.has(Flag::OneTransaction)).then_some(run)
     }
 
     pub(in crate::ops::redis) fn may_write(&self) -> bool {

@@ -491,7 +491,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("module", unsupported::SERVER),
         local("monitor", Server, 1, Local::Monitor, "Shows the commands of all peers' clients to an admin.").flags(&[NoBlock]),
         refuse("move", unsupported::MOVE),
-        command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically.")
+        command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets keys that share a hash tag.")
             .type_guard(TypeGuard::Always)
             .event("set"),
         command("msetex", Strings, -4, CountedPairs, Write(run!(atomic::msetex)), "Sets several keys atomically, with an expiry.")

@@ -67,14 +67,10 @@ impl State {
         is_expected.unwrap_or_else(|| next.differs_from(self)).then_some(next)
     }
 
-    /// Like [`State::after`], for one of the two keys of an MSET, MGET, DEL, UNLINK or EXISTS that is not atomic.
+    /// Like [`State::after`], for one of the two keys of an MGET, DEL, UNLINK or EXISTS that is not atomic.
     pub(super) fn after_part(&self, id: usize, command: &[&str], index: usize, reply: Option<&Response>) -> Option<State> {
         let mut next = self.clone();
         let is_expected = match *command {
-            ["MSET", ref pairs @ ..] => {
-                next.run(&["SET", pairs[2 * index], pairs[2 * index + 1]], id);
-                reply.map(|reply| *reply == OK)
-            }
             ["MGET", ref keys @ ..] => reply.map(|reply| match reply {
                 Response::Array(values) if values.len() == keys.len() => {
                     next.run(&["MGET", keys[index]], id) == Response::Array(vec![values[index].clone()])
