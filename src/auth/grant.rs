@@ -53,6 +53,8 @@ pub enum Action<'a> {
     Write(&'a [u8]),
     /// Receiving the messages of the channels that start with this.
     Subscribe(&'a [u8]),
+    /// Receiving a message that a client of this database has sent to a channel.
+    Receive(DatabaseId, &'a [u8]),
     /// Sending a message to a channel.
     Publish(&'a [u8]),
     /// Doing this to the keys of all databases, or to state that all clients share.
@@ -114,7 +116,7 @@ impl Grant {
             let whole = JournalKey::database(key).map(DatabaseId::whole);
             self.prefixes.iter().any(|prefix| prefix_covers(prefix, whole.as_deref().unwrap_or(key)))
         };
-        // As in Redis, channels belong to no database.
+        // As in Redis, channels belong to no database. Only their messages do.
         let covers_channel =
             |name: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| name.starts_with(key_name(prefix)));
 
@@ -127,6 +129,10 @@ impl Grant {
                 self.rights >= Rights::Write && covers(key) && governed_by(key).is_none_or(|other| covers(&other))
             }
             Action::Subscribe(channel) => covers_channel(channel),
+            Action::Receive(database, channel) => {
+                let mut prefixes = self.prefixes.iter().map(|prefix| DatabaseId::split(prefix));
+                self.prefixes.is_empty() || prefixes.any(|(other, start)| other == database && channel.starts_with(start))
+            }
             Action::Publish(channel) if is_notification_channel(channel) => self.allows(Action::Unlimited(Rights::Write)),
             Action::Publish(channel) => self.rights >= Rights::Write && covers_channel(channel),
             Action::Unlimited(rights) => self.rights >= rights && self.prefixes.is_empty(),
@@ -244,6 +250,7 @@ impl fmt::Display for Action<'_> {
                 None => write!(f, "write {}", Quoted(key)),
             },
             Action::Subscribe(channel) => write!(f, "subscribe to the channels that start with {}", Quoted(channel)),
+            Action::Receive(database, channel) => write!(f, "receive the messages of {} in database {database}", Quoted(channel)),
             Action::Publish(channel) => write!(f, "publish to the channel {}", Quoted(channel)),
             Action::Unlimited(rights) => write!(f, "{rights} all keys"),
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),

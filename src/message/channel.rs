@@ -1,7 +1,7 @@
 //! Publish and subscribe: a local frontend's calls, the messages between members, and deliveries to subscribers.
 
-use super::Failure;
 use super::glob::Pattern;
+use super::{DatabaseId, Failure};
 use crate::vclock::Generation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,10 @@ pub struct Published {
     pub channel: Bytes,
     /// The message's contents.
     pub payload: Bytes,
+    /// The publisher's database, which a subscriber's token must cover. `None` for a peer's own message, and for any from 0.7.0,
+    /// which also ignores this at the end of a frame.
+    #[serde(skip)]
+    pub database: Option<DatabaseId>,
 }
 
 /// Identifies a subscriber within its process.
@@ -55,7 +59,7 @@ pub enum ChannelCall {
     /// Like `Publish`, for the other peers' subscribers alone.
     PublishElsewhere(Vec<Published>),
     /// Disconnects this peer's subscribers that may have missed keyspace notifications of a database. Returns nothing.
-    ReportMissedNotifications(super::DatabaseId),
+    ReportMissedNotifications(DatabaseId),
     /// Returns the receivers that a message to each of these channels would have.
     CountReceivers(Vec<Bytes>),
     /// Like `CountReceivers`, without subscriptions to patterns.
@@ -197,6 +201,11 @@ impl Topic {
 }
 
 impl Published {
+    /// A message that belongs to no database.
+    pub fn new(channel: Bytes, payload: Bytes) -> Published {
+        Published { channel, payload, database: None }
+    }
+
     /// The message's approximate memory, and an upper bound on its encoding.
     pub(crate) fn bytes(&self) -> usize {
         128 + self.channel.len() + self.payload.len()

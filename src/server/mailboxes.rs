@@ -347,7 +347,7 @@ impl Subscriber {
         drop(mailbox);
 
         let loan = Loan { payload: message.payload.clone(), mailbox: self.mailbox.clone() };
-        Published { channel: message.channel.clone(), payload: Bytes::from_owner(loan) }
+        Published { channel: message.channel.clone(), payload: Bytes::from_owner(loan), database: message.database }
     }
 }
 
@@ -367,7 +367,7 @@ mod tests {
     const BYTES: usize = 1 << 20;
 
     fn deliver(all: &Mailboxes, payloads: &[Bytes], audiences: &[(&'static str, &[&Subscriber])]) {
-        let messages = payloads.iter().map(|payload| Published { channel: "a".into(), payload: payload.clone() }).collect();
+        let messages = payloads.iter().map(|payload| Published::new("a".into(), payload.clone())).collect();
         let audiences = audiences.iter().map(|(name, to)| (Topic::Pattern((*name).into()), to.iter().map(|to| to.id()).collect()));
         all.deliver(Delivery::Messages(Fanout { messages, audiences: audiences.collect() }));
     }

@@ -98,6 +98,54 @@ async fn limited_client(cluster: &Cluster, peer: usize, name: &str, limits: &[&s
 }
 
 #[tokio::test]
+async fn a_message_reaches_only_the_tokens_of_its_database() {
+    let cluster = Cluster::new("resp-channels-databases", 2).serving(&[Frontend::Resp, Frontend::Serial]).form().await;
+    let mut tokens = Vec::new();
+    for (name, database) in [("one", "1"), ("two", "2")] {
+        let create = ["token", "create", name, "--rights", "write", "--db", database, "--peer", &cluster.peers[0].address];
+        tokens.push(henge(&create).await.stdout);
+    }
+    let connect = async |address: &str, token: &str| {
+        let mut redis = Redis::connect(address).await;
+        assert_eq!(redis.call(&format!("AUTH {}", token.trim())).await, "+OK");
+        redis
+    };
+
+    let mut subscribers = Vec::new();
+    for peer in &cluster.peers {
+        for token in &tokens {
+            let mut redis = connect(peer.resp(), token).await;
+            last_reply(&mut redis, "SUBSCRIBE news; SSUBSCRIBE news").await;
+            subscribers.push(redis);
+        }
+    }
+
+    let large = "x".repeat(3 << 20);
+    for address in [cluster.peers[0].resp(), cluster.peers[0].address_of(Frontend::Serial)] {
+        let mut second = connect(address, &tokens[1]).await;
+        for (commands, kind, payload) in [
+            ("PUBLISH news unselected", "message", "unselected"),
+            ("SELECT 1; PUBLISH news intruding", "message", "intruding"),
+            ("SELECT 2; SPUBLISH news shard", "smessage", "shard"),
+            ("MULTI; PUBLISH news block; EXEC", "message", "block"),
+            ("EVAL return(redis.call('PUBLISH','news','script')) 0", "message", "script"),
+            (&format!("PUBLISH news {large}"), "message", &large),
+        ] {
+            last_reply(&mut second, commands).await;
+            for redis in subscribers.iter_mut().skip(1).step_by(2) {
+                assert!(redis.next().await.unwrap() == format!("[{kind} news {payload}]"), "{commands:.60}");
+            }
+        }
+    }
+
+    // Any earlier message would come first.
+    last_reply(&mut Redis::connect(cluster.peers[0].resp()).await, "SELECT 1; PUBLISH news own").await;
+    for redis in subscribers.iter_mut().step_by(2) {
+        assert_eq!(redis.next().await.unwrap(), "[message news own]");
+    }
+}
+
+#[tokio::test]
 async fn a_tenant_cannot_speak_for_sentinel_or_the_server() {
     let (cluster, [mut unlimited, mut victim, _]) = start("resp-channels-reserved").await;
     let mut tenant = limited_client(&cluster, 0, "tenant", &["--db", "3"]).await;

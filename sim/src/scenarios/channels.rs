@@ -99,7 +99,7 @@ pub(super) fn older_peer_relays_sentinel_event(seed: u64, print_trace: bool) -> 
     let mut world = start(quiet_plan(seed, 3, 1), print_trace);
     subscribe_to(&mut world, 0, Topic::Pattern("*".into()));
 
-    let messages = ["+reboot", "news"].map(|channel| Published { channel: channel.into(), payload: channel.into() });
+    let messages = ["+reboot", "news"].map(|channel| Published::new(channel.into(), channel.into()));
     world.run_task(1, async |task| task.call_locally(Call::Channels(ChannelCall::Publish(messages.into()))).await);
     expect_received(&mut world, 0, &["news"]);
     world.violations

@@ -258,7 +258,7 @@ impl Subscriptions {
 
     /// The peer's own messages to Sentinel clients.
     pub fn switch_messages(&self, payloads: Vec<Bytes>) -> Response {
-        let messages = payloads.into_iter().map(|payload| Published { channel: SWITCH_MASTER.into(), payload });
+        let messages = payloads.into_iter().map(|payload| Published::new(SWITCH_MASTER.into(), payload));
         Response::Pushes(
             messages.flat_map(|message| self.switch_topics.iter().map(move |topic| push_of(topic, message.clone()))).collect(),
         )
@@ -339,7 +339,12 @@ impl Inbox {
         let is_wanted = |topic: &Topic, message: &Published| {
             let key = notified_key(&message.channel, &message.payload);
             let shard = shard_name(&message.channel);
-            let action = key.as_deref().map_or(Action::Subscribe(shard.as_ref().unwrap_or(&message.channel)), Action::Read);
+            let name = shard.as_ref().unwrap_or(&message.channel);
+            let action = match (&key, message.database) {
+                (Some(key), _) => Action::Read(key),
+                (None, Some(database)) => Action::Receive(database, name),
+                (None, None) => Action::Subscribe(name),
+            };
             client.principal().may(action) && topics.contains(topic)
         };
 

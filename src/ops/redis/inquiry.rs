@@ -90,7 +90,7 @@ impl Inquiries {
             Message::Question { asker, .. } if asker == self.asker => None,
             Message::Question { asker, number, question } => {
                 let payload = serial::encode(&Message::Answer { number, answer: respond(question) });
-                Some(Published { channel: answer_channel(asker), payload })
+                Some(Published::new(answer_channel(asker), payload))
             }
             Message::Answer { number, answer } => {
                 if let Some(arrivals) = self.state().open.get_mut(&number) {
@@ -110,7 +110,7 @@ impl Inquiries {
         };
 
         let payload = serial::encode(&Message::Question { asker: self.asker, number: inquiry.number, question });
-        let publish = ChannelCall::Publish(vec![Published { channel: self.question_channel(), payload }]);
+        let publish = ChannelCall::Publish(vec![Published::new(self.question_channel(), payload)]);
         let asked = count_others(backend, publish).await;
         let has_late_peer = self.state().has_late_peer;
         let mut expected = if has_late_peer { self.count_responsive(backend, asked).await } else { asked };

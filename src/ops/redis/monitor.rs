@@ -97,7 +97,7 @@ impl Feed {
                 let payloads = std::mem::take(&mut *self.backlog());
                 if payloads.is_empty() { Poll::Pending } else { Poll::Ready(payloads) }
             });
-            let messages = payloads.await.into_iter().map(|text| Published { channel: self.channel.clone(), payload: text.into() });
+            let messages = payloads.await.into_iter().map(|text| Published::new(self.channel.clone(), text.into()));
 
             let starts = self.starts.load(SeqCst);
             // This fails only if the peer has stopped.

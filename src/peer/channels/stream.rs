@@ -63,12 +63,12 @@ impl Outbound {
         }
     }
 
-    fn push_parts(&mut self, Published { channel, payload }: &Published) {
+    fn push_parts(&mut self, Published { channel, payload, database }: &Published) {
         self.close_frame();
 
         let count = payload.len().div_ceil(PART_BYTES);
         for (index, bytes) in payload.chunks(PART_BYTES).enumerate() {
-            let part = Published { channel: channel.clone(), payload: payload.slice_ref(bytes) };
+            let part = Published { channel: channel.clone(), payload: payload.slice_ref(bytes), database: *database };
             self.end += part.bytes() as u64;
             let frame = ChannelMessage::Part { position: self.end, part, is_first: index == 0, is_last: index + 1 == count };
             self.frames.push_back((self.end, frame));
@@ -144,7 +144,7 @@ impl Inbound {
         payload.extend_from_slice(&part.payload);
 
         if is_last {
-            let message = Published { channel: part.channel, payload: payload.into_boxed_slice().into() };
+            let message = Published { payload: payload.into_boxed_slice().into(), ..part };
             self.waiting_bytes += message.bytes() as u64;
             self.waiting.push_back(message);
         } else if payload.len() < RESP_COMMAND_BYTES_MAX {

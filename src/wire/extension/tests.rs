@@ -333,14 +333,9 @@ fn channel_messages_match_the_golden_file() {
     let messages = [
         ChannelMessage::Announce { number: 7, is_reset: true, counts, missed: Vec::new() },
         ChannelMessage::Announced(7),
-        ChannelMessage::Publish { position: 9, messages: vec![Published { channel: "a".into(), payload: "b".into() }] },
+        ChannelMessage::Publish { position: 9, messages: vec![Published::new("a".into(), "b".into())] },
         ChannelMessage::Received(9),
-        ChannelMessage::Part {
-            position: 9,
-            part: Published { channel: "a".into(), payload: "b".into() },
-            is_first: true,
-            is_last: false,
-        },
+        ChannelMessage::Part { position: 9, part: Published::new("a".into(), "b".into()), is_first: true, is_last: false },
     ];
     let envelopes = messages.map(|message| ChannelEnvelope { recipient: crate::vclock::Generation(3), message });
     assert_golden(ExtensionKind::Channels, &envelopes, encode_channels, decode_channels);

@@ -3,10 +3,11 @@
 use crate::auth::Action;
 use crate::limits::{CHANNEL_BYTES_MAX, RESP_COMMAND_BYTES_MAX};
 use crate::message::channel::{ChannelCall, Topic};
+use crate::message::is_reserved_name;
 use crate::message::reserved_channels::is_sentinel_channel;
-use crate::message::{INTERNAL_PREFIX, is_reserved_name};
 use crate::ops::Backend;
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::execution::channels::{shard_channel, shard_name};
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::glob::Pattern;
 use crate::ops::redis::response::{CommandResult, Response, bounded};
@@ -14,19 +15,6 @@ use bytes::Bytes;
 
 /// The channel on which a peer tells Sentinel clients where to connect.
 pub(crate) const SWITCH_MASTER: &str = "+switch-master";
-
-const SHARD_PREFIX: &[u8] = b"shard:";
-
-/// The channel that carries a shard channel. Its name is reserved, so that neither SUBSCRIBE nor a pattern reaches it.
-pub(crate) fn shard_channel(name: &[u8]) -> Bytes {
-    [&INTERNAL_PREFIX[..], SHARD_PREFIX, name].concat().into()
-}
-
-/// The inverse of [`shard_channel`].
-#[inline]
-pub(crate) fn shard_name(channel: &Bytes) -> Option<Bytes> {
-    Some(channel.slice_ref(channel.strip_prefix(INTERNAL_PREFIX)?.strip_prefix(SHARD_PREFIX)?))
-}
 
 /// `PUBLISH channel message`. In a block or script the message is sent after the commit, and the reply is the count until then.
 pub(crate) async fn publish(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {

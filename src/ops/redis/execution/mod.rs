@@ -9,7 +9,7 @@
 //! file named after its subject, such as `strings`, `sorted_sets`, `rename` or `scan`.
 
 mod batch_reads;
-mod channels;
+pub(super) mod channels;
 pub(super) mod collection;
 pub(super) mod combine;
 mod cursors;

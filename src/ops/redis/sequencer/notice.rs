@@ -70,7 +70,7 @@ impl<'a> Outbox<'a> {
     /// Submits a notice at once, so that it precedes the release of the lock. It is dropped if publishers are held up.
     pub fn send(&mut self, backend: &'a impl RedisBackend, notice: &Notice) {
         if self.0.len() < Self::NOTICES_MAX {
-            let messages = vec![Published { channel: notice_channel(), payload: serial::encode(notice) }];
+            let messages = vec![Published::new(notice_channel(), serial::encode(notice))];
             // A head comes from the sequencer itself, which it would only wake again.
             let publish = if notice.report.is_some() { ChannelCall::Publish } else { ChannelCall::PublishElsewhere };
             self.0.push(backend.call_channels(publish(messages)).map(drop).boxed_local());

@@ -111,10 +111,10 @@ impl KeyEvent {
         let KeyEvent { event, key, notifications } = self;
         let channels = [(Class::KeyChannels, key_prefix, key, event), (Class::EventChannels, event_prefix, event, key)];
 
-        channels.into_iter().filter(|(class, ..)| notifications.has(*class)).map(|(_, prefix, name, payload)| Published {
-            channel: [prefix.as_bytes(), name].concat().into(),
-            payload: payload.clone(),
-        })
+        channels
+            .into_iter()
+            .filter(|(class, ..)| notifications.has(*class))
+            .map(|(_, prefix, name, payload)| Published::new([prefix.as_bytes(), name].concat().into(), payload.clone()))
     }
 }
 
