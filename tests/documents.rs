@@ -59,8 +59,11 @@ async fn http_paths_index_into_arrays() {
         ("DELETE /doc/u/tags/-1", "", 400, r#"["z","b"]"#),
         ("PUT /doc/u/tags/1", r#"{"m":[1.0,2],"x":1}"#, 201, r#"["z",{"m":[1.0,2],"x":1}]"#),
         ("PATCH /doc/u/tags/1", "\u{feff}{\"x\":null,\"y\":2}", 204, r#"["z",{"m":[1.0,2],"y":2}]"#),
-        ("DELETE /doc/u/tags/0", "", 204, r#"[{"m":[1.0,2],"y":2}]"#),
+        ("DELETE /doc/u/tags/0", "", 428, r#"["z",{"m":[1.0,2],"y":2}]"#),
+        ("DELETE /doc/u?path=tags.1.m.0", "", 428, r#"["z",{"m":[1.0,2],"y":2}]"#),
+        ("PATCH /doc/u/tags/0", "null", 204, r#"[{"m":[1.0,2],"y":2}]"#),
         ("PATCH /doc/u/tags/0/m/1", "null", 204, r#"[{"m":[1.0],"y":2}]"#),
+        ("DELETE /doc/u/tags/0/y", "", 204, r#"[{"m":[1.0]}]"#),
     ] {
         store.http.call(request, body, status).await;
         assert_eq!(store.http.call("GET /doc/u/tags", "", 200).await, tags, "{request}");
@@ -70,13 +73,28 @@ async fn http_paths_index_into_arrays() {
     // Names in the body of a merge patch are never indexes (RFC 7396).
     store.http.call("PATCH /doc/u/tags", "\u{feff}{\"0\":1}", 204).await;
     assert_eq!(store.http.call("GET /doc/u", "", 200).await, r#"{"tags":{"0":1}}"#);
+    store.http.call("DELETE /doc/u/tags/0", "", 204).await;
 
     let context = store.stdout("put c [0] --print-context").await;
     for sibling in ["[1]", "[2]"] {
         store.stdout(&format!("put c {sibling} --context={context}")).await;
     }
-    for (method, body, status) in [("PUT", "3", 409), ("PATCH", "3", 409), ("DELETE", "", 409), ("GET", "", 300)] {
+    for (method, body, status) in [("PUT", "3", 409), ("PATCH", "3", 409), ("DELETE", "", 428), ("GET", "", 300)] {
         store.http.call(&format!("{method} /doc/c/0"), body, status).await;
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_delete_removes_one_element() {
+    let store = Store::start("documents-repeated").await;
+    for (request_header, response_header) in [("If-Match", "etag"), ("Henge-Context", "henge-context")] {
+        store.http.call("PUT /doc/u", r#"{"tags":["a","b","c"]}"#, 201).await;
+        let read = store.http.get("/doc/u/tags").await;
+        let headers = [(request_header, read.headers[response_header].as_str())];
+
+        store.http.request("DELETE", "/doc/u/tags/0", &headers, None).await.assert_status(204, "");
+        store.http.request("DELETE", "/doc/u/tags/0", &headers, None).await;
+        assert_eq!(store.http.call("GET /doc/u/tags", "", 200).await, r#"["b","c"]"#, "{request_header}");
     }
 }
 

@@ -96,7 +96,8 @@ async fn http_keeps_numbers() {
         store.http.call("PUT /doc/k", &format!(r#"{{"list":[0,{{}},{number}]}}"#), 201).await;
         store.http.call("PATCH /doc/k", &format!(r#"{{"n":{number}}}"#), 204).await;
         store.http.call("PATCH /doc/k/list/1", &format!(r#"{{"n":{number}}}"#), 204).await;
-        store.http.call("DELETE /doc/k/list/2", "", 204).await;
+        let list = store.http.get("/doc/k/list").await;
+        store.http.request("DELETE", "/doc/k/list/2", &[("If-Match", list.etag())], None).await.assert_status(204, "");
         store.http.call("PUT /doc/k/list/0", number, 201).await;
         assert_eq!(store.http.call("GET /doc/k", "", 200).await, document);
         assert_eq!(store.http.call("GET /doc/k/list/1/n", "", 200).await, number);

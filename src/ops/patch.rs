@@ -3,6 +3,7 @@
 //! A merge patch of the whole document cannot address an array element: by RFC 7396 it would replace the array. So the element is
 //! read, merged here, and written back, which fails if the array has changed in between.
 
+use super::element::{enters_array, may_index};
 use super::{
     Backend, Change, Consistency, Lookup, Part, Read, Renewal, RenewalError, Scope, Verdict, Write, WriteOptions, unexpected_reply,
 };
@@ -147,25 +148,15 @@ fn is_empty_patch(change: &Change) -> bool {
     matches!(strip_bom(json).trim_ascii(), [b'{', members @ .., b'}'] if members.iter().all(|byte| b" \t\r\n".contains(byte)))
 }
 
-/// True if a segment may be an array index. Only a current value tells whether it is.
-fn may_index(path: &Path) -> bool {
-    path.segments().any(|segment| segment.bytes().all(|byte| byte.is_ascii_digit()))
-}
-
 /// The change that patches `path` in a document; `None` unless the path leads into an array.
 fn patch_element(found: &Found, path: &Path, patch: &[u8]) -> Result<Option<Change>, PatchError> {
-    let enters_array = |at: &Path, value: &Value| match value {
-        Value::Json(json) => at.contains(path) && array::enters_array(json, &path.segments_below(at)),
-        _ => false,
-    };
-
     for conflict in &found.conflicts {
-        if Path::parse(&conflict.path).is_ok_and(|at| conflict.values.iter().any(|value| enters_array(&at, value))) {
+        if Path::parse(&conflict.path).is_ok_and(|at| conflict.values.iter().any(|value| enters_array(value, &at, path))) {
             return Err(PatchError::ArrayHasSiblings(path.clone()));
         }
     }
 
-    let Some(Value::Json(document)) = found.value.as_ref().filter(|value| enters_array(&Path::ROOT, value)) else {
+    let Some(Value::Json(document)) = found.value.as_ref().filter(|value| enters_array(value, &Path::ROOT, path)) else {
         return Ok(None);
     };
     let current = array::select(document, &path.segments_below(&Path::ROOT)).unwrap_or_default();

@@ -77,7 +77,9 @@ async fn check_patches(endpoint: &Endpoint) {
     }
     send(endpoint, "PUT", "/doc/d/other", ("If-Match", untouched.etag()), "1").await.assert_status(204, "");
     send(endpoint, "PATCH", "/doc/d/new", ABSENT, r#"{"a":1,"b":null}"#).await.assert_status(204, "");
-    send(endpoint, "DELETE", "/doc/d/list/1", PRESENT, "").await.assert_status(204, "");
+    send(endpoint, "DELETE", "/doc/d/list/1", PRESENT, "").await.assert_status(428, "precondition-required");
+    let list = endpoint.get("/doc/d/list").await;
+    send(endpoint, "DELETE", "/doc/d/list/1", ("If-Match", list.etag()), "").await.assert_status(204, "");
     // A patch of a missing element must not replace the array.
     for (header, status) in [(ABSENT, 400), (("If-None-Match", "\"foreign\""), 400), (PRESENT, 412)] {
         for path in ["/doc/d/list/1", "/doc/d/list/name"] {

@@ -152,23 +152,10 @@ async fn the_recipe_resends_only_requests_that_cannot_count_twice() {
         ("POST", "/doc/u/views", &[JSON]),
         ("POST", "/doc/u?path=views", &[JSON]),
         ("POST", "/transact", &[JSON]),
-        ("DELETE", "/doc/u/tags/0", &[]),
-        ("DELETE", "/doc/u/tags/1%30?w=all", &[]),
-        // nginx itself reads this path as /0.
-        ("DELETE", "/doc/%2E%2E/0", &[]),
-        ("DELETE", "/doc/u?path=tags.0", &[]),
-        ("DELETE", "/doc/u/tags?w=all&path=12&strict", &[]),
-        ("DELETE", "/doc/u?%70ath=tags%2e%30", &[]),
     ] {
         assert_eq!(attempts(method, path, headers).await, 1, "{method} {path}");
     }
-    for (method, path) in [
-        ("GET", "/doc/u/tags/0"),
-        ("DELETE", "/kv/a/0"),
-        ("DELETE", "/doc/7"),
-        ("DELETE", "/doc/u?path=home.line2&deadline=5000"),
-        ("DELETE", "/keys?prefix=a"),
-    ] {
+    for (method, path) in [("GET", "/doc/u"), ("DELETE", "/kv/a"), ("DELETE", "/keys?prefix=a")] {
         assert_eq!(attempts(method, path, &[]).await, 3, "{method} {path}");
     }
 }

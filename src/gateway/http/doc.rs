@@ -15,6 +15,7 @@ use crate::auth::Action;
 use crate::limits::{BATCH_ENTRIES_MAX, DOCUMENT_BYTES_MAX};
 use crate::message::Body;
 use crate::ops::Change;
+use crate::ops::element::is_element;
 use crate::ops::patch::{Patch, PatchError};
 use crate::vclock::strip_bom;
 use axum::extract::{Extension, Request};
@@ -85,6 +86,12 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (target, head) = parse_write(&state, &request.into_parts().0, &[])?;
+
+    // Libraries and proxies repeat a DELETE whose response was lost, as RFC 9110 allows.
+    if !head.names_version() && is_element(state.backend(), &target.key, &target.path, head.options.deadline_ms).await? {
+        let detail = "if this delete were repeated, it would remove the next element of the array too; nothing was done";
+        return Err(Problem::new(Kind::PreconditionRequired, detail));
+    }
     write(&state, &target, &head, Change::Delete { path: target.path.to_text() }, StatusCode::NO_CONTENT).await
 }
 

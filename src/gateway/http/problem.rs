@@ -29,6 +29,7 @@ pub(super) enum Kind {
     CursorGone,
     LengthRequired,
     PreconditionFailed,
+    PreconditionRequired,
     NoPreconditions,
     TooLarge,
     UnsupportedType,
@@ -175,6 +176,12 @@ impl Kind {
                 name: "precondition-failed",
                 title: "A precondition is false",
                 next: "GET it without a precondition for the current value and ETag",
+            },
+            PreconditionRequired => Metadata {
+                status: StatusCode::PRECONDITION_REQUIRED,
+                name: "precondition-required",
+                title: "The request must name the version that it changes",
+                next: "GET the array, and send the ETag of that response in If-Match, or its Henge-Context",
             },
             NoPreconditions => Metadata {
                 status: StatusCode::NOT_IMPLEMENTED,

@@ -11,7 +11,7 @@ use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
-use crate::message::{Expiry, Failure, FailureKind};
+use crate::message::{Condition, Expiry, Failure, FailureKind};
 use crate::ops::{Change, Guard, RenewalError, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -50,6 +50,12 @@ impl WriteRequest {
             transaction::check_options("w", request.options.w, &request.options.context)?;
         }
         Ok(request)
+    }
+
+    /// True if it has an ETag or a context, so that a repetition cannot change a later version.
+    pub(super) fn names_version(&self) -> bool {
+        let has_etag = self.options.guard.conditions.iter().any(|condition| matches!(condition, Condition::Matches(_)));
+        has_etag || !self.options.context.is_empty()
     }
 
     fn is_conditional(&self) -> bool {
