@@ -38,13 +38,24 @@ async function start(address) {
   return { server, latest, limiter };
 }
 
+/** ioredis does not send a block again if its connection has closed between the replies to MULTI and EXEC. */
+async function verdict(limiter, id) {
+  try {
+    return (await limiter.limit(id)) ? "blocked" : "admitted";
+  } catch (error) {
+    if (error.name !== "AbortError") throw error;
+    return "unknown";
+  }
+}
+
 const sites = await Promise.all(argv.slice(2).map(start));
 for (let number = 1; ; number++) {
   const earlierLosses = losses;
   sites.forEach(({ server }, index) => server.emit("tick", index, number));
 
-  const blocked = await Promise.all(Array.from({ length: 3 * LIMIT }, (_, index) => sites[index % 3].limiter.limit(number)));
-  assert.equal(blocked.filter((isBlocked) => !isBlocked).length, LIMIT);
+  const verdicts = await Promise.all(Array.from({ length: 3 * LIMIT }, (_, index) => verdict(sites[index % 3].limiter, number)));
+  const count = (wanted) => verdicts.filter((found) => found === wanted).length;
+  assert.ok(count("admitted") <= LIMIT && count("admitted") + count("unknown") >= LIMIT, `${verdicts}`);
 
   const sockets = await sites[number % 3].server.fetchSockets().catch(() => []);
   const isComplete = () => sockets.length === 3 && sites.every(({ latest }) => latest.every((last) => last === number));
