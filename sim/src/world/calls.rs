@@ -113,6 +113,8 @@ pub(super) struct Calls {
     pending: BTreeMap<Origin, (usize, Handler)>,
     /// The transactions to which no peer has replied, including those that their clients have given up.
     unanswered: BTreeSet<Origin>,
+    /// The number of writes with a retry token so far. They are in no history, but each may take a dedup entry.
+    pub(super) retriable_writes: usize,
 }
 
 impl World {
@@ -125,6 +127,10 @@ impl World {
         deadline_ms: u32,
         on_end: impl FnOnce(&mut World, Response) + 'static,
     ) {
+        if matches!(call, Call::Request(Request::Write(write)) if write.retry.is_some()) {
+            self.calls.retriable_writes += 1;
+        }
+
         let origin = Origin { client, request: self.sequence };
         self.calls.pending.insert(origin, (node, Box::new(on_end)));
         let delay = self.client_delay(node, client);

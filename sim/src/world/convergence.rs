@@ -186,7 +186,7 @@ impl World {
         let Some(peer) = node.peer.as_ref() else { return };
         let (store, load) = (peer.store(), peer.load());
         let keys = u64::from(self.plan.clients.keys) + (crdt::KEYS.len() + self.named_keys.len()) as u64;
-        let writes = self.history.writes().len();
+        let writes = self.history.writes().len() + self.calls.retriable_writes;
         let measured = [
             ("held outputs", node.held.len() as u64, HELD_MAX as u64),
             ("bytes queued for the WAL", store.pending_bytes() as u64, PENDING_BYTES_MAX as u64),
