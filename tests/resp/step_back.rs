@@ -101,6 +101,11 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
 
     let status = henge(&["status", "--wide", "--peer", &other.address]).await.stdout;
     assert_contains(&status, &[&format!("{} has stepped back, because it responds much later", slow.name)]);
+    until("the console shows it", async || {
+        let overview = other.http().get("/overview").await.json();
+        (overview["peers"][victim]["state"] == "slow" && overview["health"]["level"] == "degraded").then_some(())
+    })
+    .await;
     let ready = slow.http().get("/readyz/serial").await;
     assert_eq!((ready.status, ready.header("henge-slow")), (200, Some("lag")));
 

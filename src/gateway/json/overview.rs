@@ -11,7 +11,7 @@ use crate::message::{Status, ViewState};
 use crate::ops::redis::SerialUsage;
 use crate::ring::{MemberId, MemberInfo};
 use crate::server::names::DisplayNames;
-use crate::server::{Principal, Survey};
+use crate::server::{Ability, Principal, Survey};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -115,12 +115,14 @@ fn members(Survey { report, topology, .. }: &Survey) -> Vec<MemberInfo> {
     members
 }
 
-/// The state in `henge status`, or `suspect` for a member that responds although this peer's failure detector doubts it.
+/// The state in `henge status`, or `suspect` for a member that responds although this peer's failure detector doubts it, or `slow`
+/// for one that has stepped back.
 fn state(survey: &Survey, member: MemberId, response: Result<&Status, &str>) -> &'static str {
     let mut views = survey.statuses.get(&survey.report.me.member).into_iter().flatten().flat_map(|own| &own.gossip.others);
     match response {
         Err(_) => "down",
         Ok(_) if views.any(|view| view.member == member && view.state != ViewState::Alive) => "suspect",
+        Ok(_) if survey.readiness.get(&member).is_some_and(|peer| peer.can(Ability::KeepPace).is_err()) => "slow",
         Ok(status) => crate::gateway::health::state(&status.member),
     }
 }

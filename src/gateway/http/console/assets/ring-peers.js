@@ -27,14 +27,14 @@ export function drawZones(zones, id) {
 export function drawPeers(nodes) {
   return nodes.map(({ peer, x, y, radius, color, tag }) => {
     const attributes = { class: `peer ${stateTone(peer.state)} ${peer.role}`, "data-member": peer.member, "--color": color };
-    const name = shorten(peer.name, 14) + (peer.state === "up" ? "" : ` (${peer.state})`);
     return svg(
       "g",
       { ...attributes, transform: `translate(${x} ${y})` },
+      svg("title", {}, `${peer.name} (${peer.state})`),
       svg("circle", { class: "halo", r: radius * 1.22 }),
       svg("circle", { r: radius }),
       svg("text", { class: "tag", "--size": radius * (radius > 20 ? 0.8 : 1.05) }, tag),
-      nodes.length <= FEW_PEERS && svg("text", { class: "name", y: radius + 20 }, name),
+      nodes.length <= FEW_PEERS && svg("text", { class: "name", y: radius + 20 }, shorten(peer.name, 14)),
     );
   });
 }
