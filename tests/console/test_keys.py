@@ -271,6 +271,86 @@ def test_siblings_are_resolved_with_a_click(page: Page, peer: HttpPeer) -> None:
     assert response.headers["Content-Type"] == "video/mp4" and response.content == LARGE
 
 
+def test_a_key_at_a_typed_url_shows_each_edit(page: Page, peer: HttpPeer) -> None:
+    peer.put("/doc/user:bob", '{"n": 1}')
+    page.goto(f"{peer.url}/?from=chat#keys/user:bob")
+    for old, new in [("1", "22"), ("22", "333")]:
+        edit(page, old, new)
+        submit(page, "Save")
+        expect(page.locator("#entry .value .number")).to_have_text(new)
+    assert peer.get("/doc/user:bob").json() == {"n": 333}
+
+
+def test_a_change_of_the_format_keeps_the_bytes(page: Page, peer: HttpPeer) -> None:
+    peer.put("/kv/spelled", b"hi\xff", "application/octet-stream")
+    open_key(page, peer, "spelled")
+    click(page, "Edit")
+    chosen, text = page.get_by_label("Format"), page.locator("textarea")
+    chosen.select_option("text")
+    expect(page.get_by_role("dialog")).to_contain_text("not text")
+    expect(chosen).to_have_value("hex")
+
+    text.fill("68 69 0d 0a")
+    for name, spelled in [("text", "hi\n"), ("hex", "68 69 0d 0a"), ("text", "hi\n")]:
+        chosen.select_option(name)
+        expect(text).to_have_value(spelled)
+    submit(page, "Save")
+    assert peer.get("/kv/spelled").content == b"hi\r\n"
+
+
+def test_siblings_are_merged_by_typing_and_a_survivor_is_reported(page: Page, peer: HttpPeer) -> None:
+    peer.put("/doc/basket", '{"items": []}')
+    context = peer.context("/doc/basket")
+    for text in ['["milk"]', '["eggs"]']:
+        peer.put("/doc/basket/items", text, context=context)
+    open_key(page, peer, "basket")
+
+    click(page, "Type a merged value")
+    peer.put("/doc/basket/items", '["tea"]', context=context)
+    page.locator("textarea").fill('["milk", "eggs"]')
+    submit(page, "Save")
+    expect(page.locator("#toast")).to_have_text("Written, but the key has siblings.")
+
+    click(page, "Type a merged value")
+    page.locator("textarea").fill('["milk", "eggs", "tea"]')
+    submit(page, "Save")
+    expect(page.locator("#toast")).to_have_text("Resolved")
+    assert peer.get("/doc/basket").json() == {"items": ["milk", "eggs", "tea"]}
+
+    click(page, "Delete")
+    peer.put("/doc/basket/owner", '"ada"')
+    submit(page, "Delete")
+    expect(page.locator("#toast")).to_contain_text("The key still exists")
+
+
+def test_a_save_that_outlasts_cancel_is_shown(page: Page, peer: HttpPeer) -> None:
+    peer.put("/kv/late", "old", "text/plain")
+    open_key(page, peer, "late")
+    edit(page, "old", "new")
+    held = []
+    page.route("**/batch/put", lambda route: held.append(route))
+    with page.expect_request("**/batch/put"):
+        click(page, "Save")
+    click(page, "Cancel")
+    expect(page.locator("dialog")).to_have_count(0)
+
+    held[0].continue_()
+    expect(page.locator("#entry .value")).to_have_text("new")
+    expect(page.locator("#toast")).to_have_text("Saved")
+
+
+def test_a_delete_keeps_the_pages_of_the_list(page: Page, peer: HttpPeer) -> None:
+    peer.put_all(*({"key": f"long/{number:03}", "json": number} for number in range(110)))
+    page.goto(f"{peer.url}/#keys")
+    page.get_by_label("Key prefix").fill("long/")
+    expect(page.locator("#key-list a")).to_have_text([f"long/{number:03}" for number in range(100)])
+    click(page, "Load more")
+    page.get_by_role("link", name="long/105").click()
+    click(page, "Delete")
+    submit(page, "Delete")
+    expect(page.locator("#key-status")).to_have_text("109 keys")
+
+
 def test_files_come_back_unchanged(page: Page, peer: HttpPeer) -> None:
     page.goto(f"{peer.url}/#keys")
     for name, content_type, data in [("a.json", "application/json", b'{ "b":1, "a":2 }\n'), ("b.png", "image/png", LARGE)]:

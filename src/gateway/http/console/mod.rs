@@ -34,8 +34,8 @@ const ASSETS: &[(&str, &str)] = assets![
     "shortcuts.js" "serial-keys.js" "serial-queues.js" "serial-store.js" "serial-value.js"
 ];
 
-pub(super) async fn page(request: Request) -> HandlerResult {
-    serve(&request, "text/html; charset=utf-8", include_str!("assets/index.html"))
+pub(super) async fn page() -> HandlerResult {
+    serve("text/html; charset=utf-8", include_str!("assets/index.html"))
 }
 
 pub(super) async fn asset(request: Request) -> HandlerResult {
@@ -47,7 +47,7 @@ pub(super) async fn asset(request: Request) -> HandlerResult {
         Some("svg") => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
-    serve(&request, content_type, text)
+    serve(content_type, text)
 }
 
 pub(super) async fn overview(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
@@ -59,7 +59,7 @@ pub(super) async fn overview(Extension(state): Extension<AppState>, request: Req
     Ok(([(CONTENT_TYPE, "application/json")], body.clone()).into_response())
 }
 
-fn serve(request: &Request, content_type: &'static str, text: &'static str) -> HandlerResult {
-    Query::parse(request.uri().query(), &[])?;
+/// Ignores any query, which proxies with a login and chat programs add to links.
+fn serve(content_type: &'static str, text: &'static str) -> HandlerResult {
     Ok(([(CONTENT_TYPE, content_type), (CONTENT_SECURITY_POLICY, POLICY), (REFERRER_POLICY, "no-referrer")], text).into_response())
 }

@@ -1,6 +1,6 @@
 // Modal forms. The browser's dialog element traps the focus and restores it afterwards.
 
-import { html, messageOf } from "./dom.js";
+import { html, messageOf, toast } from "./dom.js";
 
 /**
  * @typedef {object} Form
@@ -12,7 +12,11 @@ import { html, messageOf } from "./dom.js";
  * @property {(signal: AbortSignal) => unknown} [action] The form stays open if it throws or returns false. Closing aborts `signal`.
  */
 
-/** Shows a form until it is submitted (true) or cancelled (false). @param {Form} options @returns {Promise<boolean>} */
+/**
+ * Shows a form until it is closed, and returns whether its action has succeeded. That may be after Cancel, which cannot take back
+ * a request.
+ * @param {Form} options @returns {Promise<boolean>}
+ */
 export function openForm({ title, body, submit, tone = "primary", required = false, action }) {
   const error = html("p", { class: "notice bad", role: "alert" });
   const cancel = html("button", { type: "button", hidden: required }, "Cancel");
@@ -27,16 +31,24 @@ export function openForm({ title, body, submit, tone = "primary", required = fal
   form.addEventListener("input", () => (isEdited = true));
   dialog.addEventListener("cancel", (event) => (isEdited || required) && event.preventDefault());
   form.addEventListener("keydown", (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && form.requestSubmit());
+
+  async function run() {
+    try {
+      return (await action?.(closed.signal)) !== false;
+    } catch (failure) {
+      if (dialog.open) error.textContent = messageOf(failure);
+      else if (failure !== closed.signal.reason) toast(messageOf(failure), "bad");
+      return false;
+    }
+  }
+  let succeeded = Promise.resolve(false);
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
     if (accept.ariaBusy) return;
     accept.ariaBusy = "true";
     error.textContent = "";
-    try {
-      if ((await action?.(closed.signal)) !== false) dialog.close("submitted");
-    } catch (failure) {
-      error.textContent = messageOf(failure);
-    }
+    succeeded = run();
+    if (await succeeded) dialog.close();
     accept.ariaBusy = null;
   });
 
@@ -46,7 +58,7 @@ export function openForm({ title, body, submit, tone = "primary", required = fal
     dialog.addEventListener("close", () => {
       closed.abort();
       dialog.remove();
-      resolve(dialog.returnValue === "submitted");
+      resolve(succeeded);
     });
   });
 }

@@ -20,6 +20,23 @@ function editableForm(bytes) {
   return { format: "hex", text: toHex(bytes) };
 }
 
+/** The bytes that a text area stands for. @param {string} format @param {string} text */
+const bytesOf = (format, text) =>
+  format === "hex" ? fromHex(text) : utf8(text.replaceAll("\n", format === "crlf" ? "\r\n" : "\n"));
+
+/**
+ * Spells a value in another format. Text stays as it is typed, unless one of the two is hexadecimal.
+ * @param {string} text @param {string} from @param {string} to
+ */
+function convert(text, from, to) {
+  if (to === "hex") return { format: to, text: toHex(bytesOf(from, text)) };
+  if (from !== "hex") return { format: to, text };
+
+  const form = editableForm(fromHex(text));
+  if (form.format === "hex") throw new Error("These bytes are not text.");
+  return { format: to === "json" ? to : form.format, text: form.text };
+}
+
 /** An input for an expiry. @param {number | null} initial */
 export function expiryField(initial) {
   const seconds = input({ type: "number", min: 1, placeholder: "never", value: ttlUntil(initial) });
@@ -28,7 +45,7 @@ export function expiryField(initial) {
   return { element: field("Expires in seconds", seconds), isChanged, read: () => (isChanged() ? entered() : initial) };
 }
 
-/** The inputs for a value. @param {{format: string, text: string, type: string}} initial @param {HTMLElement} expiry */
+/** The inputs for a value. @param {{format: string, text: string, type: string}} initial @param {HTMLElement | null} expiry */
 function valueFields(initial, expiry) {
   const options = Object.entries(FORMATS).map(([value, label]) =>
     html("option", { value, selected: value === initial.format }, label),
@@ -38,14 +55,22 @@ function valueFields(initial, expiry) {
   const text = html("textarea", { rows: 14, spellcheck: "false", autocapitalize: "off" });
   text.value = initial.text;
   text.setSelectionRange(0, 0);
-  format.addEventListener("change", () => (type.disabled = format.value === "json"));
+
+  let current = initial.format;
+  const refusal = html("p", { class: "notice warn", role: "status" });
+  format.addEventListener("change", () => {
+    try {
+      ({ format: current, text: text.value } = convert(text.value, current, format.value));
+      refusal.textContent = "";
+    } catch (error) {
+      refusal.textContent = messageOf(error);
+    }
+    format.value = current;
+    type.disabled = current === "json";
+  });
 
   function readValue() {
-    if (format.value !== "json") {
-      const bytes =
-        format.value === "hex" ? fromHex(text.value) : utf8(text.value.replaceAll("\n", format.value === "crlf" ? "\r\n" : "\n"));
-      return { bytes, type: type.value.trim() };
-    }
+    if (format.value !== "json") return { bytes: bytesOf(format.value, text.value), type: type.value.trim() };
     try {
       return { json: parseJson(text.value) };
     } catch (error) {
@@ -53,14 +78,33 @@ function valueFields(initial, expiry) {
     }
   }
   const row = html("div", { class: "row" }, field("Format", format), field("Content type", type), expiry);
-  return { elements: [field("Value", text), row], read: readValue };
+  return { elements: [field("Value", text), row, refusal], read: readValue };
+}
+
+/** The form's contents for a value that is JSON or bytes. Any other starts empty. @param {Value | null} value */
+function initialForm(value) {
+  if (value?.kind === "bytes") return { ...editableForm(value.bytes), type: value.type };
+  return { format: "json", text: value?.kind === "json" ? JSON.stringify(value.json, null, 2) : "", type: "" };
+}
+
+/**
+ * Lets the user type a value, starting from `first`, and passes it to `save`. Returns true if that has succeeded.
+ * @param {Value} first @param {(value: Value) => Promise<boolean>} save
+ */
+export function composeValue(first, save) {
+  const value = valueFields(initialForm(first), null);
+  const action = () => {
+    const content = value.read();
+    return save(content.bytes ? { kind: "bytes", ...content } : { kind: "json", json: content.json });
+  };
+  return openForm({ title: "Replace the siblings", body: value.elements, submit: "Save", action });
 }
 
 /** Returns the new key, or null if the user cancels. @param {number} database @param {string} prefix */
 export async function createKey(database, prefix) {
   const name = input({ required: true, value: prefix });
   const expiry = expiryField(null);
-  const value = valueFields({ format: "json", text: "", type: "" }, expiry.element);
+  const value = valueFields(initialForm(null), expiry.element);
   const action = async () => {
     const content = value.read();
     const entry = await read(keyIn(database, name.value));
@@ -78,11 +122,7 @@ export function editValue(entry, why) {
   const common = commonExpiry(entry, why, "");
   const isMixed = common === "mixed";
   const expiry = expiryField(isMixed ? null : common);
-  const initial =
-    old?.kind === "bytes"
-      ? { ...editableForm(old.bytes), type: old.type }
-      : { format: "json", text: old?.kind === "json" ? JSON.stringify(old.json, null, 2) : "", type: "" };
-  const value = valueFields(initial, expiry.element);
+  const value = valueFields(initialForm(old), expiry.element);
 
   const action = async () => {
     const content = value.read();

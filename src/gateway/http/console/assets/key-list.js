@@ -36,8 +36,7 @@ async function load(url, isFirst) {
     if (!isFirst) links[0]?.focus();
     nextUrl = page.next;
     more.hidden = !nextUrl;
-    status.className = "dim";
-    status.textContent = `${plural(list.children.length, "key")}${nextUrl ? " so far" : ""}`;
+    showCount();
     markCurrent();
   } catch (error) {
     if (number !== latest) return;
@@ -47,7 +46,20 @@ async function load(url, isFirst) {
   }
 }
 
-export function search() {
+function showCount() {
+  status.className = "dim";
+  status.textContent = `${plural(list.children.length, "key")}${nextUrl ? " so far" : ""}`;
+}
+
+/** Keeps the other keys, so that the user stays on the same page. @param {Bytes} key */
+export function removeFromList(key) {
+  const item = [...list.querySelectorAll("a")].find((link) => link.hash === keyLink(key))?.parentElement;
+  if (!item) return;
+  item.remove();
+  showCount();
+}
+
+function search() {
   clearTimeout(typing);
   return load(`/keys?prefix=${keyToUrl(keyIn(database.selectedIndex, prefix.value))}&limit=${PAGE_KEYS}`, true);
 }

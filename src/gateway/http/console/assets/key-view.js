@@ -1,12 +1,11 @@
 // One key: its value or siblings, and what can be done with them.
 
-import { keyLink } from "./bytes.js";
 import { keyTitle } from "./database.js";
 import { openForm } from "./dialog.js";
 import { button, byId, fill, html, messageOf, toast } from "./dom.js";
 import { editValue } from "./editor.js";
 import { duration } from "./format.js";
-import { search } from "./key-list.js";
+import { removeFromList } from "./key-list.js";
 import { hideReplicas, showReplicas } from "./replicas.js";
 import { renderConflicts } from "./siblings.js";
 import { isSortedSet } from "./sorted-set.js";
@@ -18,13 +17,19 @@ const panel = byId("entry");
 
 /** Counts reads, so that a late response to an earlier one is ignored. */
 let latest = 0;
+/** @type {Bytes | null} */
+let opened = null;
 
-/** @param {Bytes | null} key */
+/** Returns what it shows, or null if the read has failed or is outdated. @param {Bytes | null} key */
 export async function openKey(key) {
   const number = ++latest;
+  opened = key;
   byId("keys").classList.toggle("has-key", key !== null);
   hideReplicas();
-  if (!key) return fill(panel, ...introduction());
+  if (!key) {
+    fill(panel, ...introduction());
+    return null;
+  }
 
   const title = html("h2", { class: "data" }, keyTitle(key));
   const reload = button("Reload", () => openKey(key));
@@ -38,26 +43,33 @@ export async function openKey(key) {
   );
   try {
     const entry = await read(key);
-    if (number === latest)
-      show(
-        entry,
-        explained.catch(() => null),
-        title,
-        reload,
-      );
+    if (number !== latest) return null;
+    const why = explained.catch(() => null);
+    show(entry, why, title, reload);
+    return entry;
   } catch (error) {
     if (number === latest) fill(panel, html("header", {}, title, reload), html("p", { class: "notice bad" }, messageOf(error)));
+    return null;
   }
+}
+
+/**
+ * Reads a key after a write, and reports the result. A concurrent write may have survived it.
+ * @param {Bytes} key @param {"Saved" | "Resolved" | "Deleted"} outcome
+ */
+async function reportWrite(key, outcome) {
+  const entry = await (key === opened ? openKey(key) : read(key).catch(() => null));
+  if (entry && !exists(entry)) removeFromList(key);
+
+  if (entry && outcome === "Deleted" && exists(entry)) toast("The key still exists: another client has written it.", "warn");
+  else if (entry && entry.conflicts.length > 0) toast("Written, but the key has siblings.", "warn");
+  else toast(outcome);
 }
 
 /** @param {Entry} entry @param {Promise<Why | null>} why @param {HTMLElement} title @param {HTMLElement} reload */
 function show(entry, why, title, reload) {
   const { key, value, conflicts, expiresAt } = entry;
-  const done = (/** @type {string} */ message) => {
-    toast(message);
-    if (location.hash === keyLink(key)) openKey(key);
-  };
-  const edit = async () => (await editValue(entry, await why)) && done("Saved");
+  const edit = async () => (await editValue(entry, await why)) && reportWrite(key, "Saved");
   const erase = async () => {
     // A busy counter changes all the time, which a delete with its context would not get past.
     const keepsLaterWrites = value?.kind !== "counter";
@@ -67,8 +79,7 @@ function show(entry, why, title, reload) {
     const body = [html("p", { class: "data" }, keyTitle(key)), html("p", { class: "dim" }, note)];
     const action = () => remove(entry, keepsLaterWrites);
     if (!(await openForm({ title: "Delete this key?", body, submit: "Delete", tone: "danger", action }))) return;
-    done("Deleted");
-    search();
+    await reportWrite(key, "Deleted");
   };
   const whole = conflicts.length === 0 ? value : null;
   const actions = html(
@@ -93,7 +104,7 @@ function show(entry, why, title, reload) {
     panel,
     html("header", {}, title, actions),
     exists(entry) ? facts : remark("This key does not exist."),
-    ...renderConflicts(entry, why, () => done("Resolved")),
+    ...renderConflicts(entry, why, () => reportWrite(key, "Resolved")),
     value && conflicts.length > 0 && html("h3", {}, `${isSorted ? "Members" : "Fields"} without conflicts`),
     value && renderValue(value),
     value?.kind === "counter" && remark("Change a counter with henge incr, or INCR over the Redis protocol."),

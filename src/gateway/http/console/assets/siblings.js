@@ -1,8 +1,9 @@
-// Concurrent values side by side. Keeping one writes it with the context of the read, which supersedes them all.
+// Concurrent values side by side. Keeping one, or typing another, writes it with the context of the read, which supersedes them all.
 
 import { textOf, toHex } from "./bytes.js";
 import { confirm } from "./dialog.js";
 import { button, html } from "./dom.js";
+import { composeValue } from "./editor.js";
 import { commonExpiry, flatteningWarnings } from "./entry.js";
 import { isObject, isWithin, pathNames } from "./json.js";
 import { put, putMember } from "./store.js";
@@ -10,10 +11,11 @@ import { download, rewriteObject } from "./transfer.js";
 import { describe, renderValue } from "./value.js";
 
 /**
- * Returns true if the sibling was written.
+ * Writes a value in the place of the siblings at a path. Returns false if the user declines.
  * @param {Entry} entry @param {Why | null} why @param {string} path @param {Value} value
  */
 async function keep(entry, why, path, value) {
+  if (path && value.kind === "bytes") throw new Error("A field of a document must be JSON.");
   const common = commonExpiry(entry, why, path);
   const expiresAt = common === "mixed" ? null : common;
   const isPlain = value.kind === "bytes" || value.kind === "object" || (value.kind === "json" && !isObject(value.json));
@@ -62,6 +64,8 @@ export function renderConflicts(entry, why, onResolved) {
       path && " at ",
       path && html("code", { class: "data" }, path),
     );
-    return html("section", { class: "conflict" }, heading, html("div", { class: "siblings" }, ...cards));
+    const merge = async () => (await composeValue(values[0], async (value) => keep(entry, await why, path, value))) && onResolved();
+    const actions = !hasInner && html("div", { class: "actions" }, button("Type a merged value", merge));
+    return html("section", { class: "conflict" }, heading, html("div", { class: "siblings" }, ...cards), actions);
   });
 }

@@ -37,6 +37,7 @@ function send(entry, blob, { type, expiresAt, progress, signal }) {
     upload.addEventListener("loadend", () => {
       progress.hidden = true;
       if (upload.status >= 200 && upload.status < 300) resolve();
+      else if (signal.aborted) reject(signal.reason);
       else reject(upload.status ? Problem.parse(upload.status, upload.responseText) : Problem.noResponse());
     });
     signal.addEventListener("abort", () => upload.abort());
