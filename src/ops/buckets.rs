@@ -18,9 +18,9 @@ impl ExistingBuckets {
     }
 
     /// Like [`ExistingBuckets::of`], with another test of a bucket's name.
-    pub async fn tested_by(
-        keys: &[Bytes],
-        exists: impl AsyncFn(&str) -> Result<bool, Failure>,
+    pub async fn tested_by<'a, F: Future<Output = Result<bool, Failure>>>(
+        keys: &'a [Bytes],
+        exists: impl Fn(&'a str) -> F,
     ) -> Result<ExistingBuckets, Failure> {
         let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().filter_map(|key| Some(BucketKey::of(key)?.bucket))));
         let reads = (0..names.len()).map(|index| exists(names[index]));
