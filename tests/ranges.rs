@@ -109,7 +109,7 @@ async fn a_delete_of_many_keys_spares_buckets_and_other_databases() {
 
     fill().await;
     assert_contains(&run(&cluster, "del --prefix acme", 2).await.1, &["This deletes 3 keys", "not 1 key of S3", "--yes"]);
-    assert_contains(&run(&cluster, "del acme*", 0).await.1, &["--prefix"]);
+    assert_contains(&run(&cluster, "del acme*", 2).await.1, &["--prefix"]);
     assert_eq!(run(&cluster, "del --prefix acme --yes --json", 0).await.0, r#"{"deleted":3,"prefix":"acme","skipped":1}"#);
     assert_only_kept().await;
 

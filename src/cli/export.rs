@@ -11,10 +11,13 @@ use super::output_file::{OutputFile, STDOUT};
 use super::patience::Patience;
 use super::request_flags::parse_quorum;
 use super::serial::SerialSource;
+use super::serial_keys::SerialReader;
 use super::tally::Tally;
 use super::transfer::check_written;
 use super::{Exit, GlobalArgs, libraries, output};
+use crate::client::Client;
 use crate::gateway::json::KeyJson;
+use crate::message::browse::KeySearch;
 use crate::message::{DatabaseId, Quorum};
 use bytes::Bytes;
 use fetch::{Exported, Fetcher, Scan};
@@ -79,7 +82,7 @@ struct Summary {
     inexact: Tally<InexactKey>,
     losses: BTreeMap<Loss, u64>,
     uninspected: u64,
-    /// The serial databases that are in use, and are not in this export.
+    /// The serial databases that have keys, and are not in this export.
     serial_databases: Vec<usize>,
 }
 
@@ -177,10 +180,20 @@ async fn copy(fetcher: Fetcher, args: &Args, mut sink: Sink<'_>) -> Result<(), S
         }
         copy_serial(&source, &used.readable, &mut sink).await?;
     } else {
-        sink.summary.serial_databases = used.readable.iter().map(|database| database.index()).collect();
+        for database in used.readable {
+            if may_have_keys(&fetcher.client, database).await {
+                sink.summary.serial_databases.push(database.index());
+            }
+        }
         copy_keys(fetcher, &mut sink).await?;
     }
     sink.file.write(&sink.block).and_then(|()| sink.file.commit()).map_err(Stop::Output)
+}
+
+/// False only if a peer reports that a serial database is empty. Its journal outlasts its keys.
+async fn may_have_keys(client: &Client, database: DatabaseId) -> bool {
+    let first = SerialReader::new(client, database).keys(KeySearch { prefix: Bytes::new(), cursor: 0, limit: 1 }).await;
+    !matches!(first, Ok((keys, None)) if keys.is_empty())
 }
 
 async fn copy_keys(fetcher: Fetcher, sink: &mut Sink<'_>) -> Result<(), Stop> {

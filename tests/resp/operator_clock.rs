@@ -41,7 +41,7 @@ async fn a_machine_that_is_ahead_loads_and_verifies_every_key() {
         }
     }
 
-    servers.shell(&format!("henge load $URL; {ahead} henge export >lines; henge del session"), 0).await;
+    servers.shell(&format!("henge load $URL; {ahead} henge export --sharded >lines; henge del session"), 0).await;
     servers.shell(&format!("{ahead} henge load lines --verify"), 4).await;
     servers.shell(&format!("{ahead} henge load lines"), 0).await;
     take_key(&servers, Frontend::Resp, "session").await;

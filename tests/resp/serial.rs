@@ -385,6 +385,7 @@ async fn an_export_rebuilds_the_serial_databases() {
     let commands = run(&cluster, "export --serial", 0).await;
 
     assert_eq!(redis.call("FLUSHALL").await, "+OK");
+    assert_contains(&run(&cluster, "export -o $/lines --json", 0).await, &["\"serial_dbs\":[]"]);
     redis.send(format!("{commands}{commands}SELECT 0\r\nPING\r\n").as_bytes()).await;
     while let Some(reply) = redis.next().await.filter(|reply| reply != "+PONG") {
         assert!(!reply.starts_with('-'), "{reply}");

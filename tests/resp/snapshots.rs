@@ -76,7 +76,7 @@ async fn large_values_are_loaded_whole_or_named() {
     assert_contains(&servers.shell("henge load dump.rdb", 4).await.stderr, &["key board: ", "try --serial"]);
     servers.shell("redis DEL board; redis SAVE; henge load dump.rdb --verify", 0).await;
     let original = servers.probe_redis().await;
-    servers.shell("redis FLUSHALL; henge export --format resp | redis --pipe", 0).await;
+    servers.shell("redis FLUSHALL; henge export --format resp --sharded | redis --pipe", 0).await;
     assert_eq!(servers.probe_redis().await, original);
 }
 
