@@ -46,8 +46,8 @@ fn refuse_almost_json(bytes: &[u8]) -> Result<(), Exit> {
     let content: String = text.split_inclusive('\n').filter(is_content).collect();
     if looks_like_json(content.as_bytes()) && leaves_from_json(content.as_bytes(), &Path::ROOT).is_ok() {
         let cause = if content.len() < text.len() { "has comments or a code fence" } else { "is not UTF-8" };
-        let message = format!("the value resembles JSON but {cause}; nothing was written; to store it as it is, use put --raw");
-        return Err(Exit::new(Exit::USAGE, message));
+        let remedy = "to store it as text, quote it as a JSON string, or for a whole key use put --raw";
+        return Err(Exit::new(Exit::USAGE, format!("the value resembles JSON but {cause}; nothing was written; {remedy}")));
     }
     Ok(())
 }

@@ -124,10 +124,15 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
 
     let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {
         (Some(file), _) => InputFile::open(file)?,
-        (None, "-") => piped_input(args)?,
+        (None, "-") => InputFile::stdin()?,
         (None, text) if is_verbatim(args) => return Ok((upload, Contents::Small(body_of(args, text.to_owned().into())?))),
         (None, text) => return Ok((upload, Contents::Small(Body::Json(argument_json(text, &Path::ROOT)?)))),
     };
+
+    // A pipe carries no error, but a command that fails has usually printed nothing.
+    if input.head.is_empty() && !args.raw && !args.file.as_ref().is_some_and(|file| file.is_file()) {
+        return Err(Exit::new(Exit::USAGE, "the input is empty; nothing was written; to store an empty value, use --raw"));
+    }
 
     if input.head.len() > body_of(args, Bytes::new())?.data_bytes_max() {
         warn_if_document(args, &input)?;
@@ -137,15 +142,6 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
 
     let body = if args.file.is_some() || is_verbatim(args) { body_of(args, input.head)? } else { piped_body(input.head)? };
     Ok((upload, Contents::Small(body)))
-}
-
-/// A pipe carries no error, but a command that fails has usually printed nothing.
-fn piped_input(args: &Args) -> Result<InputFile, Exit> {
-    let input = InputFile::stdin()?;
-    if input.head.is_empty() && !args.raw {
-        return Err(Exit::new(Exit::USAGE, "standard input is empty; nothing was written; to store an empty value, use --raw"));
-    }
-    Ok(input)
 }
 
 /// An object's content type: the declared one, or else the one that the file's extension suggests.

@@ -10,7 +10,11 @@ use std::collections::BTreeMap;
 pub(super) fn check<'a>(members: impl Iterator<Item = &'a MemberInfo>) -> Result<(), Exit> {
     let mut hosts = BTreeMap::<String, Vec<&MemberInfo>>::new();
     for member in members {
-        hosts.entry(host_of(&member.address).to_ascii_lowercase()).or_default().push(member);
+        let host = match host_of(&member.address).to_ascii_lowercase() {
+            name if name == "localhost" || name == "::1" => "127.0.0.1".to_string(),
+            name => name,
+        };
+        hosts.entry(host).or_default().push(member);
     }
 
     let lacks_zone = |peers: &[&MemberInfo]| peers.len() > 1 && peers.iter().any(|peer| peer.zone == DEFAULT_ZONE);
@@ -40,7 +44,7 @@ mod tests {
 
     #[test]
     fn peers_that_share_one_of_several_hosts_need_a_zone() {
-        for layout in ["a:1 a:2 a:3", "a:1 b:1 c:1", "a:1@a a:2@a b:1 c:1", "[::1]:1 [::2]:1"] {
+        for layout in ["a:1 a:2 a:3", "a:1 b:1 c:1", "a:1@a a:2@a b:1 c:1", "127.0.0.1:1 127.0.0.1:2 localhost:3 [::1]:4"] {
             assert!(is_accepted(layout), "{layout}");
         }
         for layout in ["a:1 a:2 b:1", "a:1@a a:2 b:1@b", "a:1 A:2 b:1", "[::1]:1 [::1]:2 [::2]:1"] {
