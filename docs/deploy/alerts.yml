@@ -108,8 +108,8 @@ groups:
         annotations:
           summary: A set, hash, sorted set or document is above three quarters of its limit
           description: >-
-            Search the peers' logs for "of its limit" to find the start of its key. Writes that add to it will fail at the limit,
-            so remove members or split it across several keys. See docs/reference/limits.md.
+            Search the peers' logs for "of its limit" to find the start of its key, or run `henge top`. Writes that add to it will
+            fail at the limit, so remove members or split it across several keys. See docs/reference/limits.md.
 
       - alert: HengeCorruptionFound
         expr: increase(henge_scrub_damage_total[1d]) > 0

@@ -203,7 +203,7 @@ pub struct PeerOptions {
     /// The secret that --secret-file replaces; both are accepted until this option is removed
     #[arg(long, env = "HENGE_OLD_SECRET_FILE", value_name = "FILE", help_heading = "Security")]
     pub old_secret_file: Option<PathBuf>,
-    /// Allow HTTP, RESP and S3 listeners on non-loopback addresses without TLS and tokens
+    /// Allow HTTP, RESP and S3 listeners on non-loopback addresses without TLS and tokens, and tokens without TLS or a secret
     #[arg(long, env = "HENGE_INSECURE", num_args = 0..=1, default_missing_value = "true")]
     #[arg(help_heading = "Frontends")]
     pub insecure: Option<bool>,

@@ -183,7 +183,7 @@ pub enum ServeError {
     /// The frontends need a token, but anyone could create one at the native port.
     #[error(
         "the frontends would need a token, but any user of this machine could create an admin token at the native port; protect \
-         that with TLS (see `henge tls init`) or a --secret-file, or pass --insecure"
+         that with TLS (see `henge tls init`) or a --secret-file. --insecure allows it, and also plaintext frontends off loopback"
     )]
     OpenNativePort,
     /// A frontend without TLS or without tokens would listen on a non-loopback address without `--insecure`.

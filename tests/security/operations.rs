@@ -145,10 +145,8 @@ const RESP: &[(Need, &str)] = &[
     (Need::Write, "hset a:h f 1, hmset a:h f 1, hsetnx a:h g 1, hincrby a:h f 1, hdel a:h f, json.set a:j $ 1, json.del a:j"),
     (Need::ReadAll, "dbsize, randomkey, scan 0, scan 0 match a*, keys *, keys [a]:*"),
     (Need::Write, "set a:k 1, setex a:k 99 1, psetex a:k 99000 1, setnx a:k 1, getset a:k 1, append a:k 1, getex a:k ex 99"),
-    (
-        Need::Write,
-        "mset both:{t} 1 a:{t} 1, msetnx both:{t} 1 a:{t} 1, incr a:n, incrby a:n 2, decr a:n, decrby a:n 2, sadd a:s x, srem a:s x",
-    ),
+    (Need::Write, "mset both:{t} 1 a:{t} 1, msetnx both:{t} 1 a:{t} 1, incr a:n, incrby a:n 2, decr a:n, decrby a:n 2"),
+    (Need::Write, "sadd a:s x, srem a:s x"),
     (Need::Write, "expire a:k 99, pexpire a:k 99000, expireat a:k 1, pexpireat a:k 1, persist a:k"),
     (Need::Write, "getdel a:k, delex a:k, delifeq a:k 1, del both:k a:k, unlink both:k a:k"),
 ];

@@ -89,8 +89,8 @@ impl<B: RedisBackend> Database<B> {
         Ok((page.keys, page.next.map(|scan| PageStart { position: 0, scan: Some(scan) })))
     }
 
-    /// Reads a page of the sharded port without the keys of S3 buckets, unless the scan starts inside one. Clients that clear a cache
-    /// delete whatever they have listed.
+    /// Reads a page of the sharded port without the keys of S3 buckets, unless the scan starts inside one. Clients that clear a
+    /// cache delete whatever they have listed.
     async fn visible_page(&self, scan: &Scan) -> Result<Page, Response> {
         let page = self.fetch_page(scan).await?;
         if is_s3_prefix(&scan.prefix) {

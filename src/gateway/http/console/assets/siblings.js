@@ -1,4 +1,4 @@
-// Concurrent values side by side. Keeping one, or typing another, writes it with the context of the read, which supersedes them all.
+// Concurrent values side by side. The one that is kept or typed is written with the context of the read, which supersedes them all.
 
 import { textOf, toHex } from "./bytes.js";
 import { confirm } from "./dialog.js";

@@ -71,7 +71,7 @@ pub(in crate::ops::redis::session) async fn run_as_block<B: RedisBackend>(
     Err(if command.runs_script() { shared.engine.report_abort(error) } else { error })
 }
 
-/// Runs one command as a block. If that cannot be done, `run` writes its keys one by one, provided that the listener allows batches.
+/// Runs one command as a block. If that cannot be done, `run` writes its keys one by one, if the listener allows batches.
 async fn run_as_block_or_batch<B: RedisBackend>(
     env: Environment,
     db: Rc<Database<B>>,
