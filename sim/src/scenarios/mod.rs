@@ -7,6 +7,7 @@ mod channels;
 mod clocks;
 pub mod directed;
 mod distant_locks;
+mod duplicates;
 mod eviction;
 mod extensions;
 mod failover;

@@ -7,10 +7,10 @@ use super::{
 };
 use crate::model;
 use crate::scenarios::{
-    abandonment, channels, clocks, distant_locks, eviction, extensions, failover, fairness, frontends, handovers, installs,
-    isolation, late_forwards, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair, replication_factor,
-    restarts, rewrites, ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages, shared_rounds, sites,
-    transactions, upgrades,
+    abandonment, channels, clocks, distant_locks, duplicates, eviction, extensions, failover, fairness, frontends, handovers,
+    installs, isolation, late_forwards, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair,
+    replication_factor, restarts, rewrites, ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages,
+    shared_rounds, sites, transactions, upgrades,
 };
 use crate::scenarios::{appends, changes, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
 use henge::unstable::broken::Rule;
@@ -296,6 +296,7 @@ pub const DIRECTED: &[Directed] = &[
         run: late_forwards::owner_thaws_late,
         detects: &[Rule::LateForwardRuns],
     },
+    Directed { name: "an acknowledgement arrives twice", run: duplicates::ack_arrives_twice, detects: &[Rule::AckTwice] },
     Directed {
         name: "the owner of a forwarded write is frozen briefly",
         run: late_forwards::owner_thaws_at_once,
