@@ -558,7 +558,7 @@ async fn a_redis_py_session_works() {
     if !tools::available("python3", &["-c", "import redis"]) {
         return;
     }
-    let cluster = Cluster::new("resp-python", 3).serving(&[Frontend::Resp]).flags(&["--resp-allow", "batch-multi"]).form().await;
+    let cluster = Cluster::new("resp-python", 3).serving(&[Frontend::Resp]).form().await;
     let addresses = cluster.resp_addresses();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resp_session.py");
     let ports: Vec<&str> = addresses.iter().map(|address| address.rsplit_once(':').expect("a port").1).collect();

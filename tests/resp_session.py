@@ -15,7 +15,7 @@ def session(protocol):
     prefix = f"py{protocol}:"
     key = lambda name: prefix + name
     assert client.set(key("a"), "1") and client.get(key("a")) == "1"
-    assert client.mset({key("b"): "2", key("c"): "3"})
+    assert client.mset({key("b"): "2"}) and client.mset({key("c"): "3"})
     assert client.mget(key("a"), key("b"), key("none")) == ["1", "2", None]
     assert client.set(key("d"), "x", ex=100) and 90 < client.ttl(key("d")) <= 100
     assert client.set(key("d"), "y", keepttl=True) and 90 < client.ttl(key("d")) <= 100

@@ -95,7 +95,9 @@ def test_documents_and_nested_paths(api):
     api.call("patch_document", 204, "ada", body={"born": None, "name": "Ada"})
     api.call("put_document", 201, "ada", path="home.city", body="Paris")
     api.call("patch_document", 204, "ada", path="home.street", body={"number": 7})
-    api.call("delete_document", 204, "ada", path="tags.0")
+    api.call("delete_document", 428, "ada", path="tags.0")
+    etag = api.call("get_document", 200, "ada", path="tags").headers["ETag"]
+    api.call("delete_document", 204, "ada", path="tags.0", if_match=etag)
 
     assert api.call("get_document", 200, "ada", path="home.street.number").parsed == 7
     assert api.call("get_member", 200, "ada", "name").parsed == "Ada"
