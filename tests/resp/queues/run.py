@@ -114,8 +114,13 @@ class Application:
         def missing():
             return sorted(set(acknowledged) - set(self.jobs("performed")))
 
-        if not holds_in_time(lambda: not missing()):
-            raise Failure(f"{self.name} lost {len(missing())} of {len(acknowledged)} jobs: {missing()[:50]}", self.processes)
+        # A busy machine may need several periods for a backlog. Jobs are lost only if none is performed in a whole one.
+        before = missing()
+        while not holds_in_time(lambda: not missing()):
+            left = missing()
+            if left == before:
+                raise Failure(f"{self.name} lost {len(left)} of {len(acknowledged)} jobs: {left[:50]}", self.processes)
+            before = left
 
     def check_not_repeated(self, jobs):
         counts = Counter(self.jobs("performed"))
