@@ -122,7 +122,7 @@ async fn a_frontend_certificate_needs_no_tls_between_peers_and_implies_tokens() 
     issue_public(&site, "public", |_| {});
     let flags = frontend_flags(&site, "other-tls/public");
     site.peers[0].arguments = flags.to_vec();
-    site.peers[0].add_flags(&["--found", "--http-advertise=db.example:1"]);
+    site.peers[0].add_flags(&["--found", "--insecure", "--http-advertise=db.example:1"]);
     site.start(0).await;
     assert_contains(&site.peers[0].stderr(), &["--listen listener is unprotected", "does not name its advertised address"]);
     assert!(!site.peers[0].stderr().contains("--http listener is unprotected"));
@@ -143,8 +143,10 @@ async fn config_check_rejects_a_frontend_certificate_that_no_client_would_accept
     issue_public(&site, "expired", expire_at(SystemTime::now() - Duration::from_secs(60)));
     issue_public(&site, "early", |params| params.not_before = rcgen::date_time_ymd(4000, 1, 1));
     issue_public(&site, "client", |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
+    fs::write(site.path("other-tls/secret"), "a secret that the peers share").unwrap();
     for (certificate, key, extra, reason) in [
-        ("public.pem", "public.key", "", ""),
+        ("public.pem", "public.key", "secret-file = 'secret'", ""),
+        ("public.pem", "public.key", "", "at the native port"),
         ("public.pem", "public.key", "tls-optional = true", "--insecure"),
         ("public.pem", "public.key", "require-token = false", "--insecure"),
         ("expired.pem", "expired.key", "", "has expired"),
