@@ -8,7 +8,15 @@ from email.utils import parsedate_to_datetime
 import boto3
 import pytest
 import requests
-from cluster import CHUNKED_BYTES, TIMEOUT_SECONDS, data, fails, keys, parse_variables, publish
+from cluster import (
+    CHUNKED_BYTES,
+    TIMEOUT_SECONDS,
+    data,
+    fails,
+    keys,
+    parse_variables,
+    publish,
+)
 from peers import Up, wait_until
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
