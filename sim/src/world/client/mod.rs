@@ -356,7 +356,8 @@ impl World {
     fn try_request(&mut self, c: usize) {
         self.refresh_ring(c);
         let client = &self.clients[c];
-        let (Some(pending), Some(ring)) = (&client.pending, self.ring.epochs.get(client.epoch)) else { return };
+        // A lone founder raises an old level in the step that forms it, so that its epoch 0 is never recorded.
+        let (Some(pending), Some(ring)) = (&client.pending, self.ring.epochs.since(client.epoch).next()) else { return };
         let owners: Vec<usize> =
             self.route_in(ring, pending.operation.key).owners().iter().filter_map(|owner| self.index_of(*owner)).collect();
         let is_known = |n: &usize| ring.config().serving().iter().any(|known| known.member == self.nodes[*n].member);
