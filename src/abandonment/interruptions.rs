@@ -101,6 +101,12 @@ impl Interruptions {
         now_ms < self.outage_until_ms.load(SeqCst) || now_ms.saturating_sub(BACKLOG_MS) < self.cut_until_ms.load(SeqCst)
     }
 
+    /// True if the peer has been paused or isolated since this time, or just before it. Others may then have taken its locks.
+    #[inline]
+    pub(crate) fn has_outage_since(&self, since_ms: u64) -> bool {
+        since_ms < self.opened_before_ms.load(SeqCst)
+    }
+
     /// True while the peer hears no other member, and during the backlog of that or of a pause.
     pub(super) fn is_in_outage(&self) -> bool {
         self.now_ms() < self.outage_until_ms.load(SeqCst)

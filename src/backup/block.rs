@@ -7,16 +7,14 @@ use twox_hash::XxHash3_64;
 
 /// The first format, which has only the plain values of database 0.
 pub const FORMAT: u32 = 1;
-/// The format in which values may have attributes.
-pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
-/// The format that also has keys of numbered databases.
-pub(crate) const FORMAT_DATABASES: u32 = 3;
-/// The format of a backup that has serial databases.
+/// The first format with serial databases.
 pub(crate) const FORMAT_SERIAL: u32 = 4;
-/// The format of a backup that has function libraries, or hashes whose fields expire.
+/// The first format with function libraries.
 pub(crate) const FORMAT_LIBRARIES: u32 = 5;
-/// The format of a backup that has the S3 bucket of its prefix.
+/// The first format with a record for the S3 bucket of its prefix.
 pub(crate) const FORMAT_BUCKET: u32 = 6;
+/// The format that this release writes. Its keys may name their whole values, and its bucket record may be empty.
+pub(crate) const FORMAT_CURRENT: u32 = 7;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
@@ -99,7 +97,7 @@ impl<R: Read> BlockReader<R> {
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
             _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, format @ FORMAT..=FORMAT_BUCKET)) => Ok(BlockReader { format, ..blocks }),
+            Ok((_, format @ FORMAT..=FORMAT_CURRENT)) => Ok(BlockReader { format, ..blocks }),
             Ok((_, format)) => Err(ReadError::Newer(format)),
             Err(error) => Err(error),
         }

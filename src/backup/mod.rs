@@ -11,8 +11,8 @@ mod serial;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use block::FORMAT_CURRENT;
 pub use block::{BLOCK_BYTES, BlockWriter, check_blocks};
-pub(crate) use block::{FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL};
 pub use copies::{Copies, CopiesError};
 pub use reader::{Reader, Record};
 pub use record::{Encoder, Losses, Origin, Totals};
@@ -28,7 +28,7 @@ pub enum ReadError {
     #[error("is not a henge backup, or its first bytes are damaged")]
     NotABackup,
     /// The file has a format that this release does not know.
-    #[error("has backup format {0}, and this release reads only formats up to {FORMAT_BUCKET}; use a newer henge")]
+    #[error("has backup format {0}, and this release reads only formats up to {FORMAT_CURRENT}; use a newer henge")]
     Newer(u32),
     /// The file ends early, after this many bytes.
     #[error("is unfinished: it ends at byte {0}, so the backup or a copy of it was interrupted")]

@@ -97,7 +97,9 @@ impl<R: Read> Reader<R> {
         let mut bucket = None;
         if stream.blocks.format >= FORMAT_BUCKET {
             let (tag, body) = stream.record()?;
-            bucket = Some(decode_bucket(&origin, tag, &body).ok_or_else(|| stream.blocks.damaged("its S3 bucket is invalid"))?);
+            if !(tag == BUCKET && body.is_empty() && stream.blocks.format > FORMAT_BUCKET) {
+                bucket = Some(decode_bucket(&origin, tag, &body).ok_or_else(|| stream.blocks.damaged("its S3 bucket is invalid"))?);
+            }
         }
 
         let totals = Totals::default();

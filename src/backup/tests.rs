@@ -1,3 +1,4 @@
+use super::block::{FORMAT_BUCKET, FORMAT_LIBRARIES};
 use super::*;
 use crate::message::snapshot::tests::{object_snapshot, snapshot, version};
 use crate::message::{INTERNAL_PREFIX, KeySnapshot};
@@ -115,7 +116,7 @@ fn a_later_format_is_not_taken_for_damage() {
 fn format_6_begins_with_the_bucket_of_its_prefix() {
     let open = |format, prefix: &'static str, bucket: Option<KeySnapshot>| {
         let mut encoder = Encoder::new(&Origin { prefix: prefix.into(), ..origin() });
-        bucket.iter().for_each(|snapshot| encoder.bucket(snapshot));
+        bucket.iter().for_each(|snapshot| encoder.bucket(Some(snapshot)));
         encoder.end(LOSSES);
         let mut blocks = BlockWriter::with_format(Vec::new(), format).unwrap();
         blocks.write(encoder.buffer()).unwrap();

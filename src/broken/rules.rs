@@ -212,6 +212,8 @@ rules! {
     HintDropped("hint_dropped", "peer", Gate),
     /// A retry goes to any owner instead of the coordinator of the first attempt.
     RetryElsewhere("retry_elsewhere", "peer", Gate),
+    /// Objects that were put concurrently merge by field.
+    WholeValuesBlend("whole_values_blend", "vclock", Gate),
     /// A coordinator edits an array without reading the other owners first.
     StaleArrayEdit("stale_array_edit", "peer", Gate),
     /// A retried increment is counted again.
@@ -569,12 +571,8 @@ rules! {
     ExecUnguarded("exec_unguarded", "ops", Gate),
     /// HSET, SADD and KEEPTTL take the earliest expiry of any member as that of the key.
     KeptExpiryEarliest("kept_expiry_earliest", "coordinator", Gate),
-    /// HSET, SADD and KEEPTTL take their expiry from a read that fallback nodes completed.
-    KeptExpiryStale("kept_expiry_stale", "coordinator", Gate),
     /// PERSIST leaves a permanent key alone although some of its members expire.
     PersistSkipsMembers("persist_skips_members", "coordinator", Gate),
-    /// SREM, HDEL and PERSIST skip their write after a read that fallback nodes completed.
-    StaleSampleTrusted("stale_sample_trusted", "coordinator", Gate),
     /// Pipelined commands on one key run concurrently.
     PipelineUnordered("pipeline_unordered", "ops", Gate),
     /// A pipelined read of another key with the same hash tag may overtake a WATCH.
@@ -614,9 +612,7 @@ rules! {
     /// The read inside an ordered write has the R of its connection.
     LockedReadOfOne("locked_read_of_one", "ops", Gate),
     /// The transaction of an increment runs although only the local site has the string.
-    IncrementMissesLocalString("increment_misses_local_string", "coordinator", Gate),
-    /// DEL removes only the versions of its read, although too few owners have answered that.
-    DeleteTrustsSloppyRead("delete_trusts_sloppy_read", "coordinator", Gate),
+    IncrementMissesLocalString("increment_misses_local_string", "ops", Gate),
     /// An INCR whose TTL ends after its read starts the next count, but reports the last.
     IncrementIgnoresRead("increment_ignores_read", "coordinator", Gate),
     /// EXPIRE in a block or script counts from the frontend's clock instead of the proposer's.
@@ -669,8 +665,28 @@ rules! {
     ReclaimIgnoresSkew("reclaim_ignores_skew", "peer", Gate),
     /// An amount does not copy its counter's expiry.
     AmountDropsExpiry("amount_drops_expiry", "coordinator", Gate),
-    /// A native increment starts a permanent counter at a replica that has missed the key.
-    StaleIncrementUnread("stale_increment_unread", "peer", Gate),
+    /// A patch or an increment takes its key's type and expiry from a replica that has missed a put.
+    PartialWriteUnread("partial_write_unread", "peer", Gate),
+    /// The values of a patch never expire, although their key does.
+    PartOutlivesKey("part_outlives_key", "peer", Gate),
+    /// A patch gives a field that has a TTL of its own the later expiry of the key.
+    FieldTakesKeyExpiry("field_takes_key_expiry", "coordinator", Gate),
+    /// A patch replaces bytes.
+    PatchDiscardsBytes("patch_discards_bytes", "coordinator", Gate),
+    /// A delete without a context is not ordered with transactions.
+    DeleteUnordered("delete_unordered", "peer", Gate),
+    /// INCR relies on its lock alone.
+    IncrementPlain("increment_plain", "coordinator", Gate),
+    /// A Redis write that may lack its lock stays a plain write.
+    LocklessWritePlain("lockless_write_plain", "coordinator", Gate),
+    /// A peer that was paused during a Redis write replies from its earlier read.
+    PausedHolderReplies("paused_holder_replies", "peer", Gate),
+    /// Fallback nodes complete the majority of a Redis read.
+    RedisReadSloppy("redis_read_sloppy", "message", Gate),
+    /// Hints count towards the majority of a Redis write.
+    RedisWriteSloppy("redis_write_sloppy", "coordinator", Gate),
+    /// A pipelined write overtakes an earlier transaction, or an earlier write with its hash tag.
+    WriteOvertakesWrite("write_overtakes_write", "ops", Gate),
     /// A native increment of a value that is not a counter becomes its sibling.
     TypeUnchecked("type_unchecked", "peer", Gate),
     /// A replica that has missed the delete of a value refuses an increment because of its type.

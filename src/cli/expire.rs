@@ -56,7 +56,7 @@ async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<()
         Some(ttl_ms) => Expiry::At(RemoteClock::of_cluster(client).await?.latest_ms().saturating_add(ttl_ms)),
         None => Expiry::Never,
     };
-    let options = WriteOptions { expiry, ..flags.options(None)? };
+    let options = WriteOptions { expiry: Some(expiry), ..flags.options(None)? };
 
     match (Write { key: key.clone(), change: Change::Expire, options }).send(client).await? {
         Written::Missing if json => {

@@ -30,9 +30,12 @@ pub struct Args {
     /// The path of the counter; KEY is then taken literally. '' for the whole key
     #[arg(long)]
     path: Option<String>,
-    /// Reset the counter after this long: 500ms, 30s, 15m, 12h, 7d. If omitted, the current expiry is kept
+    /// Reset the counter after this long: 500ms, 30s, 15m, 12h, 7d. If omitted, it keeps its expiry, or gets the key's
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
+    /// Make the counter permanent, even if the rest of the key expires
+    #[arg(long, conflicts_with = "ttl")]
+    persist: bool,
     #[command(flatten)]
     flags: WriteFlags,
     #[command(flatten)]
@@ -53,7 +56,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
     let change = Change::Increment { path: target.path.clone(), amount: args.amount };
-    let options = flags.options(args.ttl)?;
+    let options = flags.options_with(args.ttl, false, args.persist)?;
     let deadline_ms = options.deadline_ms;
 
     if args.path.is_none() {

@@ -61,11 +61,6 @@ impl KeyFilterFlags {
 impl KeyFilter {
     pub(super) const DEFAULT_DATABASE: KeyFilter = KeyFilter::Prefix(Bytes::new());
 
-    /// True if it includes a database other than 0.
-    pub(super) fn leaves_default(&self) -> bool {
-        *self == KeyFilter::AllDatabases || !DatabaseId::of(&self.prefix()).is_default()
-    }
-
     /// The bytes with which all of its keys start, and the prefix of its first scan.
     pub(super) fn prefix(&self) -> Bytes {
         match self {

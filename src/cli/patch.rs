@@ -7,7 +7,7 @@ use super::key_path::{Database, KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
-use crate::ops::{Change, Write, patch};
+use crate::ops::{Change, Write};
 use crate::vclock::Path;
 use bytes::Bytes;
 
@@ -31,12 +31,15 @@ pub struct Args {
     /// Apply a merge patch (RFC 7396); null deletes a member
     #[arg(long, value_name = "JSON", conflicts_with = "rest")]
     merge: Option<String>,
-    /// Time to live of the written values: 500ms, 30s, 15m, 12h, 7d
+    /// Time to live of the written values: 500ms, 30s, 15m, 12h, 7d. If omitted, they keep their expiry, or get the key's
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
-    /// Give the written values the key's expiry; without this or --ttl, they never expire
+    /// Fail unless a majority of the key's owners can tell the expiry to keep
     #[arg(long, conflicts_with = "ttl")]
     keep_ttl: bool,
+    /// Make the written values permanent, even if the rest of the key expires
+    #[arg(long, conflicts_with_all = ["ttl", "keep_ttl"])]
+    persist: bool,
     #[command(flatten)]
     condition: ConditionFlags,
     #[command(flatten)]
@@ -56,16 +59,11 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     write(request(&args)?, &args, client, json).await
 }
 
-async fn write(mut update: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+async fn write(update: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     match args.rest.len() {
         0 => dotted_key::warn_if_path(args.db, &args.key, client).await,
         1 => dotted_key::check(args.db, &args.key, Access::Set, client).await?,
         _ => {}
-    }
-
-    if update.options.context.is_empty() {
-        let context = patch::document_context(client, dotted_key::lookup_of(&update.key, "")).await?;
-        update.options.context = context.ok_or_else(|| holds_bytes(&update.key))?;
     }
 
     let receipt = args.condition.write("patched", update, &args.flags, client, json).await?;
@@ -78,16 +76,6 @@ async fn write(mut update: Write, args: &Args, client: &Client, json: bool) -> R
     Ok(())
 }
 
-/// A patch would replace opaque bytes whole, even JSON text that `put --file` or a Redis client has stored.
-fn holds_bytes(key: &[u8]) -> Exit {
-    let message = format!(
-        "{} holds bytes, not a document, and a patch would discard them; nothing was written. Store JSON as a document with \
-         `put --type application/json`, or delete the key first",
-        output::key_text(key)
-    );
-    Exit::new(Exit::REFUSED, message)
-}
-
 fn request(args: &Args) -> Result<Write, Exit> {
     let (key, change) = match (&args.merge, args.rest.as_slice()) {
         (Some(json), _) => (parse_key(args.db, &args.key)?, Change::Merge(strict_json(json)?)),
@@ -95,7 +83,7 @@ fn request(args: &Args) -> Result<Write, Exit> {
         (None, [path, value]) => set(KeyPath::parse_with_path(args.db, &args.key, Some(path))?, value)?,
         (None, _) => return Err(Exit::new(Exit::USAGE, "a patch needs a value, or --merge JSON; see henge patch --help")),
     };
-    Ok(Write { key, change, options: args.flags.options_keeping(args.ttl, args.keep_ttl)? })
+    Ok(Write { key, change, options: args.flags.options_with(args.ttl, args.keep_ttl, args.persist)? })
 }
 
 fn set(target: KeyPath, value: &str) -> Result<(Bytes, Change), Exit> {

@@ -119,7 +119,7 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
         key: parse_key(args.db, key.ok_or_else(|| Exit::new(Exit::USAGE, "the file has no name that can be a key; give a KEY"))?)?,
         content_type: content_type(args).unwrap_or_default().into(),
         length: None,
-        options: WriteOptions { guard: args.condition.guard(), ..args.flags.options_keeping(args.ttl, args.keep_ttl)? },
+        options: WriteOptions { guard: args.condition.guard(), ..args.flags.options_with(args.ttl, args.keep_ttl, false)? },
     };
 
     let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {

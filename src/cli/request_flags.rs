@@ -69,7 +69,7 @@ impl WriteFlags {
     /// The options of an unconditional write. Exit code 2 if `--context` is malformed.
     pub(super) fn options(&self, ttl_ms: Option<u64>) -> Result<WriteOptions, Exit> {
         Ok(WriteOptions {
-            expiry: ttl_ms.map_or(Expiry::Never, Expiry::After),
+            expiry: ttl_ms.map(Expiry::After),
             context: read_context(self.context.as_deref())?,
             w: self.w,
             strict: self.strict,
@@ -79,10 +79,11 @@ impl WriteFlags {
         })
     }
 
-    /// Like [`Self::options`], for a command that has `--keep-ttl`.
-    pub(super) fn options_keeping(&self, ttl_ms: Option<u64>, keeps_ttl: bool) -> Result<WriteOptions, Exit> {
+    /// Like [`Self::options`], for a command that has `--keep-ttl` or `--persist`.
+    pub(super) fn options_with(&self, ttl_ms: Option<u64>, keeps_ttl: bool, persists: bool) -> Result<WriteOptions, Exit> {
         let options = self.options(ttl_ms)?;
-        Ok(if keeps_ttl { WriteOptions { expiry: Expiry::Keep, ..options } } else { options })
+        let expiry = keeps_ttl.then_some(Expiry::Keep).or(persists.then_some(Expiry::Never)).or(options.expiry);
+        Ok(WriteOptions { expiry, ..options })
     }
 }
 

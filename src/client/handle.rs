@@ -11,7 +11,7 @@ use crate::hedging::Budget;
 use crate::limits;
 use crate::message::{
     Attempt, Description, Expiry, Failure, FailureKind, Form, Get, List, Listed, PatchBody, Put, Receipt, Remove, Reply, Request,
-    Retry, RingTable, Status, TTL_ABSOLUTE, Update,
+    Retry, RingTable, Status, TTL_ABSOLUTE, TTL_NEVER, Update,
 };
 use crate::ops::{self, Write, WriteOptions, unexpected};
 use crate::ring::Change;
@@ -128,9 +128,13 @@ impl Client {
     pub async fn update(&self, update: Update) -> Result<Receipt, Failure> {
         match update {
             Update { key, patch: PatchBody::Increment { path, amount }, context, w, deadline_ms, retry: None, strict, ttl_ms }
-                if ttl_ms < TTL_ABSOLUTE =>
+                if ttl_ms < TTL_ABSOLUTE || ttl_ms == TTL_NEVER =>
             {
-                let expiry = Expiry::from_ttl(ttl_ms);
+                let expiry = match ttl_ms {
+                    0 => None,
+                    TTL_NEVER => Some(Expiry::Never),
+                    ttl_ms => Some(Expiry::After(ttl_ms)),
+                };
                 let options = WriteOptions { expiry, context, w, strict, deadline_ms, ..WriteOptions::default() };
                 let write = Write { key, change: ops::Change::Increment { path, amount }, options };
                 Ok(write.send(self).await?.into_receipt()?)

@@ -167,6 +167,15 @@ impl DedupTable {
         }
     }
 
+    /// Removes an attempt that has certainly had no effect.
+    pub(crate) fn forget(&mut self, session: u64, number: u64) {
+        if let Some(Session { writes, .. }) = self.sessions.get_mut(&session)
+            && let Ok(index) = index_of(writes, number)
+        {
+            writes.remove(index);
+        }
+    }
+
     /// Records that a write was forwarded to another owner to coordinate.
     pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
         let write = RetryKey { session: retry.session, number: retry.number };

@@ -4,6 +4,7 @@ mod amount;
 mod deadline;
 mod life;
 mod limits;
+mod revision;
 mod scores;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,7 @@ use crate::message::{Body, Change, DotFilter, DotReport, Scope, WriteExpiry};
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, ExpiresAt, Interval, Kind, Leaf, Path, PathError, SignedContext, Size,
-    Timestamp, elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, set_members,
+    Timestamp, Whole, elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, set_members,
 };
 use amount::draft_amount;
 use bytes::Bytes;
@@ -45,7 +46,7 @@ pub enum Intent {
         path: Path,
         /// The amount to add.
         amount: i64,
-        /// Whether to also set the counter's TTL (a `Kind::Term` version).
+        /// Whether to also set or clear the counter's TTL (a `Kind::Term` version).
         ends: bool,
     },
     /// Sets or clears the key's expiry.
@@ -131,6 +132,10 @@ pub struct Draft {
     expires_at: Option<ExpiresAt>,
     /// The life of the new values.
     life: Life,
+    /// For each leaf that keeps those of the value that it replaces, its expiry and life. Empty if none does.
+    kept: Vec<Option<(ExpiresAt, Life)>>,
+    /// The path of the object that the leaves make up, if it is written whole.
+    whole_at: Option<Path>,
     /// Stored versions that are replicated with the new ones.
     carried: Vec<Version>,
 }
@@ -146,7 +151,9 @@ impl Intent {
             Change::Set { path, json } => Intent::Changes(set(Path::parse(&path)?, &json)?),
             Change::Merge(json) => Intent::Changes(merge_patch(&json)?),
             Change::Members(members) => Intent::Changes(set_members(members)?),
-            Change::Increment { path, amount } => Intent::Increment { path: Path::parse(&path)?, amount, ends: expiry.is_set() },
+            Change::Increment { path, amount } => {
+                Intent::Increment { path: Path::parse(&path)?, amount, ends: expiry.is_set() || expiry == WriteExpiry::Clear }
+            }
             Change::Elements { path, add, remove } => match add.len() + remove.len() {
                 0 => return Err(DraftError::NoMember),
                 members @ 1..=DOCUMENT_LEAVES_MAX if members * path.len() > DOCUMENT_PATH_BYTES_MAX => {
@@ -241,6 +248,7 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
     for leaf in leaves {
         draft.leaves.push(leaf.clone());
     }
+    draft.whole_at = is_object(leaves, &Path::ROOT).then_some(Path::ROOT);
 
     if let Some(signed) = signed {
         draft.context.union_with(&signed.live);
@@ -277,8 +285,18 @@ fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedC
     mutant!(FilledPatch, context.union_with(view.clock));
 
     let scope = Scope { set: edit.paths.into(), removed: edit.removed, objects: edit.objects };
-    let draft = Draft { scope: signed.is_none().then_some(scope), ..Draft::with_context(edit.leaves.into(), superseded, context) };
+    let mut draft = Draft::with_context(edit.leaves.into(), superseded, context);
+    draft.scope = signed.is_none().then_some(scope);
+    if let [DocumentEdit::Set { path, leaves }] = changes {
+        draft.whole_at = is_object(leaves, path).then(|| path.clone());
+    }
     Ok(draft.with_client_context(view.entry, signed))
+}
+
+/// True if the leaves of a value at this path are those of an object. Any other value is one leaf, and so cannot blend.
+#[inline]
+fn is_object(leaves: &[Leaf], path: &Path) -> bool {
+    leaves.first().is_some_and(|leaf| leaf.kind == Kind::EmptyMap || leaf.path != *path)
 }
 
 /// This replica must have seen every dot that the client saw live.
@@ -308,6 +326,8 @@ impl Draft {
             scope: None,
             expires_at: None,
             life: Life::OWN,
+            kept: Vec::new(),
+            whole_at: None,
             carried: Vec::new(),
         }
     }
@@ -396,6 +416,12 @@ impl Draft {
         Ok(())
     }
 
+    /// Leaves out what a member of the previous release could not read. Concurrent objects then merge by field.
+    #[inline]
+    pub(crate) fn omit_whole(&mut self) {
+        self.whole_at = None;
+    }
+
     /// The scope in which replicas report siblings, for a write without a context.
     pub fn scope(self) -> Option<Scope> {
         self.scope
@@ -424,14 +450,16 @@ impl Draft {
         });
 
         let expires_at = self.expires_at.unwrap_or(expires_at);
+        let whole = self.whole_at.map_or(Whole::NONE, |path| Whole::new(&path, first, time));
         let mut dots = Dots::new();
         let mut versions = Versions::new();
         versions.reserve_exact(self.leaves.len() + self.carried.len());
         for (index, leaf) in self.leaves.into_iter().enumerate() {
             let dot = Dot { actor: first.actor, counter: first.counter + index as u64 };
             let time = self.times.get(index).copied().flatten().unwrap_or(time);
+            let (expires_at, life) = self.kept.get(index).copied().flatten().unwrap_or((expires_at, self.life));
             dots.push(dot);
-            versions.push(Version { life: self.life, ..leaf.stamp(dot, time, expires_at) });
+            versions.push(Version { life, whole, ..leaf.stamp(dot, time, expires_at) });
         }
         for version in self.carried {
             versions.push(version);

@@ -31,6 +31,11 @@ pub(crate) enum PrepareError {
     InsideSet(Path),
     #[error("{} holds {found}, not {expected}; nothing was written. To change its type, replace or delete it", subject(path))]
     WrongType { path: Path, found: &'static str, expected: &'static str },
+    #[error(
+        "the key holds {0}, not a document, and a patch would discard that; nothing was written. To store JSON as a document, put \
+         it whole with the type application/json, or with Redis's JSON.SET"
+    )]
+    NotADocument(&'static str),
     #[error("{} has siblings; nothing was written. Read it, and write one value with the context of that read", subject(.0))]
     HasSiblings(Path),
     #[error("{} holds an integer that is not a counter", subject(.0))]
@@ -62,6 +67,7 @@ impl From<PrepareError> for Failure {
                 return Failure::new(FailureKind::Unavailable, message);
             }
             PrepareError::PlainInteger(_) => return Failure::plain_integer(error),
+            PrepareError::NotADocument(_) => return Failure::not_a_document(error),
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
             | PrepareError::HasSiblings(_)
             | PrepareError::ArrayConflict(_)
@@ -95,12 +101,6 @@ impl Intent {
     pub(crate) fn may_index(&self) -> bool {
         let is_numeric = |segment: &str| !segment.is_empty() && segment.trim_start_matches('-').bytes().all(|b| b.is_ascii_digit());
         self.target().is_some_and(|path| path.segments().any(|segment| is_numeric(&segment)))
-    }
-
-    /// The subtree that decides what a write to [`Intent::target`] means: the outermost array above the target, or else itself.
-    pub(crate) fn extent<'a>(&'a self, entry: &'a Entry) -> Option<&'a Path> {
-        let target = self.target()?;
-        Some(entry.live().iter().find(|version| version.is_array_above(target)).map_or(target, |array| &array.path))
     }
 
     /// Like [`Intent::draft`], but resolves the write against the stored value first.

@@ -189,6 +189,7 @@ mod tests {
                 time: Timestamp(3),
                 expires_at: ExpiresAt::from_stored(expiry_ms),
                 life: Life::OWN,
+                whole: Default::default(),
             };
             let entry = Entry::new([version], DotSet::new());
             let fast = plain_reply(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);

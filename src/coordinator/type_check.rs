@@ -1,10 +1,12 @@
-//! Refuses an addition to a value of another type.
+//! Refuses a partial write to a value of another type.
 //!
 //! An amount or a set member supersedes nothing, and a merge patch nothing below the paths that it names. Next to a value of
-//! another type, each would become its sibling. A Redis command needs none of this, since `evaluate` has checked its key's type.
+//! another type, each would become its sibling. A patch of bytes would discard them, although they may be JSON text that
+//! a Redis or S3 client has stored. A Redis command needs none of this, since `evaluate` has checked its key's type.
 
 use super::prepare::unexpired;
 use super::{Intent, PrepareError, View};
+use crate::broken::mutant;
 use crate::evaluate::integer_in;
 use crate::message::Manifest;
 use crate::vclock::sorted::Score;
@@ -32,20 +34,22 @@ impl Intent {
         }
     }
 
-    /// Fails if the write would make siblings of a value that has none.
+    /// Fails if the write would make siblings of a value that has none, or discard bytes.
     pub(crate) fn check_type(&self, view: View<'_>) -> Result<(), PrepareError> {
         match (self.crdt(), self) {
             // A counter or set that a concurrent write has given a sibling stays available.
             (Some(crdt), _) if crdt.exists(view) => Ok(()),
             (Some(crdt), _) => crdt.check_vacant(view),
-            (None, Intent::Changes(edits)) => check_outside_sets(edits, view),
+            (None, Intent::Changes(edits)) if !self.only_removes() => {
+                check_no_bytes(view).and_then(|()| check_outside_sets(edits, view))
+            }
             (None, _) => Ok(()),
         }
     }
 }
 
 impl Crdt {
-    pub fn exists(&self, view: View<'_>) -> bool {
+    fn exists(&self, view: View<'_>) -> bool {
         unexpired(view).any(|version| version.kind == self.kind && value_path(version) == self.path)
     }
 
@@ -67,6 +71,19 @@ impl Crdt {
         };
         Err(PrepareError::WrongType { path, found: describe(&value), expected })
     }
+}
+
+fn check_no_bytes(view: View<'_>) -> Result<(), PrepareError> {
+    mutant!(PatchDiscardsBytes, return Ok(()));
+    let mut at_root = unexpired(view).take_while(|version| version.path.is_root());
+    if !at_root.any(|version| matches!(version.kind, Kind::Bytes | Kind::Typed)) {
+        return Ok(());
+    }
+
+    Err(match render(view.entry, &Path::ROOT, view.wall_ms, false).and_then(|rendered| rendered.value) {
+        Some(value) => PrepareError::NotADocument(describe(&value)),
+        None => PrepareError::HasSiblings(Path::ROOT),
+    })
 }
 
 /// Fails if a merge patch writes a member of an object where there is only a set, which remains.

@@ -10,7 +10,7 @@ use crate::message::{
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::version::Version;
-use crate::vclock::{Actor, Dot, DotSet, Entry, Expiries, Kind, Path, Typed, unpack, without_markers};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Expiries, Kind, Path, Typed, render, unpack, without_markers};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -320,6 +320,9 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         }
     }
 
+    let conflicts = render(state, &Path::ROOT, wall_ms, false).map(|rendered| rendered.conflicts).unwrap_or_default();
+    let disputed = Vec::from_iter(conflicts.iter().filter_map(|conflict| Path::parse(&conflict.path).ok()));
+
     let status = |presence: &&VersionPresence<'_>| {
         let version = presence.version;
         let group = group_of(&version.path);
@@ -331,6 +334,10 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         }
         if !is_live(presence) {
             return (VersionStatus::Expired, Vec::new());
+        }
+
+        if let Some(status) = disputed.iter().find_map(|path| status_among_rivals(version, path, &live)) {
+            return status;
         }
 
         // Empty maps and TTLs conflict only with values at or above them, so the members below need not be searched.
@@ -349,6 +356,19 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
     };
 
     versions.iter().take(WHY_VERSIONS_MAX).map(status).collect()
+}
+
+/// `None` unless the version is part of one of several whole values at this path.
+fn status_among_rivals(version: &Version, path: &Path, live: &[&Version]) -> Option<(VersionStatus, Vec<Dot>)> {
+    let is_part = |other: &Version| path.contains(&other.path) && other.whole.spans(path.as_bytes().len());
+    if !is_part(version) {
+        return None;
+    }
+
+    let parts = || live.iter().filter(|other| is_part(other));
+    let others = Vec::from_iter(parts().filter(|part| part.whole != version.whole).map(|part| part.dot).take(CONCURRENT_MAX));
+    let wins = parts().max_by_key(|part| (part.time, part.dot))?.whole == version.whole;
+    (!others.is_empty()).then_some((if wins { VersionStatus::SiblingNewest } else { VersionStatus::SiblingOlder }, others))
 }
 
 /// The versions above, at or below `path`. `versions` must be sorted by path.

@@ -56,7 +56,7 @@ pub struct ReceiptContext {
 pub struct WriteConcern {
     /// Number of acks required.
     pub w: usize,
-    /// Disables fallback nodes (strict quorum).
+    /// True if only owners count towards W (strict quorum).
     pub strict: bool,
     /// Requires W acks from complete owners. Only they hold the versions that a delete without a context must supersede.
     pub needs_owners: bool,
@@ -80,6 +80,8 @@ pub struct Write {
     complete: usize,
     acks: Acks,
     is_last_round: bool,
+    /// False if fallback nodes get no hints.
+    has_hints: bool,
     slow_path: Option<Box<SlowPath>>,
 }
 
@@ -124,7 +126,7 @@ impl Write {
     /// Creates a write to these owners or their fallback nodes.
     pub fn new(plan: Plan, owners: &[MemberId], concern: WriteConcern) -> Write {
         let tally = Tally::new(owners);
-        Write { plan, concern, tally, complete: 0, acks: Acks::new(), is_last_round: false, slow_path: None }
+        Write { plan, concern, tally, complete: 0, acks: Acks::new(), is_last_round: false, has_hints: true, slow_path: None }
     }
 
     /// A round that changes nothing. Its result lists the versions that the owners have at or below these sorted paths.
@@ -134,7 +136,7 @@ impl Write {
         let plan =
             Plan { key, entry: pack(&Entry::default()), report: naming, dots: Dots::new(), covered: Dots::new(), shown: None };
         let concern = WriteConcern { w: 1, strict: true, needs_owners: false };
-        Write { is_last_round: true, ..Write::new(plan, owners, concern) }
+        Write { is_last_round: true, has_hints: false, ..Write::new(plan, owners, concern) }
     }
 
     /// Also requires `w` acks from the owners of a second layout. Call this before sending.
@@ -187,6 +189,11 @@ impl Write {
         if let Some(slow_path) = &mut self.slow_path {
             slow_path.are_hints_optional = false;
         }
+    }
+
+    /// Leaves the owners that are down to anti-entropy. Call this before sending.
+    pub(crate) fn omit_hints(&mut self) {
+        self.has_hints = false;
     }
 
     /// Turns the first round of a key delete into a probe. Call this before sending.
@@ -328,7 +335,7 @@ impl Write {
     ) {
         let is_fast_path = preference_list.down.is_empty() && self.slow_path.is_none();
         let is_probing = self.has_probe() && !self.is_last_round;
-        if self.concern.strict || is_fast_path || is_probing {
+        if !self.has_hints || is_fast_path || is_probing {
             return;
         }
 
@@ -410,7 +417,7 @@ impl Write {
     pub fn count(&mut self, from: MemberId, sync: SyncMode, complete: bool) -> bool {
         if self.tally.count(from) {
             self.complete += usize::from(complete && self.joint().is_none_or(|[(serving, _), _]| serving.contains(&from)));
-        } else if !self.slow_path.as_mut().is_some_and(|slow_path| slow_path.fallbacks.count(from)) {
+        } else if !self.slow_path.as_mut().is_some_and(|slow_path| slow_path.fallbacks.count(from)) || self.concern.strict {
             return false;
         }
 
@@ -434,8 +441,8 @@ impl Write {
         let copies = |owners: &[MemberId]| {
             let hinted = slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner) || !owners.contains(&owner));
             // Reads may switch layouts at any time, so a write that needs owners needs them in both.
-            let hinted =
-                if (self.concern.needs_owners && slow_path.joint.is_some()) || self.requires_owners() { 0 } else { hinted };
+            let needs_both = self.concern.needs_owners && slow_path.joint.is_some();
+            let hinted = if self.concern.strict || needs_both || self.requires_owners() { 0 } else { hinted };
             owners.iter().filter(|owner| self.tally.has_answered(**owner)).count() + hinted
         };
 
@@ -498,7 +505,7 @@ impl Write {
 
         let fallbacks_used = |slow_path: &SlowPath| slow_path.fallbacks.acked_fallbacks(|owner| self.tally.has_answered(owner));
         Written {
-            stood_in: self.slow_path.as_deref().map(fallbacks_used).unwrap_or_default(),
+            stood_in: self.slow_path.as_deref().filter(|_| !self.concern.strict).map(fallbacks_used).unwrap_or_default(),
             acks: std::mem::take(&mut self.acks),
             dots: std::mem::take(&mut self.plan.dots),
             covered: superseded,

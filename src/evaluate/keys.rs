@@ -27,7 +27,7 @@ pub(super) fn expire(key: &KeyView<'_>, expiry: Expiry) -> Evaluation {
 
 /// On a permanent key it reports no change, even if it writes.
 pub(super) fn persist(key: &KeyView<'_>) -> Result<Evaluation, OperationError> {
-    Ok(match key.require_current()?.outline {
+    Ok(match key.outline {
         Some(outline) if !outline.expires_at.is_never() || has_parts(key, outline) => {
             Evaluation::write(Change::Expire, Expiry::Never, Outcome::Flag(!outline.expires_at.is_never()))
         }

@@ -48,17 +48,17 @@ pub(crate) fn evaluate(operation: &Operation, key: &KeyView<'_>) -> Result<Evalu
         Operation::Append(suffix) => strings::append(&key.string()?, suffix),
 
         Operation::AddMembers(names) => Ok(members::add(names, key.members()?)),
-        Operation::RemoveMembers(names) => Ok(members::remove(names, key.require_current()?.members()?)),
+        Operation::RemoveMembers(names) => Ok(members::remove(names, key.members()?)),
 
         Operation::SetFields(fields) => hashes::set(key, fields),
         Operation::CreateField(field) => hashes::create(key, field),
         Operation::AddToField(name, amount) => hashes::add(key, name, *amount),
         Operation::AddFloatToField(field) => hashes::add_float(key, field),
-        Operation::RemoveFields(names) => Ok(members::remove(names, key.require_current()?.fields()?)),
+        Operation::RemoveFields(names) => Ok(members::remove(names, key.fields()?)),
 
         Operation::SetScores(scores) => sorted_sets::set(key, scores),
         Operation::SetScoresIf(options, scores) => sorted_sets::set_if(key, *options, scores),
-        Operation::RemoveScores(names) => Ok(members::remove(names, key.require_current()?.scored()?)),
+        Operation::RemoveScores(names) => Ok(members::remove(names, key.scored()?)),
 
         Operation::SetJson(write) => json::set(key, write),
         Operation::DeleteJson(path) => json::delete(key, path),

@@ -1,8 +1,6 @@
 //! A key as an operation sees it, and the types that each group of commands accepts.
 
 use super::condition::Current;
-use crate::broken::mutant;
-use crate::message::Found;
 use crate::message::operation::OperationError;
 use crate::vclock::{Contents, Entry, ExpiresAt, KeyType, Outline, Path};
 use bytes::Bytes;
@@ -21,8 +19,8 @@ pub(crate) struct KeyView<'a> {
 enum Source<'a> {
     /// Nothing is known.
     Unread,
-    /// A quorum read, for which this many fallback nodes stood in. It shows no values, since they may change before the write.
-    Quorum { stood_in: u8 },
+    /// A quorum read. It shows no values, since they may change before the write.
+    Quorum,
     /// The edit is committed only to exactly these versions.
     Versions { entry: &'a Entry, last_writer_wins: bool },
 }
@@ -35,8 +33,8 @@ impl<'a> KeyView<'a> {
     }
 
     /// The view of a lock's holder.
-    pub fn of_read(outline: Option<&'a Outline>, stood_in: u8, wall_ms: u64) -> KeyView<'a> {
-        KeyView { outline, source: Source::Quorum { stood_in }, wall_ms }
+    pub fn of_read(outline: Option<&'a Outline>, wall_ms: u64) -> KeyView<'a> {
+        KeyView { outline, source: Source::Quorum, wall_ms }
     }
 
     /// The view of a proposer or a block. `outline` is [that of the key](Outline::of_key). Only a native transaction may do without
@@ -60,15 +58,6 @@ impl<'a> KeyView<'a> {
 
     pub(super) fn has_versions(&self) -> bool {
         matches!(self.source, Source::Versions { .. })
-    }
-
-    /// Fails if the view may be stale, for an operation that would then skip its write and yet report success.
-    pub(super) fn require_current(&self) -> Result<&Self, OperationError> {
-        mutant!(StaleSampleTrusted, return Ok(self));
-        if let Source::Quorum { stood_in } = self.source {
-            Found::check_stood_in(stood_in)?;
-        }
-        Ok(self)
     }
 
     pub(super) fn contents(&self) -> Option<&'a Contents> {

@@ -32,6 +32,16 @@ pub use config::{Phase, RingConfig, Transition};
 pub use route::{Route, Topology};
 
 /// The newest protocol version that this build supports.
-pub const PROTOCOL: u16 = 9;
+pub const PROTOCOL: u16 = 10;
 /// The oldest protocol that this release speaks.
 pub const PROTOCOL_MIN: u16 = 9;
+/// The protocol from which entries may name their [whole values](crate::vclock::Whole), and directories have format 9.
+const PROTOCOL_WHOLES: u16 = 10;
+
+impl RingConfig {
+    /// True if no member or directory can still belong to a release that merges whole values by field.
+    #[inline]
+    pub fn keeps_wholes(&self) -> bool {
+        self.protocol >= PROTOCOL_WHOLES
+    }
+}

@@ -21,7 +21,7 @@ pub struct Put {
     pub deadline_ms: u32,
     /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
+    /// Requires a strict quorum: only owners count towards W, and no fallback node.
     pub strict: bool,
     /// Time to live in milliseconds, by the coordinator's clock; 0 for no expiry. See also [`TTL_ABSOLUTE`].
     pub ttl_ms: u64,
@@ -45,7 +45,7 @@ pub struct Remove {
     pub deadline_ms: u32,
     /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
+    /// Requires a strict quorum: only owners count towards W, and no fallback node.
     pub strict: bool,
 }
 
@@ -64,9 +64,10 @@ pub struct Update {
     pub deadline_ms: u32,
     /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
+    /// Requires a strict quorum: only owners count towards W, and no fallback node.
     pub strict: bool,
-    /// Time to live of the written values in milliseconds, by the coordinator's clock; 0 for no expiry. See also [`TTL_ABSOLUTE`].
+    /// Time to live of the written values in milliseconds, by the coordinator's clock. With 0 they keep the expiry of what they
+    /// replace, or get the key's. See also [`TTL_ABSOLUTE`] and [`TTL_NEVER`](super::TTL_NEVER).
     pub ttl_ms: u64,
 }
 
@@ -122,7 +123,7 @@ pub struct Expire {
     pub deadline_ms: u32,
     /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
+    /// Requires a strict quorum: only owners count towards W, and no fallback node.
     pub strict: bool,
 }
 
@@ -157,7 +158,7 @@ impl Update {
         Update::of(key, PatchBody::Elements { path: path.to_string(), add, remove })
     }
 
-    /// Builds an update with no context, the default quorum and timeout, fallback nodes allowed, and no expiry.
+    /// Builds an update with no context, the default quorum and timeout, fallback nodes allowed, and no TTL of its own.
     pub fn of(key: Bytes, patch: PatchBody) -> Update {
         let context = Bytes::new();
         let w = Quorum::Default;

@@ -76,6 +76,8 @@ pub(crate) enum FailureReason {
     LacksValues = 4,
     /// An increment has found an integer that is not a counter, and needs a transaction.
     PlainInteger = 5,
+    /// A patch has found bytes, which it would discard.
+    NotADocument = 6,
 }
 
 impl Failure {
@@ -119,6 +121,10 @@ impl Failure {
         self.reason == Some(FailureReason::PlainInteger)
     }
 
+    pub(crate) fn not_a_document(detail: impl Display) -> Failure {
+        Failure::new(FailureKind::BadRequest, detail.to_string()).because(FailureReason::NotADocument)
+    }
+
     /// The coordinator cannot read the key's record. Waiting does not cure that.
     pub(crate) fn unreadable(cause: impl Display) -> Failure {
         Failure::new(FailureKind::Storage, cause.to_string()).retry_after(0)
@@ -137,7 +143,8 @@ impl Failure {
 }
 
 impl FailureReason {
-    const ALL: [FailureReason; 5] = [Self::Denied, Self::Stopping, Self::Starting, Self::LacksValues, Self::PlainInteger];
+    const ALL: [FailureReason; 6] =
+        [Self::Denied, Self::Stopping, Self::Starting, Self::LacksValues, Self::PlainInteger, Self::NotADocument];
 }
 
 impl From<FailureReason> for u8 {

@@ -73,6 +73,7 @@ pub(crate) use peer::{
 pub(crate) use plain_read::{Part, PlainRead};
 pub(crate) use plain_write::{Change, KeyRead, PlainWrite, WriteExpiry, patch_of};
 pub(crate) use reply::FoundMembers;
+pub(crate) use reply::check_redis_read;
 pub use reply::{
     Ack, Acks, Conflict, ExchangeStatus, FallbackAck, Found, GossipStatus, HintStatus, LinkStatus, Listed, MemberStatus,
     MemberView, Members, Missing, Receipt, RequestCounts, RingTable, Status, SyncMode, Typed, TypedError, Value, ViewState,
@@ -85,8 +86,8 @@ pub(crate) use snapshot::Restored;
 pub(crate) use snapshot::{KeySnapshot, SnapshotError};
 pub use transaction::{Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, ValueType};
 pub(crate) use transaction_request::{Detail, KeyStep, StepWrite, TransactionRequest, TransactionResult};
-pub use ttl::TTL_ABSOLUTE;
 pub(crate) use ttl::TTL_INHERITED;
+pub use ttl::{TTL_ABSOLUTE, TTL_NEVER};
 pub(crate) use why::{
     Choice, Explained, Held, QuorumOutcomes, ReadOutcome, Replica, ReplicaDiagnostics, VersionReport, VersionStatus, Why,
 };

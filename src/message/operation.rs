@@ -213,8 +213,14 @@ impl Operation {
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         use Operation::*;
-        let is_on_members = matches!(self, AddMembers(_) | SetFields(_) | SetScores(_)) || self.removed_names().is_some();
-        is_on_members || matches!(self, Put(..) | Delete | ExpireAfter(_) | ExpireAt { .. } | Persist | Add(_))
+        self.names_members() || matches!(self, Put(..) | Delete | ExpireAfter(_) | ExpireAt { .. } | Persist | Add(_))
+    }
+
+    /// True if it only adds, sets or removes members. Its outcome then lists those that it has changed.
+    #[inline]
+    pub(crate) fn names_members(&self) -> bool {
+        matches!(self, Operation::AddMembers(_) | Operation::SetFields(_) | Operation::SetScores(_))
+            || self.removed_names().is_some()
     }
 
     /// The members that it removes, if it does nothing else.

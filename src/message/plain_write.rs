@@ -22,6 +22,8 @@ pub struct PlainWrite {
     pub wants_context: bool,
     /// True if its client has read a majority and sees only winners, so that no hidden sibling may appear through this edit.
     pub last_writer_wins: bool,
+    /// True if its client has found the key to have a type that the change fits, as a Redis command does.
+    pub is_type_checked: bool,
 }
 
 /// The hashes of a write's contents.
@@ -69,7 +71,7 @@ pub enum Change {
 /// The expiry that a write asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum WriteExpiry {
-    /// The write mentions none.
+    /// The write mentions none. A whole value then never expires, and a part expires with its key.
     Unset,
     /// After this many milliseconds, by the coordinator's clock.
     After(u64),
@@ -79,7 +81,7 @@ pub enum WriteExpiry {
     Inherited(u64),
     /// The write adds to the key as its client has read it, and keeps its expiry.
     AsRead(KeyRead),
-    /// The key's current expiry is removed.
+    /// The written values never expire, or the key's current expiry is removed.
     Clear,
 }
 
@@ -113,6 +115,7 @@ impl PlainWrite {
             retry: None,
             wants_context: false,
             last_writer_wins: false,
+            is_type_checked: false,
         }
     }
 
@@ -191,6 +194,18 @@ impl PlainWrite {
 impl Change {
     pub(crate) const DELETE_KEY: Change = Change::Delete { path: String::new() };
 
+    /// The expiry of a write that names none: a part of a key expires with the key, and a whole value never does.
+    #[inline]
+    pub(crate) fn default_expiry(&self) -> Expiry {
+        if self.is_partial() { Expiry::Keep } else { Expiry::Never }
+    }
+
+    /// True if it writes into the key's current value, instead of replacing or removing something.
+    #[inline]
+    pub(crate) fn is_partial(&self) -> bool {
+        !matches!(self, Change::Put(_) | Change::Delete { .. } | Change::Expire)
+    }
+
     /// The size of the contents of [`Change::Members`].
     pub(crate) fn members_bytes(members: &[(Path, Bytes)]) -> usize {
         members.iter().map(|(path, json)| path.as_bytes().len() + json.len()).sum()
@@ -221,9 +236,12 @@ fn members_of_root<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(Pa
 }
 
 impl WriteExpiry {
-    /// A plain write cannot keep an expiry; its caller must read that first.
-    pub fn of(expiry: Expiry) -> WriteExpiry {
+    /// The expiry of a change. A put cannot keep one this way; its caller must read that first.
+    #[inline]
+    pub fn of(change: &Change, expiry: Expiry) -> WriteExpiry {
         match expiry {
+            _ if matches!(change, Change::Delete { .. }) => WriteExpiry::Unset,
+            Expiry::Never if !matches!(change, Change::Put(_)) => WriteExpiry::Clear,
             Expiry::Never | Expiry::Keep => WriteExpiry::Unset,
             Expiry::After(ms) => WriteExpiry::After(ms),
             // A time that would reach into the flags of the encoding is still refused as too distant.

@@ -1,8 +1,10 @@
 //! Responses from a peer to a client.
 
+use super::Quorum;
 use super::request::Attempt;
 use super::why::Explained;
 use super::{Failure, FailureKind};
+use crate::broken::mutant;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::{Change, ClusterId, MemberId, MemberInfo};
 use crate::vclock::{Dots, ExpiresAt, Generation, MemberReport};
@@ -195,6 +197,13 @@ impl Found {
         let message = "too few owners of the key responded, so its value may be stale: nothing was done; try again later";
         Err(Failure::new(FailureKind::Unavailable, message))
     }
+}
+
+/// Fails if fallback nodes have completed a Redis command's read, whose reply could not say so. Only R = 1 allows that.
+#[inline]
+pub(crate) fn check_redis_read(r: Quorum, stood_in: u8) -> Result<(), Failure> {
+    mutant!(RedisReadSloppy, return Ok(()));
+    if r == Quorum::Exactly(1) { Ok(()) } else { Found::check_stood_in(stood_in) }
 }
 
 /// The result of a read that found no value.

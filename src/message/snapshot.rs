@@ -3,7 +3,8 @@
 use super::Manifest;
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, PackError, Timestamp, Typed, is_leaf_text, pack, unpack, without_markers,
+    Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, PackError, Timestamp, Typed, Whole, has_rivals_anywhere, is_leaf_text, pack,
+    unpack, without_markers,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -76,11 +77,16 @@ impl KeySnapshot {
     /// The versions that have not expired at `wall_ms` (Unix milliseconds). It is empty if a read would find no value. An
     /// expired one stays, with the expiry 1, if it hides an older sibling from last-writer-wins reads.
     pub fn of(entry: &Entry, wall_ms: u64) -> KeySnapshot {
-        KeySnapshot::of_part(entry, wall_ms, false)
+        KeySnapshot::build(entry, wall_ms, false, false)
     }
 
-    /// Like [`KeySnapshot::of`]. If the key `has_more` versions, any expired plain value may hide one.
+    /// Like [`KeySnapshot::of`], for what may be one of a key's [parts](KeySnapshot::parts). If the key `has_more` versions, any
+    /// expired plain value may hide one.
     pub(crate) fn of_part(entry: &Entry, wall_ms: u64, has_more: bool) -> KeySnapshot {
+        KeySnapshot::build(entry, wall_ms, true, has_more)
+    }
+
+    fn build(entry: &Entry, wall_ms: u64, is_part: bool, has_more: bool) -> KeySnapshot {
         let expiries = entry.expiries();
         let is_live = |version: &&Version| !expiries.has_expired(version, wall_ms);
         let has_lives = entry.has_lives();
@@ -99,6 +105,12 @@ impl KeySnapshot {
         }
         if has_lives {
             move_expiries_to_counter_ttls(&mut versions);
+        }
+        // Likewise, only a key that needs them names its whole values. A part cannot tell.
+        if !is_part && !has_rivals_anywhere(entry.live()) {
+            for version in &mut versions {
+                version.whole = Whole::NONE;
+            }
         }
 
         if versions.iter().all(|version| version.kind == Kind::Term) { KeySnapshot::default() } else { KeySnapshot::new(versions) }

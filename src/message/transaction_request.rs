@@ -4,7 +4,9 @@
 #[cfg(feature = "server")]
 use super::bucket_key::{BucketKey, Role};
 use super::operation::{Action, Edit, Operation};
-use super::{Body, Change, Condition, Expiry, Failure, FailureKind, Part, RestoreMode, TransactionOutcome, may_use_reserve};
+use super::{
+    Body, Change, Condition, Expiry, Failure, FailureKind, Part, RestoreMode, TransactionOutcome, is_internal_key, may_use_reserve,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -119,6 +121,16 @@ impl TransactionRequest {
     /// True if it only evicts keys, none of which depends on another.
     pub(crate) fn is_eviction(&self) -> bool {
         self.steps.iter().all(|step| matches!(step.write, Some(StepWrite::Evict)) && step.conditions.is_empty())
+    }
+
+    /// True if it is not a Redis command, and writes something that depends on a value or belongs to it.
+    pub(crate) fn amends_value(&self) -> bool {
+        let amends = |step: &KeyStep| match &step.write {
+            Some(StepWrite::Edit(edit)) => edit.change.is_partial() || edit.change == Change::Expire,
+            write => matches!(write, Some(StepWrite::Operation(_))),
+        };
+        self.detail == Detail::Full
+            && self.steps.iter().any(|step| amends(step) && !step.last_writer_wins && !is_internal_key(&step.key))
     }
 
     /// True if it may need more space.

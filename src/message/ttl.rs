@@ -7,6 +7,8 @@ use crate::vclock::ExpiresAt;
 ///
 /// An increment with this flag fails with `BadRequest`.
 pub const TTL_ABSOLUTE: u64 = 1 << 63;
+/// The `ttl_ms` of an [`Update`](super::Update) whose values never expire, even if their key does.
+pub const TTL_NEVER: u64 = u64::MAX;
 /// With [`TTL_ABSOLUTE`]: the time is the key's expiry as a minority has it, and the values follow if that has been extended.
 pub(crate) const TTL_INHERITED: u64 = 1 << 62;
 
@@ -22,6 +24,7 @@ impl WriteExpiry {
     pub(crate) fn decode(ttl_ms: u64) -> WriteExpiry {
         match ttl_ms {
             0 => WriteExpiry::Unset,
+            TTL_NEVER => WriteExpiry::Clear,
             1..=TTL_ABSOLUTE => WriteExpiry::After(ttl_ms),
             _ if let Some(read) = KeyRead::decode(ttl_ms) => WriteExpiry::AsRead(read),
             _ if ttl_ms > TTL_ABSOLUTE + TTL_INHERITED => WriteExpiry::Inherited(ttl_ms - TTL_ABSOLUTE - TTL_INHERITED),
@@ -32,7 +35,8 @@ impl WriteExpiry {
     #[inline]
     pub(crate) fn encode(self) -> u64 {
         match self {
-            WriteExpiry::Unset | WriteExpiry::Clear => 0,
+            WriteExpiry::Unset => 0,
+            WriteExpiry::Clear => TTL_NEVER,
             WriteExpiry::After(ttl_ms) => ttl_ms,
             WriteExpiry::At(time_ms) => time_ms | TTL_ABSOLUTE,
             WriteExpiry::Inherited(time_ms) => time_ms | TTL_ABSOLUTE | TTL_INHERITED,

@@ -27,6 +27,8 @@ pub enum Locking {
     Acquire,
     /// The frontend holds the lock.
     Held,
+    /// The frontend has asked for the lock, and a fault has made it go on without.
+    Lost,
     /// The update takes no lock.
     Unordered,
 }
@@ -47,16 +49,14 @@ pub struct UpdateReply {
     pub result: Result<Outcome, OperationError>,
     /// The siblings that last-writer-wins has hidden from its reads.
     pub hidden: u32,
-    /// True if fallback nodes counted towards the quorum of a read.
-    pub has_sloppy_read: bool,
-    /// True if they counted towards that of the write.
+    /// True if fallback nodes counted towards the quorum of its write.
     pub has_sloppy_write: bool,
 }
 
 impl UpdateReply {
     /// A reply without siblings or fallback nodes.
     pub(crate) const fn of(result: Result<Outcome, OperationError>) -> UpdateReply {
-        UpdateReply { result, hidden: 0, has_sloppy_read: false, has_sloppy_write: false }
+        UpdateReply { result, hidden: 0, has_sloppy_write: false }
     }
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Increment {
     /// A dotted path; empty for the whole key.
     pub path: String,
     pub amount: i64,
+    /// The expiry of the options, for a counter.
+    pub expiry: WriteExpiry,
     pub options: WriteOptions,
 }
 
@@ -44,34 +46,34 @@ impl Increment {
     }
 
     fn to_request(&self) -> Request {
-        let WriteOptions { expiry, ref context, w, strict, deadline_ms, .. } = self.options;
+        let WriteOptions { ref context, w, strict, deadline_ms, .. } = self.options;
         let change = Change::Increment { path: self.path.clone(), amount: self.amount };
-        let write = PlainWrite::new(self.key.clone(), change, WriteExpiry::of(expiry));
+        let write = PlainWrite::new(self.key.clone(), change, self.expiry);
         Request::Write(PlainWrite { context: context.clone(), w, strict, deadline_ms, wants_context: true, ..write })
     }
 
     /// The first result has the sum. `None` if nothing was written, because the value has changed or is gone.
     async fn add_to_integer(&self, backend: &impl Backend) -> Result<Option<TransactionOutcome>, Failure> {
-        let expiry = self.options.expiry;
+        let expiry = self.options.expiry.unwrap_or(Expiry::Keep);
         // A missing value would become a string instead of a counter.
         let present = self.step().when(Condition::Present);
 
         match (self.path.is_empty(), expiry) {
-            (true, Expiry::Never) => self.transact(backend, [present.then(Operation::AddToValue(self.amount))]).await,
+            (true, Expiry::Keep) => self.transact(backend, [present.then(Operation::AddToValue(self.amount))]).await,
             (true, _) => {
                 let expire = self.step().then(Edit { change: Change::Expire, expiry });
                 self.transact(backend, [present.then(Operation::AddToValue(self.amount)), expire]).await
             }
-            (false, Expiry::Never) => {
+            (false, Expiry::Keep) => {
                 self.transact(backend, [present.then(Operation::AddAtPath(self.path.clone(), self.amount))]).await
             }
-            (false, _) => self.swap_field(backend).await,
+            (false, _) => self.swap_field(backend, expiry).await,
         }
     }
 
     /// A field gets an expiry of its own only together with a value, so the sum is computed here.
-    async fn swap_field(&self, backend: &impl Backend) -> Result<Option<TransactionOutcome>, Failure> {
-        let WriteOptions { expiry, deadline_ms, .. } = self.options;
+    async fn swap_field(&self, backend: &impl Backend, expiry: Expiry) -> Result<Option<TransactionOutcome>, Failure> {
+        let deadline_ms = self.options.deadline_ms;
         let part = Part::Path(self.path.clone());
         let read = Read { part, consistency: Consistency::Linearizable, deadline_ms, ..Read::of(self.key.clone()) };
         let Some(Found { value: Some(Value::Json(json)), dots, .. }) = read.send(backend).await?.into_found() else {

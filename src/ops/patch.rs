@@ -132,17 +132,6 @@ impl Patch {
     }
 }
 
-/// Checks that a patch would not replace opaque bytes, and returns the context for it; `None` if the key holds bytes.
-///
-/// The context is empty unless the check may have been stale. Bytes that it did not see then survive the patch as a sibling.
-pub(crate) async fn document_context(backend: &impl Backend, read: Read) -> Result<Option<Bytes>, Failure> {
-    Ok(match read.send_or_stale(backend).await? {
-        (Lookup::Found(Found { value: Some(Value::Bytes(_) | Value::Typed(_)), .. }), _) => None,
-        (lookup, true) => Some(lookup.context().clone()),
-        (_, false) => Some(Bytes::new()),
-    })
-}
-
 fn is_empty_patch(change: &Change) -> bool {
     let Change::Merge(json) = change else { return false };
     matches!(strip_bom(json).trim_ascii(), [b'{', members @ .., b'}'] if members.iter().all(|byte| b" \t\r\n".contains(byte)))

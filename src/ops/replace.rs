@@ -13,12 +13,12 @@ use bytes::Bytes;
 
 /// Members of a set per request, so that the longest ones fit.
 const MEMBERS_PER_REQUEST: usize = VALUE_BYTES_MAX / PATH_BYTES_MAX / 2;
-const DELETE: (Change, Expiry) = (Change::DELETE_KEY, Expiry::Never);
+const DELETE: (Change, Option<Expiry>) = (Change::DELETE_KEY, None);
 
 pub(crate) async fn with_counter(backend: &impl Backend, key: &Bytes, amount: i64, options: &WriteOptions) -> Result<(), Failure> {
     // An increment cannot carry an absolute time.
-    let increment = (Change::Increment { path: String::new(), amount }, Expiry::Never);
-    let expire = (options.expiry != Expiry::Never).then_some((Change::Expire, options.expiry));
+    let increment = (Change::Increment { path: String::new(), amount }, None);
+    let expire = options.expiry.map(|expiry| (Change::Expire, Some(expiry)));
     write_all(backend, key, [DELETE, increment].into_iter().chain(expire).collect(), options).await
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn check_set(members: &[Bytes]) -> Result<(), Failure> {
 async fn write_all(
     backend: &impl Backend,
     key: &Bytes,
-    changes: Vec<(Change, Expiry)>,
+    changes: Vec<(Change, Option<Expiry>)>,
     options: &WriteOptions,
 ) -> Result<(), Failure> {
     for (change, expiry) in changes {

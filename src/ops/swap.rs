@@ -1,6 +1,7 @@
 //! Compare-and-swap.
 
 use super::attempts::{Attempts, Backoff};
+use super::difference::difference;
 use super::read::check_no_object;
 use super::{Backend, Change, Consistency, Guard, Read, Verdict, Write, WriteOptions, invalid};
 use crate::message::{Body, Condition, ETag, Expiry, Failure, Found, Value};
@@ -29,8 +30,9 @@ impl Swap {
         Swap { key, expiry: Expiry::Keep, last_writer_wins: false, attempts_max: SWAP_ATTEMPTS, deadline_ms: 0 }
     }
 
-    /// Calls `change` with the current value, and writes the body that it returns; bytes keep the old content type. Returns the
-    /// last attempt's verdict with the other result of `change`, or `None` if `change` declined to write.
+    /// Calls `change` with the current value, and writes the body that it returns. Bytes keep the old content type, and of a
+    /// document only the difference is written. Returns the last
+    /// attempt's verdict with the other result of `change`, or `None` if `change` declined to write.
     pub async fn run<T, E: From<Failure>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
         &self,
         backend: &impl Backend,
@@ -42,17 +44,23 @@ impl Swap {
             let found = self.read(backend).await?;
             let unchanged =
                 found.as_ref().map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, false)]));
-            let old = found.as_ref().and_then(|found| found.value.clone());
 
-            let Some((result, body)) = change(found).await? else { return Ok(None) };
-            let body = match (old, body) {
-                (Some(Value::Typed(old)), Body::Bytes(bytes)) => Body::Typed(old.with_bytes(&bytes)),
-                (_, body) => body,
+            let Some((result, body)) = change(found.clone()).await? else { return Ok(None) };
+            let change = match (found, body) {
+                (Some(Found { value: Some(Value::Typed(old)), .. }), Body::Bytes(bytes)) => {
+                    Change::Put(Body::Typed(old.with_bytes(&bytes)))
+                }
+                // An empty patch would write nothing, and so get no fencing token.
+                (Some(old), body) if self.expiry == Expiry::Keep => {
+                    difference(&old, &body).filter(|patch| patch != "{}").map_or(Change::Put(body), Change::Merge)
+                }
+                (_, body) => Change::Put(body),
             };
 
             let Swap { expiry, deadline_ms, .. } = *self;
-            let options = WriteOptions { expiry, deadline_ms, guard: Guard::of([unchanged]), ..WriteOptions::default() };
-            let write = Write { key: self.key.clone(), change: Change::Put(body), options };
+            let options =
+                WriteOptions { expiry: Some(expiry), deadline_ms, guard: Guard::of([unchanged]), ..WriteOptions::default() };
+            let write = Write { key: self.key.clone(), change, options };
             last = Some((result, write.send(backend).await?.into_verdict()?));
         }
 

@@ -188,8 +188,9 @@ impl RedisBackend for MockBackend {
         LockId(0)
     }
 
-    async fn lock(&self, _: LockRequest) {
+    async fn lock(&self, _: LockRequest) -> bool {
         self.grant().await;
+        true
     }
 
     async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionResult {

@@ -51,7 +51,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
         (Expiry::Never, Guard { wants_value: true, ..Guard::default() }, None),
     ] {
         let backend = backend([Reply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
-        run(put(WriteOptions { expiry, guard, ..WriteOptions::default() }).send(&backend)).unwrap_err();
+        run(put(WriteOptions { expiry: Some(expiry), guard, ..WriteOptions::default() }).send(&backend)).unwrap_err();
         match (&backend.requests.take()[..], &backend.transactions.take()[..]) {
             ([Request::Write(put)], []) => assert_eq!(Some(put.expiry.encode()), plain_ttl_ms),
             ([], [transaction]) if plain_ttl_ms.is_none() => {
@@ -65,7 +65,7 @@ fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_c
 #[test]
 fn a_write_that_keeps_the_expiry_reads_it_first_and_is_plain() {
     let backend = backend([missing(), Reply::Failed(failure(FailureKind::Unknown))], []);
-    run(put(WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() }).send(&backend)).unwrap_err();
+    run(put(WriteOptions { expiry: Some(Expiry::Keep), ..WriteOptions::default() }).send(&backend)).unwrap_err();
     assert!(matches!(&backend.requests.take()[..], [Request::Read(_), Request::Write(_)]));
 }
 

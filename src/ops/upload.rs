@@ -1,7 +1,7 @@
 //! Writes of values of any size. Whoever holds the data streams it: `crate::object` in a peer, or a client to a peer.
 
 use super::{Backend, Change, Write, WriteOptions, unexpected};
-use crate::message::{Body, Failure, Quorum, Reply, Request};
+use crate::message::{Body, Expiry, Failure, Quorum, Reply, Request};
 use crate::object::Publication;
 use bytes::Bytes;
 
@@ -25,6 +25,7 @@ impl Upload {
     /// The publication of a larger value.
     pub(crate) fn publication(&self) -> Publication {
         let WriteOptions { guard, expiry, context, .. } = self.options.clone();
+        let expiry = expiry.unwrap_or(Expiry::Never);
         Publication { step: guard.into_step(self.key.clone()), content_type: self.content_type.clone(), expiry, context }
     }
 }

@@ -17,11 +17,11 @@ pub struct Write {
     pub options: WriteOptions,
 }
 
-/// The default is an unconditional write to a majority that supersedes the stored versions and never expires.
+/// The default is an unconditional write to a majority that supersedes the stored versions.
 #[derive(Clone, Debug)]
 pub struct WriteOptions {
-    /// When the written values expire.
-    pub expiry: Expiry,
+    /// When the written values expire. By default a whole value never does, and a part expires with its key.
+    pub expiry: Option<Expiry>,
     pub guard: Guard,
     /// The signed context whose versions are superseded; empty for all. Of guarded writes, only a put uses it.
     pub context: Bytes,
@@ -85,7 +85,7 @@ impl Default for WriteOptions {
     #[inline]
     fn default() -> WriteOptions {
         WriteOptions {
-            expiry: Expiry::Never,
+            expiry: None,
             guard: Guard::default(),
             context: Bytes::new(),
             w: Quorum::Default,
@@ -117,23 +117,26 @@ impl Guard {
 impl Write {
     /// Uses a plain write if one can express this, since that needs no majority of owners. Otherwise runs a transaction.
     pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
-        // The other branches are boxed, so that they do not enlarge the future of every plain write.
-        if self.is_plain() {
-            if let Change::Increment { path, amount } = self.change {
-                let Write { key, options, .. } = self;
-                return Box::pin(Increment { key, path, amount, options }.send(backend)).await;
-            }
-            return Written::of(backend.call(self.into_request()).await);
+        // The rare branches are boxed, so that they do not enlarge the future of every plain write.
+        if !self.is_plain() {
+            return Ok(Written::Transacted(Box::pin(backend.transact(self.into_transaction()?)).await?));
         }
 
-        if self.options.expiry == Expiry::Keep && self.options.guard.is_empty() && self.change != Change::Expire {
-            return Box::pin(self.send_keeping_expiry(backend)).await;
+        let expiry = match self.options.expiry {
+            Some(Expiry::Keep) => Box::pin(self.read_expiry(backend)).await?,
+            _ => self.plain_expiry(),
+        };
+        match self.change {
+            Change::Increment { path, amount } => {
+                let Write { key, options, .. } = self;
+                Box::pin(Increment { key, path, amount, expiry, options }.send(backend)).await
+            }
+            _ => Written::of(backend.call(self.with_expiry(expiry)).await),
         }
-        Ok(Written::Transacted(Box::pin(backend.transact(self.into_transaction()?)).await?))
     }
 
-    /// Reads the key's expiry, and adds to the key as it was read, like HSET. A transaction would ignore W, and a patch's context.
-    async fn send_keeping_expiry(self, backend: &impl Backend) -> Result<Written, Failure> {
+    /// Reads the expiry that the write is to keep, from a majority of owners. A transaction would ignore W, and a patch's context.
+    async fn read_expiry(&self, backend: &impl Backend) -> Result<WriteExpiry, Failure> {
         let read = Read {
             part: Part::SUMMARY,
             // A stale replica may have an expiry that has been extended since.
@@ -143,39 +146,36 @@ impl Write {
             ..Read::of(self.key.clone())
         };
         let expires_at = read.send(backend).await?.into_found().map(|found| found.expires_at());
+        Ok(WriteExpiry::AsRead(KeyRead { expires_at, is_majority: true }))
+    }
 
-        let expiry = WriteExpiry::AsRead(KeyRead { expires_at, is_majority: true });
-        Written::of(backend.call(self.with_expiry(expiry)).await)
+    #[inline]
+    fn plain_expiry(&self) -> WriteExpiry {
+        WriteExpiry::of(&self.change, self.options.expiry.unwrap_or(self.change.default_expiry()))
     }
 
     fn is_plain(&self) -> bool {
         let has_plain_expiry = match self.options.expiry {
-            Expiry::Never => true,
-            Expiry::After(_) if self.change == Change::Expire => false,
-            Expiry::After(ms) | Expiry::At(ms) => (1..TTL_ABSOLUTE).contains(&ms),
-            Expiry::Keep => false,
+            None | Some(Expiry::Never) => true,
+            Some(Expiry::After(_) | Expiry::Keep) if self.change == Change::Expire => false,
+            Some(Expiry::After(ms) | Expiry::At(ms)) => (1..TTL_ABSOLUTE).contains(&ms),
+            Some(Expiry::Keep) => true,
         };
         has_plain_expiry && self.options.guard.is_empty()
     }
 
-    /// Requires: a plain request can express the write.
+    /// Requires: a plain request can express the write without a read.
     #[inline]
     pub(crate) fn into_request(self) -> Request {
-        debug_assert!(self.is_plain());
-        let expiry = WriteExpiry::of(self.options.expiry);
+        debug_assert!(self.is_plain() && self.options.expiry != Some(Expiry::Keep));
+        let expiry = self.plain_expiry();
         self.with_expiry(expiry)
     }
 
     #[inline]
     fn with_expiry(self, expiry: WriteExpiry) -> Request {
         let Write { key, change, options: WriteOptions { context, w, strict, deadline_ms, wants_context, .. } } = self;
-
         let wants_context = wants_context || !matches!(change, Change::Put(_));
-        let expiry = match change {
-            Change::Delete { .. } => WriteExpiry::Unset,
-            Change::Expire if expiry == WriteExpiry::Unset => WriteExpiry::Clear,
-            _ => expiry,
-        };
 
         // A client that can retry adds its own token.
         let retry = None;
@@ -185,6 +185,7 @@ impl Write {
 
     fn into_transaction(self) -> Result<TransactionRequest, Failure> {
         let Write { key, change, options: WriteOptions { expiry, guard, context, deadline_ms, .. } } = self;
+        let expiry = expiry.unwrap_or(change.default_expiry());
         let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
         let tested_path = match &change {
             Change::Set { path, .. } | Change::Delete { path } if tests_change && !path.is_empty() => Some(path.clone()),

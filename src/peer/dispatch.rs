@@ -16,7 +16,7 @@ use crate::broken::mutant;
 use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::{Direction, FolderAsk};
-use crate::message::lock::LockedCall;
+use crate::message::lock::{LockNeed, LockedCall};
 use crate::message::{Failure, Lsn, OperationId, Request};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
@@ -65,7 +65,9 @@ impl Peer {
             Call::Transaction(transaction) => {
                 let transaction = std::mem::take(transaction);
                 let cx = &mut self.env.cx(now, outbox);
-                self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, None);
+                // Without the lock, it could write back a part of a value that Redis's DEL has just removed.
+                let lock = transaction.amends_value().then_some(LockNeed::Progress);
+                self.transactions.on_request(cx, &self.replica, &mut self.requests, from, transaction, lock);
             }
         }
     }

@@ -173,7 +173,10 @@ pub enum Response {
     /// To a request about the ring.
     Admin(Box<AdminReply>),
     /// To a request for a lock.
-    Locked,
+    Locked {
+        /// False if a fault may let another peer write the keys at the same time.
+        is_ordered: bool,
+    },
     /// To reads: a reply for each, in order.
     Values(Vec<BriefReply>),
     /// To updates: a reply for each, in order.
@@ -251,7 +254,7 @@ impl Call {
     pub(crate) fn fail(&self, failure: Failure) -> Response {
         match self {
             Call::Locked(_) if self.transaction().is_some() => Response::Transaction(Err(failure)),
-            Call::Locked(call) if call.request().is_none() => Response::Locked,
+            Call::Locked(call) if call.request().is_none() => Response::Locked { is_ordered: false },
             Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
             Call::Updates(_) => Response::Updates(vec![failure.into(); self.weight()]),
             Call::Reads(_) => Response::Values(vec![failure.into(); self.weight()]),

@@ -322,7 +322,7 @@ impl Peer {
         self.flush_messages(now, outbox);
 
         while self.transactions.is_due(now, self.durable_lsn()) || self.requests.has_diverted() {
-            self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
+            self.transactions.reroute(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
             self.flush_messages(now, outbox);
         }

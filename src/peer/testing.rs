@@ -203,7 +203,7 @@ impl TestCluster {
                     Effect::Respond { to, response: Response::Updates(replies), .. } => {
                         drop(self.update_replies.insert(to.request, replies))
                     }
-                    Effect::Respond { to, response: Response::Locked, .. } => {
+                    Effect::Respond { to, response: Response::Locked { .. }, .. } => {
                         if let Some(request) = self.after_lock.remove(&to.request) {
                             let call = Call::Locked(Box::new(crate::message::lock::LockedCall::Run(request)));
                             self.step(node, Event::Call { from: to, call });

@@ -68,11 +68,6 @@ impl Dataset {
         self.expiring_keys
     }
 
-    /// True if its snapshot has an effect that [needs format 2](Effect::needs_format_2). This may visit every key.
-    pub(crate) fn needs_format_2(&self) -> bool {
-        self.keys.0.earliest_expiry_ms().is_some() && self.headers(0..self.keys.len()).any(|(_, header)| header.has_expiring_fields)
-    }
-
     /// True if a key, or a field of one, has expired.
     pub(crate) fn has_expired_keys(&self, wall_ms: u64) -> bool {
         self.keys.0.has_expired(wall_ms)

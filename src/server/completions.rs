@@ -65,7 +65,7 @@ impl Completions {
     /// Moves out of `response`, which must not be used afterwards.
     #[inline]
     pub(super) fn push(&mut self, Recipient(port): Recipient, request: u64, response: &mut Response) {
-        let completion = Completion::Response(Box::new(std::mem::replace(response, Response::Locked)));
+        let completion = Completion::Response(Box::new(std::mem::replace(response, Response::Locked { is_ordered: false })));
         self.ports[usize::from(port)].unsent.push((request, completion));
     }
 

@@ -317,9 +317,9 @@ impl LocalClient {
     }
 
     /// Waits for a lock, or until a fault makes that pointless. The caller must have the right to write its keys.
-    pub(crate) async fn acquire(&self, lock: LockRequest) {
+    pub(crate) async fn acquire(&self, lock: LockRequest) -> bool {
         let mut ticket = self.port.submit(self.lock_lane, self.name, Work::Locked(Box::new(LockedCall::Acquire(lock))));
-        poll_fn(|context| ticket.poll(context)).await;
+        poll_fn(|context| ticket.poll(context)).await.is_ordered()
     }
 
     /// Runs a transaction under the shared locks of its keys.

@@ -109,7 +109,7 @@ async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>
     let UploadRequest { operation, content_type, expiry, context, length, w, strict, deadline_ms, .. } = request;
     let KeyOperation { key, path, conditions, mutation, wants_value, last_writer_wins, .. } = operation;
     let guard = Guard { scope: Scope::Path(path), conditions, wants_value, last_writer_wins };
-    let options = WriteOptions { expiry, guard, context, w, strict, deadline_ms, wants_context: true };
+    let options = WriteOptions { expiry: Some(expiry), guard, context, w, strict, deadline_ms, wants_context: true };
     let upload = Upload { key, content_type, length, options };
 
     let is_restore = matches!(mutation, Some(Mutation::Restore(..)));

@@ -55,6 +55,7 @@ fn version(dot: Dot, path: &str, kind: Kind, value: &'static str, time: u64) -> 
         time: Timestamp(time),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     }
 }
 
@@ -224,7 +225,7 @@ fn register(entry: &[u8]) -> Register {
 const CHECKPOINT_SALT: u64 = 0x6a6b_6c6d_6e6f_7071;
 
 fn file_header(kind: FileKind, number: u64) -> Header {
-    Header { kind, number, salt: CHECKPOINT_SALT, actor: ADA, generation: GENERATION, position: Lsn(42) }
+    Header { version: 8, kind, number, salt: CHECKPOINT_SALT, actor: ADA, generation: GENERATION, position: Lsn(42) }
 }
 
 /// Adds the blocks of a checkpoint file as examples, named in order.

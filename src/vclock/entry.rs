@@ -1,5 +1,6 @@
 //! Entries: the replicated state of a key, and its merge function.
 
+use super::Whole;
 use super::version::{Life, Version, Versions};
 use super::{Dot, DotSet, Dots, Kind, Path, Timestamp};
 use crate::broken::mutant;
@@ -198,9 +199,9 @@ impl Eq for Entry {}
 
 impl Version {
     /// Sort key within an entry, and tie-breaker between versions that share a dot.
-    fn sort_key(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64, Life) {
+    fn sort_key(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64, Life, Whole) {
         // Every release must break a tie in the same way, so expiries compare in their stored form.
-        (&self.path, self.dot, self.kind, &self.value, self.time, self.expires_at.to_stored(), self.life)
+        (&self.path, self.dot, self.kind, &self.value, self.time, self.expires_at.to_stored(), self.life, self.whole)
     }
 }
 

@@ -156,6 +156,12 @@ pub(crate) fn at_path<'a>(versions: &'a [Version], path: &Path) -> &'a [Version]
     &rest[..rest.iter().take_while(|version| version.path == *path).count()]
 }
 
+/// The versions at and below a path. `versions` must be sorted by path.
+pub(crate) fn subtree<'a>(versions: &'a [Version], path: &Path) -> &'a [Version] {
+    let rest = &versions[versions.partition_point(|version| version.path < *path)..];
+    &rest[..rest.partition_point(|version| path.contains(&version.path))]
+}
+
 fn plain_values(versions: &[Version]) -> impl Iterator<Item = &Version> {
     versions.iter().take_while(|version| version.path.is_root()).filter(|version| version.is_plain())
 }

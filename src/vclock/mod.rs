@@ -32,6 +32,7 @@ mod totals;
 mod typed;
 mod varint;
 pub(crate) mod version;
+mod whole;
 
 pub(crate) use checked_time::{CheckedClock, CheckedTime};
 pub use counter::counter_add;
@@ -42,7 +43,8 @@ pub use document::{
     prepare_edit, remove, render, set, strip_bom,
 };
 pub(crate) use document::{
-    Contents, ExpiryOf, KeyType, Outline, array, hidden_above, is_leaf_text, render_winner, render_with, set_members, write_string,
+    Contents, ExpiryOf, KeyType, Outline, array, copies, hidden_above, is_leaf_text, render_winner, render_with, set_members,
+    write_string,
 };
 pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};
@@ -52,7 +54,7 @@ pub use element::{element_member, element_name};
 pub use entry::Entry;
 pub(crate) use entry::strip_context;
 pub use expires_at::ExpiresAt;
-pub(crate) use expiry::{Expiries, at_path, unused_at};
+pub(crate) use expiry::{Expiries, at_path, subtree, unused_at};
 pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, MemberQuery, MemberReport, POSITION_BITS, member_position};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
@@ -71,3 +73,5 @@ pub use totals::Size;
 pub(crate) use totals::Totals;
 pub use typed::{Typed, TypedError};
 pub use version::{Kind, Version};
+pub use whole::Whole;
+pub(crate) use whole::{has_rivals, has_rivals_anywhere};

@@ -1,9 +1,10 @@
 //! Facts about a whole entry that can be kept up to date one path at a time.
 
 use super::lifetimes::Lifetimes;
+use super::packed::Columns;
 use super::sorted::Score;
 use super::version::Version;
-use super::{EXPIRY_PATH, Entry, Kind, Path, at_path, without_markers};
+use super::{EXPIRY_PATH, Entry, Kind, Path, Whole, at_path, without_markers};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,10 @@ pub(crate) struct Totals {
     root_values: usize,
     /// Versions whose life is encoded.
     with_life: usize,
+    /// Versions that are part of a whole value.
+    in_wholes: usize,
+    /// The whole values at the root, once per version.
+    documents: Multiset<Whole>,
     /// Amounts of counters.
     amounts: usize,
     /// The paths of sets, once per element.
@@ -123,6 +128,10 @@ impl Totals {
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
             self.with_life = step(self.with_life, usize::from(version.has_life()));
+            self.in_wholes = step(self.in_wholes, usize::from(version.whole != Whole::NONE));
+            if version.whole.spans(0) {
+                count_in(&mut self.documents, version.whole, step);
+            }
             self.amounts = step(self.amounts, usize::from(version.kind == Kind::Amount));
 
             if version.kind == Kind::Element
@@ -158,8 +167,8 @@ impl Totals {
         self.amounts > 0
     }
 
-    pub fn has_lives(&self) -> bool {
-        self.with_life > 0
+    pub(super) fn columns(&self) -> Columns {
+        Columns { lives: self.with_life > 0, wholes: self.in_wholes > 0 }
     }
 
     /// True if a set at this path has elements.
@@ -170,7 +179,7 @@ impl Totals {
     /// True for one set, sorted set or object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
         let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
-        has_one_type && !self.is_partly_sorted() && self.lifetimes.is_uniform()
+        has_one_type && self.documents.len() <= 1 && !self.is_partly_sorted() && self.lifetimes.is_uniform()
     }
 
     /// True if only some of the members are scores.
@@ -181,7 +190,7 @@ impl Totals {
 
     /// The number of map entries, for memory accounting.
     pub fn rows(&self) -> usize {
-        self.sets.len() + self.lifetimes.rows()
+        self.sets.len() + self.documents.len() + self.lifetimes.rows()
     }
 }
 

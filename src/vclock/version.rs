@@ -1,6 +1,6 @@
 //! Versions: the immutable leaves of which an entry consists.
 
-use super::{Dot, ExpiresAt, Path, Timestamp};
+use super::{Dot, ExpiresAt, Path, Timestamp, Whole};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -21,6 +21,8 @@ pub struct Version {
     pub expires_at: ExpiresAt,
     /// The life of its key to which it belongs.
     pub life: Life,
+    /// The object that it was written with in one piece, if any.
+    pub whole: Whole,
 }
 
 /// The life of its key to which a value belongs: the timestamp of the write that created or replaced the key.

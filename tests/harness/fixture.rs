@@ -82,7 +82,16 @@ pub fn entry(number: u64) -> Entry {
     let dot = Dot { actor: Actor(22), counter: Generation(1).base() + 1 + number };
     let (value, time) = (format!("{number:0200}").into(), Timestamp::from_wall_ms(WALL_MS));
     Entry::new(
-        [Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expires_at: ExpiresAt::NEVER, life: Default::default() }],
+        [Version {
+            dot,
+            path: Path::ROOT,
+            kind: Kind::Bytes,
+            value,
+            time,
+            expires_at: ExpiresAt::NEVER,
+            life: Default::default(),
+            whole: Default::default(),
+        }],
         DotSet::new(),
     )
 }

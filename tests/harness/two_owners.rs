@@ -147,6 +147,7 @@ impl TwoOwners {
             time: Timestamp(1 << 40),
             expires_at: ExpiresAt::NEVER,
             life: Default::default(),
+            whole: Default::default(),
         };
         self.write(owners, key, vec![version]);
     }

@@ -109,7 +109,7 @@ impl Engine {
         let partition = partition_of(key);
         let dot = self.store.issue_dots(partition, 1);
         let time = Timestamp(dot.counter);
-        let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expires_at: ExpiresAt::NEVER, life: Default::default() };
+        let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expires_at: ExpiresAt::NEVER, life: Default::default(), whole: Default::default() };
         // Act as a coordinator whose client has seen all current versions.
         let context = match self.store.read_dots(partition, key) {
             Ok((entry, _)) => entry.dots().collect(),

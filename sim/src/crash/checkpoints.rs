@@ -205,6 +205,7 @@ impl StoreRun {
             time: Timestamp(number),
             expires_at: ExpiresAt::NEVER,
             life: Default::default(),
+            whole: Default::default(),
         };
         match number % 9 {
             7 => drop(self.store.raise_fence(Actor(number % 3), OTHER, Generation(number as u32))),
@@ -244,6 +245,7 @@ impl StoreRun {
                 time: Timestamp(number),
                 expires_at: ExpiresAt::NEVER,
                 life: Default::default(),
+                whole: Default::default(),
             }
         };
         let patch = pack(&Entry::new(added.iter().map(member).collect::<Vec<_>>(), removed));

@@ -30,6 +30,7 @@ fn hinted() -> Entry {
             time: Timestamp(3),
             expires_at: ExpiresAt::NEVER,
             life: Default::default(),
+            whole: Default::default(),
         }],
         DotSet::new(),
     )
@@ -179,6 +180,7 @@ impl CorruptStore {
                 time,
                 expires_at: ExpiresAt::NEVER,
                 life: Default::default(),
+                whole: Default::default(),
             }],
             DotSet::new(),
         );

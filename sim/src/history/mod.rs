@@ -129,6 +129,8 @@ pub struct History {
     by_key: BTreeMap<KeyId, Vec<WriteId>>,
     /// Values whose only copy was on a lost disk, with the time of the loss (microseconds).
     lost: BTreeMap<ValueId, u64>,
+    /// The values that were written as bytes.
+    opaque: Values,
 }
 
 impl History {
@@ -142,6 +144,16 @@ impl History {
         self.by_key.entry(write.key).or_default().push(id);
         self.writes.push(write);
         id
+    }
+
+    /// Records that a value is written as bytes.
+    pub fn record_opaque(&mut self, value: ValueId) {
+        self.opaque.insert(value);
+    }
+
+    /// True if a value was written as bytes.
+    pub fn is_opaque(&self, value: ValueId) -> bool {
+        self.opaque.contains(&value)
     }
 
     /// Records a completed read.

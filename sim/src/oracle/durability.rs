@@ -176,6 +176,7 @@ mod tests {
             time: Timestamp(0),
             expires_at: ExpiresAt::NEVER,
             life: Default::default(),
+            whole: Default::default(),
         };
         Entry::new(live.iter().map(version).collect::<Vec<_>>(), superseded.iter().map(|n| dot(*n)).collect())
     }

@@ -1,7 +1,7 @@
 //! The lost-write and sibling oracles after healing: no lost writes, resurrected values or phantoms.
 
 use super::{Violation, explained, surely_replaces};
-use crate::history::{History, KeyId, Outcome, Scope, Values, Write};
+use crate::history::{History, KeyId, Outcome, Scope, ValueId, Values, Write};
 
 /// The final state of one key, and the run conditions that affect its checks.
 #[derive(Clone, Debug)]
@@ -50,6 +50,13 @@ pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec
         Some(_) => None,
     };
     live.iter().filter_map(|value| check(*value)).map(|what| Violation::new("phantom", what)).collect()
+}
+
+/// Reports a document that has fields of several whole puts. `shown` are the values in one document of a response.
+pub fn blend(history: &History, key: KeyId, shown: &Values) -> Option<Violation> {
+    let puts = shown.iter().filter_map(|value| history.write_of(*value)).filter(|(write, _)| write.scope == Scope::Whole);
+    let firsts: Values = puts.map(|(put, _)| put.values[0].1).collect();
+    (firsts.len() > 1).then(|| Violation::new("blend", format!("{shown:?} of key {} are one document, which nobody wrote", key.0)))
 }
 
 /// Lost-write oracle: every acknowledged value is live or may have been superseded.
@@ -125,7 +132,10 @@ fn blind_write_survivors(history: &History, state: &HealedKey) -> Vec<Violation>
             if at >= write.invoked || !is_earlier || w + theirs <= state.replicas {
                 continue;
             }
-            let left = earlier.values.iter().filter(|(path, value)| state.live.contains(value) && write.scope.replaces(path));
+            // A patch never replaces bytes. If its coordinator has missed them, they become a sibling.
+            let is_spared = |value: ValueId| write.scope != Scope::Whole && history.is_opaque(value);
+            let replaced = earlier.values.iter().filter(|(path, value)| write.scope.replaces(path) && !is_spared(*value));
+            let left = replaced.filter(|(_, value)| state.live.contains(value));
             violations.extend(left.map(|(_, value)| {
                 let by = describe(write);
                 let what = format!(
@@ -149,7 +159,7 @@ fn describe(write: &Write) -> String {
 mod tests {
     use super::super::reads;
     use super::*;
-    use crate::history::{Expiry, Read, Target, ValueId, WriteId};
+    use crate::history::{Expiry, Read, Target, WriteId};
 
     const KEY: KeyId = KeyId(0);
 
@@ -290,6 +300,16 @@ mod tests {
         assert_eq!(fixture.check(&[1, 2]), ["blind-write"]);
         fixture.write(Scope::Whole, &[], None, Some(true), &[]);
         assert_eq!(fixture.check(&[2]), ["lost-write", "blind-write"]);
+    }
+
+    #[test]
+    fn detects_a_document_with_fields_of_two_puts() {
+        let mut fixture = Fixture::new();
+        fixture.write(Scope::Whole, &[("a", 1), ("b", 2)], None, Some(true), &[]);
+        fixture.write(Scope::Whole, &[("c", 3)], Some(&[]), Some(true), &[]);
+        fixture.write(paths("d", false), &[("d", 4)], None, Some(true), &[]);
+        let is_blend = |shown: &[u64]| blend(&fixture.history, KEY, &ids(shown)).is_some();
+        assert!(!is_blend(&[1, 2, 4]) && !is_blend(&[3, 4]) && is_blend(&[1, 3]));
     }
 
     #[test]

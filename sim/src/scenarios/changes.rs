@@ -44,7 +44,7 @@ fn follow_at(world: &mut World, peer: usize, follower: Follower) -> usize {
 }
 
 fn put(world: &mut World, peer: usize, key: &str, expiry: Expiry) {
-    put_with(world, peer, key, "{}", WriteOptions { expiry, ..WriteOptions::default() });
+    put_with(world, peer, key, "{}", WriteOptions { expiry: Some(expiry), ..WriteOptions::default() });
 }
 
 fn put_with(world: &mut World, peer: usize, key: &str, json: &'static str, options: WriteOptions) {
@@ -201,7 +201,13 @@ pub(super) fn equal_sibling_expires(seed: u64, print_trace: bool) -> Vec<Violati
 
     let context = world.consumers[c].consumer.copy[&b"k"[..]].context.clone();
     for expiry in [Expiry::Never, Expiry::After(2_000)] {
-        put_with(&mut world, 1, "k", "true", WriteOptions { expiry, context: context.clone(), ..WriteOptions::default() });
+        put_with(
+            &mut world,
+            1,
+            "k",
+            "true",
+            WriteOptions { expiry: Some(expiry), context: context.clone(), ..WriteOptions::default() },
+        );
     }
     for count in [2, 1] {
         let has_count = world.run_until(3 * SECOND, |world| world.consumers[c].consumer.copy[&b"k"[..]].dots.len() == count);

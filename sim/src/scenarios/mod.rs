@@ -23,6 +23,7 @@ mod journal_damage;
 mod late_forwards;
 mod lifetimes;
 mod links;
+mod lost_locks;
 mod objects;
 mod ordering;
 mod peeks;

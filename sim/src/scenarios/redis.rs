@@ -1,6 +1,6 @@
 //! Directed runs for Redis commands on keys with one hash tag. The Redis oracle judges them.
 //!
-//! Of five peers, the keys' third owner takes the commands. Cut off from the other owners, it completes reads with a fallback node.
+//! Of five peers, the keys' third owner takes the commands. Cut off from the other owners, it could complete reads with a fallback node.
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
@@ -15,11 +15,12 @@ use crate::workload::redis::atomic::{Watched, tag};
 use crate::workload::redis::expiry::{KeyType, Step};
 use crate::world::redis::{Connection, Form, Frontend};
 use crate::world::{Action, World};
-use henge::message::Expiry;
+use henge::message::Update;
 use henge::unstable::limits::VALUE_BYTES_MAX;
+use henge::unstable::message::{PlainWrite, Request as PeerRequest};
 use henge::unstable::object::Settings;
-use henge::unstable::ops::{Backend, Change, Runtime, Write, WriteOptions};
-use henge::unstable::redis::Response;
+use henge::unstable::ops::{Backend, Runtime};
+use henge::unstable::redis::{RedisBackend, Response};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -111,10 +112,10 @@ pub(super) fn last_member_of_a_winning_set(seed: u64, print_trace: bool) -> Vec<
             connection.send(format!("SET {key} old")).await;
             frontend.runtime().sleep(Duration::from_secs(1)).await;
 
-            // A write that keeps the expiry of its key passes for an SADD that has found no string, so the types are not checked.
-            let change = Change::Elements { path: String::new(), add: vec!["x".into()], remove: Vec::new() };
-            let options = WriteOptions { expiry: Expiry::Keep, ..WriteOptions::default() };
-            Write { key: key.clone().into(), change, options }.send(&frontend).await.ok()?;
+            // This passes for an SADD that has found no string.
+            let add = Update::elements(key.clone().into(), "", vec!["x".into()], Vec::new());
+            let PeerRequest::Write(write) = add.into() else { return None };
+            frontend.call_locked(PeerRequest::Write(PlainWrite { is_type_checked: true, ..write })).await;
 
             let removal = format!("SREM {key} x");
             let members = connection.send(format!("SCARD {key}")).await;

@@ -172,6 +172,7 @@ pub(super) fn keys_have_marks(seed: u64, print_trace: bool) -> Vec<Violation> {
             time: Timestamp::from_wall_ms(at(written_s)),
             expires_at: ExpiresAt::from_stored(expiry_ms),
             life: Default::default(),
+            whole: Default::default(),
         }
     };
 

@@ -1,9 +1,9 @@
-//! Directed runs for native increments of plain values, and for renewals of a key's expiry.
+//! Directed runs for native increments of plain values, for patches, and for renewals of a key's expiry.
 
 use super::directed::{SECOND, start, wait};
 use super::prior_reads::call;
 use super::ring_changes::{expect, finish};
-use super::transactions::{self, block_applies};
+use super::transactions::{self, MOMENT, block_applies, hold, release};
 use crate::oracle::Violation;
 use crate::oracle::redis::sessions::Ending;
 use crate::plan::Plan;
@@ -12,6 +12,7 @@ use crate::world::World;
 use crate::world::calls::Call;
 use crate::world::redis::{Frontend, native};
 use henge::message::{Body, Expiry, KeyOperation, Mutation, Transaction, Value};
+use henge::unstable::consensus::ConsensusMessage;
 use henge::unstable::message::Reply;
 use henge::unstable::ops::{Change, Write, WriteOptions};
 
@@ -31,11 +32,11 @@ fn write(world: &mut World, change: Change, options: WriteOptions) {
 }
 
 fn put(world: &mut World, json: &'static str, expiry: Expiry) {
-    write(world, Change::Put(Body::Json(json.into())), WriteOptions { expiry, ..WriteOptions::default() });
+    write(world, Change::Put(Body::Json(json.into())), WriteOptions { expiry: Some(expiry), ..WriteOptions::default() });
 }
 
 fn increment(world: &mut World, peer: usize) {
-    world.run_task(peer, async |task| native::increment(&Frontend::new(task), KEY, "", 1, Expiry::Never).await);
+    world.run_task(peer, async |task| native::increment(&Frontend::new(task), KEY, "", 1, None).await);
 }
 
 fn renew(world: &mut World, patch: &'static str, ttl_ms: u64, expected: Ending) {
@@ -101,6 +102,92 @@ pub(super) fn session_is_renewed_and_ends(seed: u64, print_trace: bool) -> Vec<V
     wait(&mut world, 4 * SECOND);
     expect_values(&mut world, &[]);
     renew(&mut world, r#"{"seen":2}"#, 6_000, Ending::Missing);
+    expect_values(&mut world, &[]);
+    finish(world)
+}
+
+/// True if the patch is acknowledged.
+fn patch(world: &mut World, peer: usize, json: &'static str, expiry: Option<Expiry>) -> bool {
+    let write =
+        Write { key: KEY.into(), change: Change::Merge(json.into()), options: WriteOptions { expiry, ..WriteOptions::default() } };
+    let written = world.run_task(peer, async move |task| write.send(&Frontend::new(task)).await);
+    wait(world, MOMENT);
+    matches!(written, Some(Ok(_)))
+}
+
+/// An owner that has missed the put of a session coordinates its patch.
+pub(super) fn stale_owner_patches_a_session(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    block_applies(&mut world, |from, to, _| from != STALE && to == STALE);
+    put(&mut world, r#"{"user":1}"#, Expiry::After(2_000));
+
+    patch(&mut world, STALE, r#"{"seen":1}"#, None);
+    expect_values(&mut world, &[Value::Json(r#"{"seen":1,"user":1}"#.into())]);
+    wait(&mut world, 3 * SECOND);
+    expect_values(&mut world, &[]);
+    finish(world)
+}
+
+/// A field with a TTL of its own is changed.
+pub(super) fn short_lived_field_is_patched(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    put(&mut world, r#"{"user":1}"#, Expiry::Never);
+    patch(&mut world, 0, r#"{"code":1}"#, Some(Expiry::After(2_000)));
+    patch(&mut world, 1, r#"{"code":2,"name":3}"#, None);
+
+    wait(&mut world, 3 * SECOND);
+    expect_values(&mut world, &[Value::Json(r#"{"name":3,"user":1}"#.into())]);
+    finish(world)
+}
+
+/// An owner that has missed the put of bytes coordinates a patch.
+pub(super) fn stale_owner_patches_bytes(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    block_applies(&mut world, |from, to, _| from != STALE && to == STALE);
+    write(&mut world, Change::Put(Body::Bytes(r#"{"user":1}"#.into())), WriteOptions::default());
+
+    patch(&mut world, STALE, r#"{"seen":1}"#, None);
+    expect_values(&mut world, &[Value::Bytes(r#"{"user":1}"#.into())]);
+    finish(world)
+}
+
+/// Two clients put a document with the same context, and a third patches it.
+pub(super) fn whole_puts_race(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    put(&mut world, r#"{"id":1}"#, Expiry::Never);
+    let Some(Reply::Found(read)) = world.read_siblings(KEY, "") else { return world.violations };
+    for json in [r#"{"id":1,"paid":true}"#, r#"{"id":1,"cancelled":true}"#] {
+        write(
+            &mut world,
+            Change::Put(Body::Json(json.into())),
+            WriteOptions { context: read.context.clone(), ..WriteOptions::default() },
+        );
+    }
+
+    patch(&mut world, 1, r#"{"note":2}"#, None);
+    let expected = [r#"{"id":1,"note":2,"paid":true}"#, r#"{"cancelled":true,"id":1,"note":2}"#];
+    expect_values(&mut world, &expected.map(|json| Value::Json(json.into())));
+    finish(world)
+}
+
+/// A session is deleted after the transaction of its renewal has read it.
+pub(super) fn delete_meets_a_renewal(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    put(&mut world, r#"{"user":1}"#, Expiry::Never);
+    renew(&mut world, "{}", 600_000, Ending::Applied);
+
+    hold(&mut world, |_, _, message| matches!(message, ConsensusMessage::Accept { .. }));
+    let patch = r#"{"seen":1}"#.to_string();
+    let renewal = world.spawn(1, async move |task| native::renew(&Frontend::new(task), KEY, patch, Expiry::Never).await);
+    wait(&mut world, MOMENT / 2);
+    let delete = Write { key: KEY.into(), change: Change::Delete { path: String::new() }, options: WriteOptions::default() };
+    let delete = world.spawn(2, async move |task| delete.send(&Frontend::new(task)).await.is_ok());
+    wait(&mut world, MOMENT / 2);
+
+    world.stop_intercepting();
+    release(&mut world);
+    world.join(renewal);
+    world.join(delete);
     expect_values(&mut world, &[]);
     finish(world)
 }

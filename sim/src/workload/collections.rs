@@ -4,7 +4,8 @@ use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::{
-    Expire, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Quorum, Remove, TTL_ABSOLUTE, Transaction, Update, Value,
+    Expire, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Quorum, Remove, TTL_ABSOLUTE, TTL_NEVER, Transaction, Update,
+    Value,
 };
 use henge::unstable::vclock::{Path, Selection};
 use std::collections::BTreeMap;
@@ -91,8 +92,10 @@ impl Collection {
             0 => self.set(rng, 1),
             1 => self.remove(name(rng)),
             2 => {
-                let before = self.members.get(COUNTER).copied().unwrap_or(Member { value: 0, expiry_ms: 0 });
-                let request = self.update(PatchBody::Increment { path: COUNTER.into(), amount: 1 }, 0);
+                let inherits = self.shows_expiry() || self.members.contains_key(COUNTER);
+                let new = Member { value: 0, expiry_ms: key_expiry_ms(&self.members) };
+                let before = self.members.get(COUNTER).copied().unwrap_or(new);
+                let request = self.update(PatchBody::Increment { path: COUNTER.into(), amount: 1 }, (!inherits).then_some(0));
                 Step::Write(request, vec![(COUNTER.into(), Some(Member { value: before.value + 1, ..before }))])
             }
             3 => self.swap(rng),
@@ -150,9 +153,16 @@ impl Collection {
         values.map(|values| Shown { values, expiry_ms }).ok_or_else(|| format!("a read of {extent:?} returned {found:?}"))
     }
 
-    /// New members mostly inherit an expiry, as with SADD.
+    /// False if the key may have an empty object, whose expiry is not known here.
+    fn shows_expiry(&self) -> bool {
+        self.is_set || self.members.keys().any(|name| name != COUNTER)
+    }
+
+    /// Half of the writes name no expiry. The others mostly name that of another member.
     fn set(&self, rng: &mut SimRng, count: u64) -> Step {
-        let expiry_ms = self.members.values().next().filter(|_| rng.chance(0.9)).map_or(0, |member| member.expiry_ms);
+        let other_ms = self.members.values().next().filter(|_| rng.chance(0.8)).map_or(0, |member| member.expiry_ms);
+        let named_ms = (!self.shows_expiry() || rng.chance(0.5)).then_some(other_ms);
+        let kept_ms = |name: &String| self.members.get(name).map_or(key_expiry_ms(&self.members), |old| old.expiry_ms);
         let values: BTreeMap<String, i64> = (0..count).map(|_| (name(rng), if self.is_set { 0 } else { number(rng) })).collect();
         let patch = match values.first_key_value() {
             _ if self.is_set => PatchBody::Elements {
@@ -165,13 +175,18 @@ impl Collection {
             }
             _ => PatchBody::Merge { json: serde_json::to_vec(&values).expect("numbers serialize").into() },
         };
-        let changes = values.into_iter().map(|(name, value)| (name, Some(Member { value, expiry_ms }))).collect();
-        Step::Write(self.update(patch, expiry_ms), changes)
+        let change = |(name, value)| {
+            let expiry_ms = named_ms.unwrap_or_else(|| kept_ms(&name));
+            (name, Some(Member { value, expiry_ms }))
+        };
+        Step::Write(self.update(patch, named_ms), values.into_iter().map(change).collect())
     }
 
     fn remove(&self, name: String) -> Step {
         let request = match self.is_set {
-            true => self.update(PatchBody::Elements { path: String::new(), add: Vec::new(), remove: vec![name.clone().into()] }, 0),
+            true => {
+                self.update(PatchBody::Elements { path: String::new(), add: Vec::new(), remove: vec![name.clone().into()] }, None)
+            }
             false => NativeRequest::Remove(Remove {
                 key: self.key.clone(),
                 path: name.clone(),
@@ -187,8 +202,8 @@ impl Collection {
 
     fn swap(&self, rng: &mut SimRng) -> Step {
         let (name, member) = (name(rng), Some(Member { value: number(rng), expiry_ms: 0 }).filter(|_| rng.chance(0.7)));
-        let member =
-            member.map(|member| if self.is_set { Member { value: 0, expiry_ms: key_expiry_ms(&self.members) } } else { member });
+        let kept_ms = self.members.get(&name).map_or(key_expiry_ms(&self.members), |old| old.expiry_ms);
+        let member = member.map(|member| if self.is_set { Member { value: 0, expiry_ms: kept_ms } } else { member });
         let named = vec![Bytes::from(name.clone())];
         let mutation = match member {
             Some(_) if self.is_set => Mutation::Elements(String::new(), named, Vec::new(), Expiry::Keep),
@@ -205,8 +220,8 @@ impl Collection {
         Step::Swap(transaction, extent, name, member)
     }
 
-    fn update(&self, patch: PatchBody, expiry_ms: u64) -> NativeRequest {
-        let ttl_ms = if expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | expiry_ms };
+    fn update(&self, patch: PatchBody, expiry_ms: Option<u64>) -> NativeRequest {
+        let ttl_ms = expiry_ms.map_or(0, |expiry_ms| if expiry_ms == 0 { TTL_NEVER } else { TTL_ABSOLUTE | expiry_ms });
         NativeRequest::Update(Update { strict: true, deadline_ms: self.deadline_ms, ttl_ms, ..Update::of(self.key.clone(), patch) })
     }
 

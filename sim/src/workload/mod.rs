@@ -12,7 +12,7 @@ use crate::request::NativeRequest;
 use crate::rng::SimRng;
 use bytes::Bytes;
 use crdt::CrdtWorkload;
-use henge::message::{Body, Get, List, PatchBody, Put, Quorum, Remove, Typed, Update};
+use henge::message::{Body, Get, List, PatchBody, Put, Quorum, Remove, TTL_NEVER, Typed, Update};
 
 /// Document paths. `c` is sometimes a leaf and sometimes an object, to produce conflicts between scalars and maps.
 const LEAVES: [&str; 5] = ["a", "b", "c", "c.x", "c.y"];
@@ -33,11 +33,16 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// True for the put of a value that no patch may replace.
+    pub fn is_opaque(&self) -> bool {
+        matches!(self.request, NativeRequest::Put(Put { body: Body::Bytes(_) | Body::Typed(_), .. }))
+    }
+
     /// The TTL in milliseconds; 0 for none.
     pub fn ttl_ms(&self) -> u64 {
         match &self.request {
             NativeRequest::Put(put) => put.ttl_ms,
-            NativeRequest::Update(update) if update.ttl_ms != crdt::READ_AS_PERMANENT => update.ttl_ms,
+            NativeRequest::Update(update) if ![crdt::READ_AS_PERMANENT, TTL_NEVER].contains(&update.ttl_ms) => update.ttl_ms,
             _ => 0,
         }
     }
@@ -103,6 +108,10 @@ impl Workload {
             && rng.chance(plan.share)
         {
             *ttl_ms = rng.log_uniform(plan.shortest_ms, plan.longest_ms);
+        }
+        // The history has one expiry for each write. The clients of collections check those that a patch inherits.
+        if let (Some(_), NativeRequest::Update(Update { ttl_ms: ttl_ms @ 0, .. })) = (&self.expiry, &mut operation.request) {
+            *ttl_ms = TTL_NEVER;
         }
         operation
     }

@@ -49,7 +49,9 @@ pub(crate) enum Response {
     Request(Reply),
     Transaction(TransactionResult),
     /// The wait for a lock has ended.
-    Locked,
+    Locked {
+        is_ordered: bool,
+    },
     Values(Vec<BriefReply>),
     Updates(Vec<UpdateReply>),
     Channels(ChannelReply),
@@ -187,8 +189,8 @@ impl World {
     }
 
     /// Ends the wait for a lock.
-    pub(super) fn on_locked(&mut self, origin: Origin) {
-        self.end_call(origin, Response::Locked);
+    pub(super) fn on_locked(&mut self, origin: Origin, is_ordered: bool) {
+        self.end_call(origin, Response::Locked { is_ordered });
     }
 
     /// Releases a lock of a frontend in the peer's process.

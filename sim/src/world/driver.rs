@@ -219,7 +219,7 @@ impl World {
                 });
                 return self.end_call(to, calls::Response::Changes(*result));
             }
-            Effect::Respond { to, response: Response::Locked, .. } => return self.on_locked(to),
+            Effect::Respond { to, response: Response::Locked { is_ordered }, .. } => return self.on_locked(to, is_ordered),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
             Effect::Removed => return self.on_removed(n),
             other => unreachable!("the simulated driver does not send {other:?}"),

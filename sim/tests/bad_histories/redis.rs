@@ -2,7 +2,9 @@
 
 use henge::unstable::redis::Response;
 use sim::oracle::redis::OK;
+use sim::oracle::redis::additions::Additions;
 use sim::oracle::redis::atomic::{Guarantee, History};
+use sim::workload::redis::expiry::KeyType;
 
 /// A history in which each command has a connection of its own.
 struct Calls {
@@ -146,4 +148,26 @@ fn a_healthy_run_is_never_excused() {
     let ids = [1, 1].map(|count| calls.run("INCR n", Response::Integer(count)));
     calls.history.disturb(ids[0]);
     assert!(calls.violation().starts_with("not linearizable"));
+}
+
+/// Two acknowledged increments, by 1 and by 4, with these replies.
+fn increments(replies: [i64; 2]) -> Additions {
+    let mut additions = Additions::new(KeyType::String);
+    for reply in replies {
+        let number = additions.begin();
+        additions.end(number, Response::Integer(reply).into());
+    }
+    additions
+}
+
+#[test]
+fn two_increments_must_not_miss_each_other() {
+    assert_eq!(increments([1, 5]).check_order(), Ok(()));
+    assert!(increments([1, 4]).check_order().is_err_and(|what| what.contains("no order")));
+}
+
+#[test]
+fn a_read_must_show_every_increment_that_was_acknowledged_before_it() {
+    assert_eq!(increments([1, 5]).check_current(&bulk("1"), &[0]), Ok(()));
+    assert!(increments([1, 5]).check_current(&bulk("1"), &[0, 1]).is_err_and(|what| what.contains("stale")));
 }

@@ -26,6 +26,7 @@ fn delta(key: JournalKey, counter: u64, value: Bytes) -> Delta {
         time: Timestamp(counter),
         expires_at: ExpiresAt::from_stored(0),
         life: Life::OWN,
+        whole: Default::default(),
     };
     Delta { key: key.of(DatabaseId::default()), entry: pack(&Entry::new(vec![version], DotSet::new())) }
 }

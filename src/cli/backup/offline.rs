@@ -10,7 +10,6 @@ use crate::cli::{Exit, output};
 use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{KeySnapshot, Manifest, Verifier};
 use crate::ops::libraries::Libraries;
-use crate::ring::database::DATABASES_PREFIX;
 use crate::server::file_disk::FileDisk;
 use crate::storage::{StoppedStore, StoppedStoreError};
 use crate::system::wall_ms;
@@ -46,11 +45,8 @@ pub(super) async fn run(args: &Args, filter: KeyFilter) -> Result<(Summary, u64)
     };
 
     let serial_data = read_serial_data(&mut copies, &filter, &mut accept_damage)?;
-    let has_only_default = filter == KeyFilter::AllDatabases
-        && copies.partitions().all(|partition| copies.keys(partition, DATABASES_PREFIX).is_empty());
-    let filter = if has_only_default { KeyFilter::DEFAULT_DATABASE } else { filter };
     let bucket = read_bucket(&mut copies, &origin)?;
-    let mut sink = Sink::create(&args.dest, origin, &filter, bucket, serial_data, &progress)?;
+    let mut sink = Sink::create(&args.dest, origin, bucket, serial_data, &progress)?;
 
     // Buckets must precede their objects in the backup.
     let mut buckets: Vec<Bytes> =

@@ -60,7 +60,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let mut source =
         Source { client, filter: filter.clone(), r: args.r, patience, pace, large_reads, prefetcher: Prefetcher::new() };
 
-    // The format is fixed at the start, and a backup need not have the keys that are created later.
+    // A backup need not have the keys that are created after its start.
     if source.filter == KeyFilter::AllDatabases && !source.has_other_databases().await? {
         source.filter = KeyFilter::DEFAULT_DATABASE;
     }
@@ -95,7 +95,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     }
 
     let bucket = source.read_bucket().await?;
-    let mut sink = Sink::create(&args.dest, origin, &source.filter, bucket, serial_data, &progress)?;
+    let mut sink = Sink::create(&args.dest, origin, bucket, serial_data, &progress)?;
 
     let list = |scan| {
         let source = source.clone();

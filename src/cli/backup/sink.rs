@@ -1,12 +1,8 @@
 //! The destination of a backup. Another thread compresses and writes, so that a slow disk or pipe does not stall the connections.
 
 use super::summary::{Summary, is_milestone};
-use crate::backup::{
-    BLOCK_BYTES, BlockWriter, Encoder, FORMAT_ATTRIBUTES, FORMAT_BUCKET, FORMAT_DATABASES, FORMAT_LIBRARIES, FORMAT_SERIAL, Losses,
-    Origin,
-};
+use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, FORMAT_CURRENT, Losses, Origin};
 use crate::cli::Exit;
-use crate::cli::key_filter::KeyFilter;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
 use crate::cli::output_file::{CommitError, OutputFile, STDOUT};
@@ -32,7 +28,7 @@ pub(super) struct SerialData {
 pub(super) struct Sink {
     path: PathBuf,
     origin: Origin,
-    format: u32,
+    has_bucket: bool,
     encoder: Encoder,
     serial: SerialData,
     progress: ProgressBar,
@@ -44,39 +40,32 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Uses the lowest format that has all the kinds of records that the backup needs.
-    ///
     /// `bucket` is the S3 bucket of the origin's prefix.
     pub fn create(
         path: &Path,
         origin: Origin,
-        filter: &KeyFilter,
         bucket: Option<KeySnapshot>,
         serial: SerialData,
         progress: &ProgressBar,
     ) -> Result<Sink, Exit> {
-        let format = if bucket.is_some() {
-            FORMAT_BUCKET
-        } else if !serial.libraries.is_empty() || serial.databases.iter().any(|(_, dataset)| dataset.needs_format_2()) {
-            FORMAT_LIBRARIES
-        } else if !serial.databases.is_empty() {
-            FORMAT_SERIAL
-        } else if filter.leaves_default() {
-            FORMAT_DATABASES
-        } else {
-            FORMAT_ATTRIBUTES
-        };
-
         let output = OutputFile::create_private(path).map_err(|error| unwritable(path, &error))?;
         let (sender, receiver) = mpsc::channel(2);
-        let thread = tokio::task::spawn_blocking(move || write_blocks(output, format, receiver));
+        let thread = tokio::task::spawn_blocking(move || write_blocks(output, receiver));
 
         let mut encoder = Encoder::new(&origin);
-        if let Some(snapshot) = &bucket {
-            encoder.bucket(snapshot);
-        }
+        encoder.bucket(bucket.as_ref());
 
-        Ok(Sink { path: path.into(), encoder, origin, format, serial, progress: progress.clone(), sent: 0, sender, thread })
+        Ok(Sink {
+            path: path.into(),
+            encoder,
+            origin,
+            has_bucket: bucket.is_some(),
+            serial,
+            progress: progress.clone(),
+            sent: 0,
+            sender,
+            thread,
+        })
     }
 
     /// See [`Encoder::key`].
@@ -128,7 +117,14 @@ impl Sink {
 
         self.progress.finish_and_clear();
         Ok((
-            Summary { format: self.format, origin: self.origin, totals: self.encoder.totals(), libraries: libraries.len(), losses },
+            Summary {
+                format: FORMAT_CURRENT,
+                has_bucket: self.has_bucket,
+                origin: self.origin,
+                totals: self.encoder.totals(),
+                libraries: libraries.len(),
+                losses,
+            },
             bytes,
         ))
     }
@@ -167,8 +163,8 @@ impl Sink {
     }
 }
 
-fn write_blocks(output: OutputFile, format: u32, mut receiver: mpsc::Receiver<Option<Vec<u8>>>) -> Result<u64, CommitError> {
-    let mut blocks = BlockWriter::with_format(output.file(), format)?;
+fn write_blocks(output: OutputFile, mut receiver: mpsc::Receiver<Option<Vec<u8>>>) -> Result<u64, CommitError> {
+    let mut blocks = BlockWriter::with_format(output.file(), FORMAT_CURRENT)?;
     while let Some(records) = receiver.blocking_recv().ok_or(io::Error::from(io::ErrorKind::Interrupted))? {
         blocks.write(&records)?;
     }

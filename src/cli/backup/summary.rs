@@ -1,6 +1,6 @@
 //! Progress and summary output of `backup` and `restore`.
 
-use crate::backup::{FORMAT_BUCKET, Losses, Origin, Reader, Totals};
+use crate::backup::{Losses, Origin, Reader, Totals};
 use crate::cli::layout::plural;
 use crate::cli::output::{bytes_text, key_text};
 use crate::message::{database_suffix, key_name};
@@ -15,6 +15,8 @@ pub(in crate::cli) const KEYS_LISTED: usize = 20;
 /// A finished backup.
 pub(in crate::cli) struct Summary {
     pub format: u32,
+    /// True if it has the S3 bucket of its prefix.
+    pub has_bucket: bool,
     pub origin: Origin,
     pub totals: Totals,
     /// The number of function libraries.
@@ -25,7 +27,14 @@ pub(in crate::cli) struct Summary {
 impl Summary {
     /// The summary of a backup that has been read to its last record, which has these counts.
     pub fn of(reader: &Reader<impl Read>, totals: Totals, losses: Losses) -> Summary {
-        Summary { format: reader.format(), origin: reader.origin().clone(), totals, libraries: reader.libraries().len(), losses }
+        Summary {
+            format: reader.format(),
+            has_bucket: reader.bucket().is_some(),
+            origin: reader.origin().clone(),
+            totals,
+            libraries: reader.libraries().len(),
+            losses,
+        }
     }
 
     /// `3 keys with prefix "a" and 1 large object (2.0 MiB)`
@@ -37,7 +46,7 @@ impl Summary {
             text += &format!(" with prefix {}", quoted(&self.origin.prefix));
         }
 
-        if self.format == FORMAT_BUCKET {
+        if self.has_bucket {
             text += " and their S3 bucket";
         }
         if self.totals.objects > 0 {
@@ -68,7 +77,7 @@ impl Summary {
     }
 
     fn to_json(&self) -> Value {
-        let Summary { format, origin, totals, libraries, losses } = self;
+        let Summary { format, origin, totals, libraries, losses, .. } = self;
         json!({
             "format": format, "cluster": origin.cluster.to_string(), "started_ms": origin.started_ms,
             "prefix": key_text(&origin.prefix), "libraries": libraries,

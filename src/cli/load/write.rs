@@ -125,7 +125,7 @@ impl Load {
 
 /// The client assigns a new id to each request, so every attempt is a new write.
 pub(super) async fn put(client: &Client, record: &Record, w: Quorum) -> Result<(), Failure> {
-    let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
+    let expiry = (record.expiry_ms != 0).then_some(Expiry::At(record.expiry_ms));
     let key = &record.key;
     let options = WriteOptions { w, expiry, ..WriteOptions::default() };
     match &record.content {

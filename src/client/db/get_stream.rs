@@ -43,6 +43,11 @@ impl GetStreamBuilder {
         Self { read: self.read.strict(), ..self }
     }
 
+    /// See [`GetBuilder::sloppy`].
+    pub fn sloppy(self) -> Self {
+        Self { read: self.read.sloppy(), ..self }
+    }
+
     /// Overrides the timeout for finding the value, up to 60 s. The transfer may take any time.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { read: self.read.timeout(timeout), ..self }
@@ -76,7 +81,8 @@ impl GetStreamBuilder {
     }
 
     async fn send(&self, wants_context: bool) -> Result<Lookup, Error> {
-        Ok(Read { wants_context, ..self.read.request.clone() }.send(&self.read.db.client).await?)
+        let read = if wants_context { self.read.request.clone() } else { self.read.unmarked() };
+        Ok(Read { wants_context, ..read }.send(&self.read.db.client).await?)
     }
 
     fn open(&self, found: &Found, value: &Value) -> ValueReader {

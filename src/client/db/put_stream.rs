@@ -89,7 +89,7 @@ impl<'a> PutStreamBuilder<'a> {
 
     /// Expires the value `ttl` after the end of the upload.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.upload.options.expiry = expiry_after(ttl);
+        self.upload.options.expiry = Some(expiry_after(ttl));
         self
     }
 

@@ -2,7 +2,7 @@
 
 use super::siblings::{sole_value, to_bytes, whole_values};
 use super::{BoxFuture, CausalContext, Db, Error, Siblings, timeout_ms};
-use crate::message::{ETag, Quorum};
+use crate::message::{ETag, Found, Quorum};
 use crate::ops::{Consistency, Lookup, Part, Read, invalid};
 use bytes::Bytes;
 use std::time::Duration;
@@ -25,11 +25,21 @@ pub struct GetBuilder<T> {
     pub(super) db: Db,
     pub(super) request: Read,
     pub(super) decode: fn(Bytes) -> Result<T, Error>,
+    is_sloppy: bool,
 }
 
 impl<T> GetBuilder<T> {
     pub(super) fn new(db: &Db, key: Bytes, decode: fn(Bytes) -> Result<T, Error>) -> Self {
-        GetBuilder { db: db.clone(), request: Read::of(key), decode }
+        GetBuilder { db: db.clone(), request: Read::of(key), decode, is_sloppy: false }
+    }
+
+    /// The request for a value without its context. Its caller could not tell that it is stale, so a majority is one of owners.
+    pub(super) fn unmarked(&self) -> Read {
+        let mut read = self.request.clone();
+        if read.r == Quorum::Default && !self.is_sloppy {
+            read.require(Consistency::Strict);
+        }
+        read
     }
 
     /// Reads only this path of a document: `a.b`, with `\.` for a dot in a name.
@@ -44,8 +54,14 @@ impl<T> GetBuilder<T> {
         self
     }
 
-    /// Fails as unavailable unless R owners of the key respond. Otherwise fallback nodes may complete the quorum, and the value may
-    /// then be stale.
+    /// Lets fallback nodes complete the quorum if too few owners of the key respond. The value may then be stale.
+    pub fn sloppy(mut self) -> Self {
+        self.is_sloppy = true;
+        self
+    }
+
+    /// Fails as unavailable unless R owners of the key respond. That is the default, except for [`siblings`](Self::siblings) and
+    /// with a number as the [`quorum`](Self::quorum).
     pub fn strict(mut self) -> Self {
         self.request.require(Consistency::Strict);
         self
@@ -83,21 +99,25 @@ impl<T> GetBuilder<T> {
         }
 
         let Read { key, last_writer_wins, .. } = &self.request;
-        let Lookup::Found(found) = self.request.send(&self.db.client).await?.without_objects()? else { return Ok(None) };
+        let Lookup::Found(found) = self.unmarked().send(&self.db.client).await?.without_objects()? else { return Ok(None) };
         Ok(Some(Versioned { value: (self.decode)(sole_value(key, &found)?)?, etag: ETag::of(&found.dots, *last_writer_wins) }))
     }
 
     /// Sends the read and returns all concurrent values, with the context that a write needs to supersede them.
-    pub async fn siblings(mut self) -> Result<Siblings<T>, Error> {
+    pub async fn siblings(self) -> Result<Siblings<T>, Error> {
+        Ok(self.siblings_and_result().await?.0)
+    }
+
+    pub(super) async fn siblings_and_result(mut self) -> Result<(Siblings<T>, Option<Found>), Error> {
         self.request.wants_context = true;
         let path = if let Part::Path(path) = &self.request.part { path.as_str() } else { "" };
-        let (values, context) = match self.request.send(&self.db.client).await?.without_objects()? {
-            Lookup::Found(found) => (whole_values(&found, path)?, found.context),
-            Lookup::Missing(missing) => (Vec::new(), missing.context),
-        };
+        let lookup = self.request.send(&self.db.client).await?.without_objects()?;
+        let context = CausalContext(lookup.context().clone());
+        let found = lookup.into_found();
 
+        let values = found.as_ref().map(|found| whole_values(found, path)).transpose()?.unwrap_or_default();
         let values = values.iter().map(to_bytes).map(self.decode).collect::<Result<_, _>>()?;
-        Ok(Siblings { values, context: CausalContext(context) })
+        Ok((Siblings { values, context }, found))
     }
 }
 
@@ -107,7 +127,7 @@ impl<T: 'static> IntoFuture for GetBuilder<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            match self.request.send(&self.db.client).await?.without_objects()? {
+            match self.unmarked().send(&self.db.client).await?.without_objects()? {
                 Lookup::Found(found) => (self.decode)(sole_value(&self.request.key, &found)?).map(Some),
                 Lookup::Missing(_) => Ok(None),
             }

@@ -13,9 +13,9 @@ pub(super) use siblings::to_bytes;
 pub struct Siblings<T> {
     /// No value if the key is missing, one normally, and several after conflicting writes.
     ///
-    /// Documents merge field by field, so these need not be the documents that were written. Each holds all undisputed fields and
-    /// one value for each field in conflict; every such value appears at least once. Combine them with an operation that tolerates
-    /// repeats, such as union or maximum.
+    /// Documents that were put whole appear as they were written, with any later patches. If patches are in conflict, each copy
+    /// holds all undisputed fields and one value for each of the others; every such value appears at least once. Combine them with
+    /// an operation that tolerates repeats, such as union or maximum.
     pub values: Vec<T>,
     /// Pass this to a write to supersede exactly these values.
     pub context: CausalContext,

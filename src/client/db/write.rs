@@ -4,6 +4,7 @@ use super::builder::ConditionalBuilder;
 use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum, Receipt};
+use crate::ops::difference::difference;
 use crate::ops::{Change, Guard, Write, WriteOptions, Written, invalid};
 use bytes::Bytes;
 use std::time::Duration;
@@ -88,10 +89,17 @@ impl WriteBuilder {
 
     common_options!();
 
-    /// Expires the value after `ttl`, which is raised to at least 1 ms. Peers reject more than
-    /// 8,000 years.
+    /// Expires the value after `ttl`, which is raised to at least 1 ms. Peers reject more than 8,000 years.
+    ///
+    /// Without this, the value of a put never expires. That of a patch or an increment keeps its expiry, or gets the key's.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.expiry = expiry_after(ttl);
+        self.options.expiry = Some(expiry_after(ttl));
+        self
+    }
+
+    /// Makes the value permanent, even if the rest of its key expires.
+    pub fn persist(mut self) -> Self {
+        self.options.expiry = Some(Expiry::Never);
         self
     }
 
@@ -206,9 +214,15 @@ impl<'a, T> UpdateBuilder<'a, T> {
 
     common_options!();
 
-    /// Expires the new value, as in [`WriteBuilder::ttl`]. Without this it never expires.
+    /// Expires the new value, as in [`WriteBuilder::ttl`]. Without this it keeps the expiry of the old one.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.expiry = expiry_after(ttl);
+        self.options.expiry = Some(expiry_after(ttl));
+        self
+    }
+
+    /// Makes the new value permanent.
+    pub fn persist(mut self) -> Self {
+        self.options.expiry = Some(Expiry::Never);
         self
     }
 }
@@ -225,10 +239,17 @@ impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
         let key = read.request.key.clone();
 
         Box::pin(async move {
-            let Siblings { values, context } = read.siblings().await?;
+            let (Siblings { values, context }, found) = read.siblings_and_result().await?;
             let value = resolve(values);
             let body = encode(&value)?;
-            send(db, key, Change::Put(body), WriteOptions { context: context.0, ..options }).await?;
+
+            let (change, expiry) = match found.filter(|_| options.expiry.is_none()) {
+                Some(found) if let Some(patch) = difference(&found, &body) => (Change::Merge(patch), None),
+                // Keeping an expiry takes a majority, so it is asked for only if there is one.
+                Some(found) if !found.expires_at().is_never() => (Change::Put(body), Some(Expiry::Keep)),
+                _ => (Change::Put(body), options.expiry),
+            };
+            send(db, key, change, WriteOptions { context: context.0, expiry, ..options }).await?;
             Ok(value)
         })
     }

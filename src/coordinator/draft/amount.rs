@@ -56,7 +56,12 @@ pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'
     draft.life = if has_ttl { Life(view.time) } else { Life::FIRST };
     mutant!(NewCountersDiffer, draft.life = Life(view.time));
 
-    draft.continue_life(witness, view, lifetime);
+    // A new counter in a document continues the life of that, like any other field.
+    let is_new_field = current.is_none() && !path.is_root() && lifetime.kept.is_some_and(|read| read.expires_at.is_some());
+    let values = view.entry.live().iter().filter(|version| version.kind != Kind::Term);
+    let document = if is_new_field { longest_lived(values, &expiries) } else { None };
+
+    draft.continue_life(document.map(|version| Witness { version, is_live: true }).or(witness), view, lifetime);
     if has_ttl && current.is_some() {
         draft.add_counter_deadline(path, view, &expiries, lifetime.expires_at);
     }

@@ -7,7 +7,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Cutoff, PrepareError};
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
-use crate::vclock::{Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, SignedContext, Size};
+use crate::vclock::{Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, Path, SignedContext, Size, subtree};
 use std::cmp::Reverse;
 
 /// The inputs of a write besides its [`View`].
@@ -17,6 +17,8 @@ pub(crate) struct Lifetime {
     pub expires_at: ExpiresAt,
     /// Present if the write keeps its key's expiry.
     pub kept: Option<KeyRead>,
+    /// True if a field then keeps an earlier expiry of its own. Redis's HSET gives it the key's.
+    pub keeps_fields: bool,
     pub folding: FoldScope,
     /// True if the coordinator reaches no majority of the owners.
     pub is_cut_off: bool,
@@ -32,7 +34,7 @@ impl Lifetime {
     pub(super) fn before_plan(expires: bool, view: View<'_>) -> Lifetime {
         let expires_at = if expires { ExpiresAt::at(view.wall_ms.saturating_add(1)) } else { ExpiresAt::NEVER };
         let time = Cutoff::unchecked(view.wall_ms);
-        Lifetime { expires_at, kept: None, folding: FoldScope::ALL, is_cut_off: false, collection: None, time }
+        Lifetime { expires_at, kept: None, keeps_fields: false, folding: FoldScope::ALL, is_cut_off: false, collection: None, time }
     }
 }
 
@@ -87,7 +89,21 @@ impl Intent {
             draft.keep_deadlines(view);
         }
         draft.continue_life(longest.map(|version| Witness { version, is_live }), view, lifetime);
+        if is_live && lifetime.keeps_fields && draft.expires_at.is_none() {
+            draft.keep_field_expiries(self.target(), view, lifetime.expires_at);
+        }
         Ok(draft)
+    }
+}
+
+impl View<'_> {
+    /// When the last of the key's values expires; `None` if it has none. Those in the client's context count even if they have
+    /// just expired, so that the patch of a session does not start it again.
+    pub(crate) fn key_expiry(self, signed: Option<&SignedContext>) -> Option<ExpiresAt> {
+        let expiries = self.entry.expiries();
+        let was_read = |value: &Version| signed.is_some_and(|signed| signed.live.contains(value.dot));
+        let values = self.entry.live().iter().filter(|version| version.kind != Kind::Term);
+        values.filter(|value| !expiries.has_expired(value, self.wall_ms) || was_read(value)).map(|value| expiries.of(value)).max()
     }
 }
 
@@ -139,6 +155,26 @@ impl Draft {
         } else {
             self.life = Life(deadlines.map(|deadline| deadline.last_born.successor()).fold(view.time, Ord::max));
         }
+    }
+
+    /// Lets each leaf end with the value that it replaces, if that is before `key_expiry`. `target` is the one path that is set.
+    fn keep_field_expiries(&mut self, target: Option<&Path>, view: View<'_>, key_expiry: ExpiresAt) {
+        mutant!(FieldTakesKeyExpiry, return);
+        let expiries = view.entry.expiries();
+        let ends_early = |value: &Version| value.kind != Kind::Term && expiries.of(value) < key_expiry;
+        if !view.entry.live().iter().any(ends_early) {
+            return;
+        }
+
+        let kept_at = |path: &Path| {
+            let values = subtree(view.entry.live(), path).iter().filter(|version| version.kind != Kind::Term);
+            let longest = longest_lived(values, &expiries).filter(|value| !expiries.has_expired(value, view.wall_ms));
+            longest.filter(|value| ends_early(value)).map(|value| (expiries.of(value), Life(value.born())))
+        };
+        self.kept = match target {
+            Some(path) => vec![kept_at(path); self.leaves.len()],
+            None => self.leaves.iter().map(|leaf| kept_at(&leaf.path)).collect(),
+        };
     }
 
     /// A string that keeps its key's expiry must leave the deadlines to a concurrent one, which may win.

@@ -7,6 +7,7 @@ use super::{Draft, DraftError, Intent, View};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX};
 use crate::vclock::version::Version;
 use crate::vclock::{DocumentEdit, Leaf, Path, Size, without_markers};
+use std::collections::BTreeSet;
 
 impl Intent {
     /// An upper bound on the size that the write adds to a key.
@@ -54,6 +55,15 @@ impl Draft {
         // The entry must fit in a frame, with its expired versions.
         if stored_after.bytes > KEY_STATE_BYTES_MAX && stored_after.bytes > omitted.bytes + Size::measure(stored()).bytes {
             return Err(DraftError::SiblingsTooLarge(stored_after.bytes));
+        }
+
+        // Whole objects are siblings even if they have no field in common.
+        if let Some(path) = &self.whole_at {
+            let parts = live().filter(|version| is_kept(version) && path.contains(&version.path));
+            let rivals = BTreeSet::from_iter(parts.map(|part| part.whole).filter(|whole| whole.spans(path.as_bytes().len())));
+            if rivals.len() >= SIBLINGS_MAX {
+                return Err(DraftError::TooManySiblings(path.to_string()));
+            }
         }
 
         // Counter amounts and counter TTLs do not count as siblings.

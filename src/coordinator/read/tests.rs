@@ -120,6 +120,7 @@ fn version(n: u64, path: &str) -> Version {
         time: Timestamp(n),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     }
 }
 

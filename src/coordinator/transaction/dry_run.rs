@@ -129,6 +129,7 @@ impl DryRun {
 
     fn run_on_parts(&mut self, transaction: &TransactionRequest) -> TransactionResult {
         let environment = Environment {
+            keeps_wholes: false,
             time: Cutoff::unchecked(self.wall_ms),
             first_dot: self.take_dots(0),
             clock: &mut self.clock,

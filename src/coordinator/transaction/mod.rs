@@ -32,6 +32,8 @@ pub(crate) struct Environment<'a> {
     pub answered: u8,
     /// The next dot that the store will issue.
     pub first_dot: Dot,
+    /// False while the cluster's protocol has no [whole values](crate::vclock::Whole).
+    pub keeps_wholes: bool,
     /// True if a plain delete may be about to remove this amount of this key.
     pub is_being_deleted: &'a dyn Fn(&[u8], Dot) -> bool,
     /// Encodes what the owners can install in place of a delta.

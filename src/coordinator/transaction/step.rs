@@ -9,11 +9,11 @@ use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
 use crate::limits::TTL_MS_MAX;
 use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
-    Acks, Change, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply, RestoreMode,
-    Restored, StepWrite, WriteExpiry,
+    Acks, Change, Condition, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply,
+    RestoreMode, Restored, StepWrite, WriteExpiry,
 };
 use crate::vclock::version::Version;
-use crate::vclock::{DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, pack, unpack};
+use crate::vclock::{DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, Whole, pack, unpack};
 use bytes::Bytes;
 
 /// An upper bound on the size of one dot in a response.
@@ -34,6 +34,8 @@ struct Write {
     last_writer_wins: bool,
     /// False if its client sees only the winners of conflicts. A Redis command has checked their type.
     needs_type_check: bool,
+    /// The counters and sets that a [revision](Intent::unchanged_crdts) leaves as they are.
+    spared: Vec<Path>,
 }
 
 impl Write {
@@ -52,7 +54,7 @@ impl Write {
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
         let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });
-        Ok(Write { intent, expires_at, kept, signed: None, last_writer_wins: false, needs_type_check: false })
+        Ok(Write { intent, expires_at, kept, signed: None, last_writer_wins: false, needs_type_check: false, spared: Vec::new() })
     }
 }
 
@@ -133,7 +135,10 @@ impl Evaluator<'_> {
         // Native and HTTP clients, which get the full detail, can still read the losers.
         let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
         let write = Write::of(edit, kept, wall_ms)?;
-        let write = Write { signed, last_writer_wins, needs_type_check: !lww, ..write };
+        let mut write = Write { signed, last_writer_wins, needs_type_check: !lww, ..write };
+        if self.detail == Detail::Full && step.conditions.iter().any(|condition| matches!(condition, Condition::Matches(_))) {
+            self.revise(&step.key, entry, &mut write, changes)?;
+        }
         let written = self.write(&step.key, entry, write, changes)?;
 
         if self.detail == Detail::Full {
@@ -196,9 +201,29 @@ impl Evaluator<'_> {
         Ok(Some(found))
     }
 
+    /// Makes a write spare the counters and sets that it does not change, provided that they can get its expiry.
+    fn revise(&mut self, key: &Bytes, entry: &mut Entry, write: &mut Write, changes: &mut Changes) -> Result<(), Failure> {
+        let wall_ms = self.env.time.unix_ms();
+        let unchanged =
+            write.intent.unchanged_crdts(View { entry, clock: &DotSet::new(), folds: None, wall_ms, time: Timestamp(0) });
+        let is_permanent = |version: &Version| version.kind != Kind::Term && version.expires_at.is_never();
+        let has_expiry = || write.kept.is_some() || (write.expires_at.is_never() && entry.live().iter().all(is_permanent));
+
+        if !unchanged.is_empty() && !has_expiry() {
+            // Only a whole key can be given an expiry without new versions.
+            if !matches!(write.intent, Intent::Whole(_)) || write.expires_at.has_passed(wall_ms) {
+                return Ok(());
+            }
+            self.write(key, entry, Write::of(Edit::expire(Expiry::exactly(write.expires_at)), None, wall_ms)?, changes)?;
+            write.kept = Some(KeyRead { expires_at: Some(write.expires_at), is_majority: true });
+        }
+        write.spared = unchanged;
+        Ok(())
+    }
+
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, Failure> {
-        let Write { intent, expires_at, kept, signed, last_writer_wins, needs_type_check } = write;
+        let Write { intent, expires_at, kept, signed, last_writer_wins, needs_type_check, spared } = write;
         let wall_ms = self.env.time.unix_ms();
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
@@ -209,6 +234,7 @@ impl Evaluator<'_> {
         let lifetime = Lifetime {
             expires_at,
             kept,
+            keeps_fields: self.detail == Detail::Full,
             folding: self.fold_scope(key, entry),
             is_cut_off: false,
             collection: None,
@@ -219,6 +245,9 @@ impl Evaluator<'_> {
         } else {
             intent.prepare_in_life(view, signed.as_ref(), lifetime)?
         };
+        if !spared.is_empty() {
+            draft.spare(&spared, view);
+        }
         let &MergedKey { omitted, is_at_all_owners, .. } = self.keys.get(key).expect("the key was stabilized");
         if matches!(intent, Intent::Increment { .. }) && omitted.leaves == 0 {
             // A replica that has missed the previous fold would count its amounts twice.
@@ -228,6 +257,9 @@ impl Evaluator<'_> {
         let omits_values = is_at_all_owners && matches!(intent, Intent::Expire { .. });
         if omits_values {
             draft.omit_values();
+        }
+        if !self.env.keeps_wholes {
+            draft.omit_whole();
         }
 
         let first = self.dot_at(changes.dots);
@@ -291,6 +323,10 @@ impl Evaluator<'_> {
         let (restored, delta) = restore(entry, packed, mode, stamp)?;
 
         if let Some(delta) = delta {
+            if !self.env.keeps_wholes && delta.live().iter().any(|version| version.whole != Whole::NONE) {
+                let message = "the key has whole documents as siblings, which would be merged: run `henge cluster upgrade` first";
+                return Err(Failure::new(FailureKind::BadRequest, message));
+            }
             changes.dots += delta.live().len() as u32;
             changes.push(key, pack(&delta))?;
             entry.merge(delta);

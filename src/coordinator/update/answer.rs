@@ -58,13 +58,6 @@ impl Answer {
     }
 }
 
-impl Observed {
-    /// Fails if the value may be stale.
-    pub(super) fn require_owners(&self) -> Result<(), Failure> {
-        Found::check_stood_in(self.stood_in)
-    }
-}
-
 impl From<Reply> for Answer {
     #[inline]
     fn from(reply: Reply) -> Answer {

@@ -1,5 +1,8 @@
 //! Commits a plain operation by a quorum: reads what it depends on, evaluates it, writes its edit, and reports its outcome.
 //!
+//! That is right only while the key's lock holds. If it may not, the update becomes a transaction. An increment always is one,
+//! since a holder cannot know that it still has its lock, and two clients must never get the same number.
+//!
 //! The peer runs [`UpdateMachine::step`] and passes its result to [`UpdateMachine::advance`], until that returns the reply.
 
 mod answer;
@@ -26,14 +29,17 @@ pub(crate) struct UpdateMachine {
     w: Quorum,
     state: State,
     hidden: u32,
-    has_sloppy_read: bool,
+    /// True if a transaction may replace the plain steps.
+    is_transactable: bool,
 }
 
 /// How an update is kept apart from the other Redis writes of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Isolation {
-    /// The update holds the key's lock, and reads a majority.
+    /// The update is under the key's lock, and reads and writes a majority of owners, as a transaction does.
     Locked,
+    /// Like `Locked`, but it must write to more owners than a transaction would.
+    LockedBeyondMajority,
     /// The update takes no lock, so it may read a stale replica.
     Unordered,
 }
@@ -53,7 +59,7 @@ enum State {
     ReadingOneReplica(Box<Failure>),
     /// PERSIST looks for members that have expiries of their own.
     ReadingAllMembers,
-    /// An increment has found a string of digits, and leaves it to the key's proposer.
+    /// The key's proposer runs the operation.
     Proposing,
     /// The outcome is reported once the write succeeds.
     Writing {
@@ -71,14 +77,40 @@ impl UpdateMachine {
     /// `wall_ms` is the time from which [`Operation::ExpireAfter`] counts.
     #[inline]
     pub fn new(KeyUpdate { key, operation }: KeyUpdate, isolation: Isolation, r: Quorum, w: Quorum, wall_ms: u64) -> UpdateMachine {
-        let mut machine =
-            UpdateMachine { key, operation, isolation, r, w, state: State::Reading, hidden: 0, has_sloppy_read: false };
+        let is_transactable = isolation == Isolation::Locked;
+        let mut machine = UpdateMachine { key, operation, isolation, r, w, state: State::Reading, hidden: 0, is_transactable };
 
-        let is_blind = machine.sets_expiry() || matches!(machine.operation, Operation::Put(_, expiry) if expiry != Expiry::Keep);
-        if is_blind && let Ok(Continue(writing)) = machine.decide(&KeyView::unread(wall_ms), None, wall_ms) {
-            machine.state = writing;
-        }
+        let mut is_increment = matches!(machine.operation, Operation::Add(_));
+        mutant!(IncrementPlain, is_increment = false);
+        machine.state = if is_increment && is_transactable { State::Proposing } else { machine.first_plain_state(wall_ms) };
         machine
+    }
+
+    #[inline]
+    fn first_plain_state(&self, wall_ms: u64) -> State {
+        let is_blind = self.sets_expiry() || matches!(self.operation, Operation::Put(_, expiry) if expiry != Expiry::Keep);
+        if is_blind && let Ok(Continue(writing)) = self.decide(&KeyView::unread(wall_ms), None, wall_ms) {
+            return writing;
+        }
+        State::Reading
+    }
+
+    /// Makes the next step a transaction, because another peer may be writing the key. Call it between steps.
+    pub fn lose_lock(&mut self) {
+        mutant!(LocklessWritePlain, return);
+        if self.is_transactable {
+            self.state = State::Proposing;
+        }
+    }
+
+    /// True if the current step is a transaction.
+    pub fn is_proposing(&self) -> bool {
+        matches!(self.state, State::Proposing)
+    }
+
+    /// True if the current step is a plain write whose outcome is right only if nobody else has written since its read.
+    pub fn depends_on_lock(&self) -> bool {
+        self.is_transactable && matches!(&self.state, State::Writing { outcome, .. } if *outcome != Outcome::Stored)
     }
 
     pub fn key(&self) -> &Bytes {
@@ -114,12 +146,13 @@ impl UpdateMachine {
                 expiry: *expiry,
                 context: context.clone(),
                 w: self.w,
-                strict: false,
+                strict: self.is_strict(),
                 deadline_ms: 0,
                 retry: None,
                 wants_context: false,
                 // A smaller read may take the real winner for a loser.
                 last_writer_wins: self.hidden > 0 && self.has_read_majority(),
+                is_type_checked: true,
             }),
         }
     }
@@ -136,11 +169,17 @@ impl UpdateMachine {
             Ok(Break(outcome)) => Ok(outcome),
             Err(error) => Err(error),
         };
-        Some(UpdateReply { result, hidden: self.hidden, has_sloppy_read: self.has_sloppy_read, has_sloppy_write })
+        Some(UpdateReply { result, hidden: self.hidden, has_sloppy_write })
     }
 
     fn has_read_majority(&self) -> bool {
-        self.isolation != Isolation::Unordered && !self.has_sloppy_read
+        self.isolation != Isolation::Unordered
+    }
+
+    /// No reply to a Redis command can say that a hint has counted, so a majority is one of owners.
+    fn is_strict(&self) -> bool {
+        mutant!(RedisWriteSloppy, return false);
+        self.isolation != Isolation::Unordered
     }
 
     fn read(&self, part: Part) -> PlainRead {
@@ -164,6 +203,6 @@ impl UpdateMachine {
 
     /// A delete with a larger W must also remove the versions that a majority lacks, so it cannot use the context of its read.
     fn wants_context(&self) -> bool {
-        matches!(self.operation, Operation::Delete) && self.isolation == Isolation::Locked && self.w == Quorum::Default
+        matches!(self.operation, Operation::Delete) && self.isolation != Isolation::Unordered && self.w == Quorum::Default
     }
 }

@@ -19,6 +19,7 @@ fn version(n: u64, path: &str) -> Version {
         time: Timestamp::from_wall_ms(n),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     }
 }
 

@@ -231,14 +231,26 @@ impl ValueFields {
     }
 }
 
-pub(super) fn parse_ttl(json: Option<&RawValue>) -> Result<Expiry, Problem> {
+pub(super) fn parse_ttl(json: Option<&RawValue>) -> Result<Option<Expiry>, Problem> {
+    match json.map(RawValue::get) {
+        Some(r#""keep""#) => Ok(Some(Expiry::Keep)),
+        _ => parse_seconds(json, r#"ttl must be "keep", "never","#),
+    }
+}
+
+pub(super) fn parse_expire(json: Option<&RawValue>) -> Result<Option<Expiry>, Problem> {
+    parse_seconds(json, r#"expire must be "never","#)
+}
+
+/// `words` begins the message for an invalid value.
+fn parse_seconds(json: Option<&RawValue>, words: &str) -> Result<Option<Expiry>, Problem> {
     const SECONDS_MAX: u64 = TTL_MS_MAX / 1_000;
     match json.map(RawValue::get) {
-        None => Ok(Expiry::Never),
-        Some(r#""keep""#) => Ok(Expiry::Keep),
+        None => Ok(None),
+        Some(r#""never""#) => Ok(Some(Expiry::Never)),
         Some(json) => match json.parse::<u64>() {
-            Ok(seconds @ 1..=SECONDS_MAX) => Ok(Expiry::After(seconds * 1_000)),
-            _ => Err(bad_body(&format!(r#"ttl must be "keep", or a number of seconds from 1 to {SECONDS_MAX}"#))),
+            Ok(seconds @ 1..=SECONDS_MAX) => Ok(Some(Expiry::After(seconds * 1_000))),
+            _ => Err(bad_body(&format!("{words} or a number of seconds from 1 to {SECONDS_MAX}"))),
         },
     }
 }
@@ -268,7 +280,7 @@ mod tests {
         let binary = put(r#"{"key":{"base64":"/w=="},"base64":"//4=","ttl":5,"context":"AAEC"}"#).unwrap();
         assert_eq!(
             (&binary.key[..], binary.change, binary.options.expiry),
-            (&b"\xff"[..], Change::Put(Body::Bytes(Bytes::from_static(b"\xff\xfe"))), Expiry::After(5_000))
+            (&b"\xff"[..], Change::Put(Body::Bytes(Bytes::from_static(b"\xff\xfe"))), Some(Expiry::After(5_000)))
         );
         assert_eq!(binary.options.context, &[0, 1, 2][..]);
         let typed = Body::Typed(crate::message::Typed::new("text/css", b"a{}").unwrap());

@@ -1,7 +1,7 @@
 //! Error responses as RFC 9457 problem details, extended with a suggested next step.
 
 use super::read::json_response;
-use crate::message::{Failure, FailureKind};
+use crate::message::{Failure, FailureKind, FailureReason};
 use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -370,6 +370,7 @@ impl From<Failure> for Problem {
     fn from(failure: Failure) -> Problem {
         let kind = match failure.kind {
             _ if failure.is_permission_denied() => Kind::Forbidden,
+            _ if failure.reason == Some(FailureReason::NotADocument) => Kind::NotADocument,
             FailureKind::BadRequest => Kind::BadRequest,
             FailureKind::TooLarge => Kind::TooLarge,
             FailureKind::BadContext => Kind::BadContext,

@@ -119,14 +119,16 @@ impl Query {
         }
     }
 
-    /// The `ttl` parameter: a number of seconds, or `keep`.
-    pub(super) fn expiry(&self) -> Result<Expiry, Problem> {
-        if self.text("ttl").is_some_and(|text| text == "keep") {
-            return Ok(Expiry::Keep);
-        }
-
-        let seconds = self.number("ttl", 1, TTL_MS_MAX / 1_000, "keep, or a number of seconds")?;
-        Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After(seconds * 1_000)))
+    /// The `ttl` parameter, if present: a number of seconds, `keep` or `never`.
+    pub(super) fn expiry(&self) -> Result<Option<Expiry>, Problem> {
+        Ok(match self.text("ttl").as_deref() {
+            Some("keep") => Some(Expiry::Keep),
+            Some("never") => Some(Expiry::Never),
+            _ => {
+                let seconds = self.number("ttl", 1, TTL_MS_MAX / 1_000, "keep, never, or a number of seconds")?;
+                seconds.map(|seconds| Expiry::After(seconds * 1_000))
+            }
+        })
     }
 
     /// The `expire` parameter, if present: a number of seconds, or `never`.
@@ -198,11 +200,11 @@ mod tests {
         let read = query("r=all&lww&ttl=60&deadline=500&prefix=a%2Fb+%FF").unwrap();
         assert_eq!(read.quorum("r").unwrap(), Quorum::All);
         assert!(read.flag("lww").unwrap());
-        assert_eq!((read.expiry().unwrap(), read.deadline_ms().unwrap()), (Expiry::After(60_000), 500));
+        assert_eq!((read.expiry().unwrap(), read.deadline_ms().unwrap()), (Some(Expiry::After(60_000)), 500));
         assert_eq!(read.bytes("prefix"), b"a/b \xff");
         let none = Query::parse(None, &[]).unwrap();
         assert_eq!(none.quorum("r").unwrap(), Quorum::Default);
-        assert!(!none.flag("lww").unwrap() && none.expiry().unwrap() == Expiry::Never && none.bytes("prefix").is_empty());
+        assert!(!none.flag("lww").unwrap() && none.expiry().unwrap().is_none() && none.bytes("prefix").is_empty());
         for (r, expected) in [("one", Quorum::Exactly(1)), ("quorum", Quorum::Default), ("3", Quorum::Exactly(3))] {
             assert_eq!(query(&format!("r={r}")).unwrap().quorum("r").unwrap(), expected);
         }

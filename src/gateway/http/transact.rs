@@ -1,7 +1,7 @@
 //! `/transact`: tests and changes the keys of one hash tag atomically.
 
 use super::batch::check_headers;
-use super::batch_body::{Entries, ValueFields, bad_body, parse_key, parse_object, parse_ttl, present};
+use super::batch_body::{Entries, ValueFields, bad_body, parse_expire, parse_key, parse_object, parse_ttl, present};
 use super::body::read_body;
 use super::conditional::{etag_text, precondition_failed};
 use super::meter::note_keys;
@@ -14,12 +14,11 @@ use super::transaction;
 use crate::gateway::json::KeyJson;
 use crate::limits::{BATCH_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::operation::{self, Edit};
-use crate::message::{Body, Condition, ETag, Expiry, KeyResult, KeyStep, StepWrite, TransactionRequest};
+use crate::message::{Body, Condition, ETag, Expiry, KeyStep, StepWrite, TransactionRequest};
 use crate::ops::{Backend, Change, Part};
 use crate::vclock::{Path, strip_bom};
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -32,7 +31,7 @@ struct Transaction {
     operations: Entries,
 }
 
-/// Any conditions, and at most one change.
+/// Any conditions, at most one change, and perhaps a new expiry for the whole key.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Operation {
@@ -59,6 +58,8 @@ struct Operation {
     delete: bool,
     #[serde(default, deserialize_with = "present")]
     ttl: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "present")]
+    expire: Option<Box<RawValue>>,
 }
 
 #[derive(Serialize)]
@@ -86,33 +87,39 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
     check_headers(&parts.headers)?;
 
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let steps = parse_steps(&buffered.bytes)?;
-    let keys = Vec::from_iter(steps.iter().map(|step| step.key.clone()));
-    note_keys(keys.iter().map(|key| &key[..]));
+    let operations = parse_steps(&buffered.bytes)?;
+    note_keys(operations.iter().map(|steps| &steps[0].key[..]));
+    let shapes = Vec::from_iter(operations.iter().map(|steps| (steps[0].key.clone(), steps.len())));
 
-    let outcome = Backend::transact(state.backend(), TransactionRequest { deadline_ms, ..TransactionRequest::new(steps) }).await;
+    let request = TransactionRequest { deadline_ms, ..TransactionRequest::new(operations.into_iter().flatten()) };
+    let outcome = Backend::transact(state.backend(), request).await;
     let outcome = outcome.map_err(|failure| transaction::problem(failure).next_if_unknown(AFTER_UNKNOWN))?;
-    if let (Some(_), Some(last)) = (outcome.failed_condition, outcome.results.last()) {
-        return Err(precondition_failed(last.previous_etag).in_operation(outcome.results.len() - 1));
-    }
 
-    let describe = |(key, result): (&Bytes, &KeyResult)| OperationResult {
-        key: KeyJson::new(key),
-        etag: result.etag.map(etag_text),
-        sum: result.number,
-    };
-    let results = keys.iter().zip(&outcome.results).map(describe).collect();
+    let mut results = Vec::with_capacity(shapes.len());
+    let mut rest = &outcome.results[..];
+    for (index, (key, steps)) in shapes.iter().enumerate() {
+        let own;
+        (own, rest) = rest.split_at(rest.len().min(*steps));
+        if outcome.failed_condition.is_some() && rest.is_empty() {
+            return Err(precondition_failed(own.last().and_then(|result| result.previous_etag)).in_operation(index));
+        }
+
+        let etag = own.last().and_then(|result| result.etag).map(etag_text);
+        results.push(OperationResult { key: KeyJson::new(key), etag, sum: own.iter().find_map(|result| result.number) });
+    }
     Ok(json_response(StatusCode::OK, &Committed { results, fencing_token: Some(outcome.fencing_token).filter(|token| *token > 0) }))
 }
 
-fn parse_steps(body: &[u8]) -> Result<Vec<KeyStep>, Problem> {
+/// The steps of each operation.
+fn parse_steps(body: &[u8]) -> Result<Vec<Vec<KeyStep>>, Problem> {
     let operations = parse_object::<Transaction>(strip_bom(body))?.operations;
-    operations.parse(TRANSACTION_OPERATIONS_MAX, |json| parse_object::<Operation>(json.get().as_bytes())?.into_step())
+    operations.parse(TRANSACTION_OPERATIONS_MAX, |json| parse_object::<Operation>(json.get().as_bytes())?.into_steps())
 }
 
 impl Operation {
-    fn into_step(self) -> Result<KeyStep, Problem> {
-        let Operation { key, path, if_match, if_absent, json, text, base64, content_type, merge, increment, delete, ttl } = self;
+    fn into_steps(self) -> Result<Vec<KeyStep>, Problem> {
+        let Operation { key, path, if_match, if_absent, json, text, base64, content_type, merge, increment, delete, ttl, expire } =
+            self;
         let key = parse_key(&key)?;
         Path::parse(&path).map_err(|error| bad_body(&error.to_string()))?;
 
@@ -140,16 +147,38 @@ impl Operation {
             _ => return Err(bad_body("an operation has at most one of json, text, base64, merge, increment and delete")),
         };
 
-        let expiry = parse_ttl(ttl.as_deref())?;
-        if expiry != Expiry::Never && !matches!(change, Some(Change::Put(_) | Change::Set { .. } | Change::Merge(_))) {
-            return Err(Problem::new(Kind::BadBody, "ttl applies only to json, text, base64 and merge"));
-        }
+        let (expiry, key_expiry) = expiries(change.as_ref(), parse_ttl(ttl.as_deref())?, parse_expire(expire.as_deref())?)?;
+        // Otherwise a late request would bring an ended lease back with only the fields of its patch.
+        let must_exist = key_expiry.is_some() && !if_absent && !matches!(change, Some(Change::Put(_) | Change::Increment { .. }));
 
         let write = change.map(|change| match change {
             Change::Increment { path, amount } => StepWrite::from(operation::Operation::AddToJson(path, amount)),
-            change => Edit { change, expiry }.into(),
+            change => Edit { expiry: expiry.unwrap_or(change.default_expiry()), change }.into(),
         });
-        let part = if path.is_empty() { Part::Whole } else { Part::Path(path) };
-        Ok(KeyStep { part, conditions, write, ..KeyStep::new(key) })
+        let step = KeyStep::new(key).at(if path.is_empty() { Part::Whole } else { Part::Path(path) });
+
+        let own = KeyStep { conditions, write, ..step.clone() };
+        let exists = must_exist.then(|| step.clone().at(Part::SUMMARY).when(Condition::Present));
+        let expire = key_expiry.map(|expiry| step.then(Edit::expire(expiry)));
+        Ok(exists.into_iter().chain([own]).chain(expire).collect())
+    }
+}
+
+/// The expiry of the written values and that of the whole key, from an operation's `ttl` and `expire`.
+fn expiries(
+    change: Option<&Change>,
+    ttl: Option<Expiry>,
+    expire: Option<Expiry>,
+) -> Result<(Option<Expiry>, Option<Expiry>), Problem> {
+    match (change, ttl, expire) {
+        (_, Some(_), Some(_)) => Err(bad_body("expire and ttl exclude each other")),
+        (Some(Change::Delete { path }), _, Some(_)) if path.is_empty() => Err(bad_body("a deleted key cannot get an expiry")),
+        (_, None, _) | (Some(Change::Put(_) | Change::Set { .. } | Change::Merge(_)), ..) => Ok((ttl, expire)),
+        (Some(Change::Increment { .. }), Some(Expiry::Keep), _) => Ok((None, None)),
+        (Some(Change::Increment { path, .. }), ..) if path.is_empty() => Ok((None, ttl)),
+        _ => {
+            let detail = "ttl applies only to json, text, base64, merge, and the increment of a whole key";
+            Err(Problem::new(Kind::BadBody, detail).next("to set the expiry of the whole key, use expire"))
+        }
     }
 }

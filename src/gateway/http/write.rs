@@ -99,7 +99,7 @@ impl WriteRequest {
 
         if let Some(receipt) = receipt {
             set_context_header(response.headers_mut(), &receipt.context);
-            if matches!(self.options.expiry, Expiry::After(_)) && receipt.dots.is_empty() {
+            if matches!(self.options.expiry, Some(Expiry::After(_))) && receipt.dots.is_empty() {
                 response.headers_mut().insert(NOTE, HeaderValue::from_static(UNUSED_TTL));
             }
         }

@@ -93,7 +93,7 @@ impl RedisBackend for LocalClient {
         self.new_lock_id()
     }
 
-    fn lock(&self, lock: LockRequest) -> impl Future<Output = ()> {
+    fn lock(&self, lock: LockRequest) -> impl Future<Output = bool> {
         self.acquire(lock)
     }
 

@@ -12,7 +12,16 @@ pub(crate) const END_MS: u64 = 20;
 
 pub(crate) fn version(path: &str, kind: Kind, value: impl Into<Bytes>) -> Version {
     let (dot, path) = (Dot { actor: Actor(1), counter: 1 }, Path::parse(path).unwrap());
-    Version { dot, path, kind, value: value.into(), time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN }
+    Version {
+        dot,
+        path,
+        kind,
+        value: value.into(),
+        time: Timestamp(1),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+        whole: Default::default(),
+    }
 }
 
 pub(crate) fn snapshot(versions: impl IntoIterator<Item = Version>) -> KeySnapshot {

@@ -86,8 +86,12 @@ impl Filter {
         self.0.is_empty()
     }
 
-    /// Tests the whole value of a key. A condition holds if any sibling at its path meets it.
+    /// Tests the whole value of a key. A condition holds if any sibling at its path meets it, but one whole document must meet all.
     pub fn matches(&self, found: &Found) -> bool {
+        if let (None, [documents]) = (&found.value, &found.conflicts[..]) {
+            mutant!(FilterIgnoresSiblings, return self.is_empty());
+            return documents.values.iter().any(|value| self.0.iter().all(|condition| condition.holds_in(value, &Path::ROOT)));
+        }
         self.0.iter().all(|condition| condition.holds_for(found))
     }
 }

@@ -102,8 +102,8 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;
 
-    /// Waits for a lock. After a fault it may return without the lock.
-    fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
+    /// Waits for a lock. False if a fault has ended the wait, or may let another peer have the lock too.
+    fn lock(&self, lock: LockRequest) -> impl Future<Output = bool>;
 
     /// Like [`Backend::transact`], under the shared locks of the transaction's keys.
     fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> impl Future<Output = TransactionResult>;

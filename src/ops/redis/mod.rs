@@ -66,8 +66,9 @@ pub use sequencer::{
 pub use session::answers::Clients;
 pub(crate) use session::dispatch::dispatch_found;
 pub use session::dispatch::{Connection, Session, Step, dispatch};
+pub use session::key_access::{KeyAccess, Usage};
 pub use session::plain::{Plain, Run, Runner};
-pub use session::queue::{KeyAccess, Queue};
+pub use session::queue::Queue;
 pub use session::shared::Shared;
 pub(crate) use session::turn::Turn;
 pub(crate) use table::command::Command;

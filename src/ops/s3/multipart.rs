@@ -272,7 +272,7 @@ impl<B: S3Backend> Bucket<B> {
 
     async fn write_listed(&self, name: &[u8], id: UploadId, change: Change, expiry: Expiry) -> Result<(), Error> {
         let key = self.listed_key(&UploadId::marker(name, Some(id)));
-        let write = Write { key, change, options: WriteOptions { expiry, strict: true, ..WriteOptions::default() } };
+        let write = Write { key, change, options: WriteOptions { expiry: Some(expiry), strict: true, ..WriteOptions::default() } };
         let backend = self.backend.unrestricted();
         // The write is idempotent, so it can be retried like a read.
         retry_read(&backend, || write.clone().send(&backend)).await.map(drop)

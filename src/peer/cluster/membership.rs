@@ -166,6 +166,12 @@ impl Cluster {
         self.protocols.get(&member).copied()
     }
 
+    /// See [`RingConfig::keeps_wholes`](crate::membership::RingConfig::keeps_wholes).
+    #[inline]
+    pub fn keeps_wholes(&self) -> bool {
+        self.topology().is_some_and(|topology| topology.config().keeps_wholes())
+    }
+
     /// The protocol version of this peer, or of a member's link.
     pub fn protocol_of(&self, member: MemberId) -> Option<u16> {
         if member == self.me {

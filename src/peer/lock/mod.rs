@@ -1,8 +1,8 @@
 //! Advisory locks, which order the Redis writes to a key while its owners respond. `src/peer/lock/README.md` has the design.
 //!
 //! The key's first owner serves its lock from memory (`server`). The peer that takes a command holds the lock (`claim`) from before
-//! its majority read until its write has a majority, so each holder sees the writes of all earlier ones. No data depends on a lock:
-//! if the server or a holder is unresponsive, the command runs without it, and its write merges like any other.
+//! its majority read until its write has a majority, so each holder sees the writes of all earlier ones. No command waits for
+//! a server or a holder that is unresponsive: it is told that it may lack the lock, and runs as a transaction.
 
 mod claim;
 mod claims;
@@ -85,6 +85,8 @@ pub(super) struct UpdateGrant {
     pub partition: PartitionId,
     /// Another owner, and its digest of the key.
     pub digest: Option<(MemberId, u64)>,
+    /// False if a fault may let another peer write at the same time.
+    pub is_ordered: bool,
 }
 
 impl Locks {
@@ -241,7 +243,9 @@ impl Locks {
         }
 
         match claim.waiting {
-            Some(PendingCall::Locked(to)) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+            Some(PendingCall::Locked(to)) => {
+                cx.outbox.push(Effect::Respond { to, response: Response::Locked { is_ordered: false }, after: Lsn(0) });
+            }
             // These have been cancelled too.
             Some(PendingCall::Update(..) | PendingCall::Transaction) => {}
             Some(PendingCall::Handover(to, _)) => {
@@ -477,15 +481,24 @@ impl Locks {
             // The claim may have been released meanwhile, or its call may have continued already.
             let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { continue };
             let Some(pending) = claim.waiting.take() else { continue };
-            let Claim { partition, digest, .. } = *claim;
+            let Claim { partition, digest, is_ordered, .. } = *claim;
+            // The grant may have waited in a socket while its server passed the lock on.
+            let is_ordered = is_ordered && !cx.interruptions.has_outage_since(cx.now.monotonic_ms);
 
             match pending {
-                PendingCall::Locked(to) => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+                PendingCall::Locked(to) => {
+                    cx.outbox.push(Effect::Respond { to, response: Response::Locked { is_ordered }, after: Lsn(0) });
+                }
                 PendingCall::Transaction => self.transaction_grants.push(id),
-                PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest }),
+                PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest, is_ordered }),
                 PendingCall::Handover(to, request) => {
                     if let Some(kind) = self.handovers.end_wait(cx, id) {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
+                    } else if !is_ordered {
+                        // Its sender then asks for the lock itself, and can run a transaction.
+                        let failure =
+                            Failure::new(FailureKind::Unavailable, "the key's lock is not available; nothing was written");
+                        send_uncounted(cx, to, Reply::Failed(failure), Lsn(0));
                     } else {
                         let locked = Locked { coordinator: choose_coordinator(cx, partition), digest };
                         requests.admit(cx, replica, to, *request, LookupHint::default(), Some(&locked));

@@ -93,6 +93,11 @@ fn replaces(scope: &Scope, path: &Path, kind: Kind) -> bool {
         paths.get(index).is_some_and(|other| path.contains(other))
     };
 
+    // A coordinator that had seen the bytes would have refused its patch.
+    if matches!(kind, Kind::Bytes | Kind::Typed) && path.is_root() {
+        return contains(&scope.set, path) || contains(&scope.removed, path);
+    }
+
     // A coordinator that sets a path inside an array has not seen that array, which must survive as a sibling.
     let is_overwritten = if kind == Kind::Array { contains(&scope.set, path) } else { lies_above_one_of(&scope.set) };
     is_overwritten

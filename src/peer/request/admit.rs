@@ -4,12 +4,13 @@ use super::Requests;
 use super::local_read::reply_from_local;
 use super::locked::Locked;
 use super::operation::{Caller, PendingWrite, ReadParams, ReplyTo, send_reply};
-use super::prior_read::PriorRead;
+use super::ordered_delete::needs_order;
+use super::partial_write::Inquiry;
+use super::prior_read::{Extent, PriorRead};
 use super::quorum::{read_quorum, write_quorum};
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::route::{Arrival, Assignment};
-use super::type_check::needs_type_check;
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
@@ -23,7 +24,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
-use crate::vclock::{ExpiresAt, Path, SignedContext};
+use crate::vclock::{ExpiresAt, SignedContext};
 use bytes::Bytes;
 
 impl Requests {
@@ -110,7 +111,8 @@ impl Requests {
         // This peer coordinates. A rejection below leaves nothing to undo, since only `start_write` issues dots.
         count_write(cx, &write.change);
         let id = write.retry.map(|retry| WriteId::new(retry, write.digest()));
-        let needs_type_check = needs_type_check(&write);
+        let inquiry = Inquiry::of(&write);
+        let needs_order = needs_order(&write);
         let has_context = !write.context.is_empty();
         let intent = Intent::of(write.change, write.expiry).map_err(PrepareError::from)?;
 
@@ -148,9 +150,11 @@ impl Requests {
             expires_at,
             kept: write.expiry.kept(),
             last_writer_wins: write.last_writer_wins && !has_context,
-            needs_type_check,
+            inquiry,
+            is_type_checked: write.is_type_checked,
+            needs_order,
             id,
-            caught_up: has_read.then(|| Box::new((Path::ROOT, PriorRead::Majority))),
+            caught_up: has_read.then_some((Extent::WholeKey, PriorRead::Majority)),
             reported: None,
             first_attempt,
         };

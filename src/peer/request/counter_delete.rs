@@ -7,7 +7,7 @@
 use super::Requests;
 use super::operation::{ActiveOperation, Caller, Machine, PendingWrite, ReplyTo};
 use super::prepare::NotPrepared;
-use super::prior_read::PriorRead;
+use super::prior_read::{Extent, PriorRead};
 use super::write::{WriteRound, paces_uploads};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, View, Write};
@@ -26,7 +26,7 @@ impl PendingWrite {
             && cx.cluster.is_holder(self.partition)
     }
 
-    fn deleted_amounts<'a>(&self, entry: &'a Entry) -> impl Iterator<Item = &'a Version> {
+    pub(super) fn deleted_amounts<'a>(&self, entry: &'a Entry) -> impl Iterator<Item = &'a Version> {
         entry.live().iter().filter(|version| version.kind == Kind::Amount && self.intent.deletes(&version.path))
     }
 
@@ -49,8 +49,8 @@ impl PendingWrite {
             // progress, unless this replica is behind.
             let lacks_reported =
                 self.reported.as_ref().is_some_and(|dots| unseen(dots, view).dots().any(|dot| !covers(signed, dot)));
-            if amounts.is_empty() && lacks_reported && self.may_read_majority(cx, &Path::ROOT) {
-                return Err(NotPrepared::ReadFirst(Path::ROOT, PriorRead::Optional));
+            if amounts.is_empty() && lacks_reported && self.may_read_majority(cx, Extent::WholeKey) {
+                return Err(NotPrepared::ReadFirst(Extent::WholeKey, PriorRead::Optional));
             }
             if !amounts.is_empty() && (lacks_reported || has_folded_since(signed, &amounts, view)) {
                 return Err(PrepareError::CounterChanged.into());

@@ -2,12 +2,13 @@
 //! an extension, so that takes a majority read.
 
 use super::operation::PendingWrite;
+use super::prior_read::Extent;
 use crate::broken::mutant;
 use crate::coordinator::{Cutoff, Intent};
 use crate::message::{Failure, KeyRead};
 use crate::peer::env::Cx;
 use crate::storage::{Part, Store};
-use crate::vclock::{CheckedTime, DotSet, Entry, Path, Size};
+use crate::vclock::{CheckedTime, DotSet, Entry, Size};
 
 /// True if a write needs the rest of a collection, whose expired members would otherwise count against the limits.
 pub(super) fn needs_whole_collection(cx: &Cx<'_>, store: &Store, write: &PendingWrite, part: &Part) -> bool {
@@ -28,7 +29,8 @@ pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry
         write.kept == Some(KeyRead::MISSING) && matches!(&write.intent, Intent::Increment { path, .. } if path.is_root());
     mutant!(ExpiredCountKept, is_new_counter = false);
 
-    let has_read = matches!(write.intent, Intent::Changes(_) | Intent::Increment { .. }) && write.has_read_majority(&Path::ROOT);
+    let has_read =
+        matches!(write.intent, Intent::Changes(_) | Intent::Increment { .. }) && write.has_read_majority(Extent::WholeKey);
     if (is_new_counter || has_read)
         && has_expired_versions(cx, store, write)
         && let Some(time) = cx.checked_time()

@@ -2,8 +2,8 @@
 
 use super::Requests;
 use super::operation::PendingWrite;
-use super::prepare::NotPrepared;
-use super::prior_read::PriorRead;
+use super::partial_write::Inquiry;
+use super::prior_read::Extent;
 use crate::broken::mutant;
 use crate::coordinator::{FoldScope, Intent, View};
 use crate::limits::{AMOUNTS_KEPT, STEADY_CONTACT_MS};
@@ -14,33 +14,30 @@ use crate::ring::PartitionId;
 use crate::vclock::{Dot, Entry, Timestamp};
 use bytes::Bytes;
 
-pub(super) fn folding(cx: &Cx<'_>, write: &PendingWrite, view: View<'_>) -> Result<FoldScope, NotPrepared> {
-    let Intent::Increment { path, .. } = &write.intent else { return Ok(FoldScope::NONE) };
-    mutant!(FoldsUnread, return Ok(FoldScope::ALL));
+pub(super) fn folding(cx: &Cx<'_>, write: &PendingWrite, view: View<'_>) -> FoldScope {
+    let Intent::Increment { path, .. } = &write.intent else { return FoldScope::NONE };
+    mutant!(FoldsUnread, return FoldScope::ALL);
 
-    // Under faults the key's lock may not hold, so that a delete can come between the read and this write.
-    let has_read = write.kept.is_some_and(|read| read.is_majority) || write.has_read_majority(path);
-    if has_read && !cx.health().has_faults() {
-        return Ok(FoldScope::ALL);
+    // Under faults the key's lock may not hold, so that a delete can come between the client's read and this write.
+    let has_client_read = write.inquiry != Inquiry::TypeAndExpiry && write.kept.is_some_and(|read| read.is_majority);
+    if has_client_read && !cx.health().has_faults() {
+        return FoldScope::ALL;
     }
 
     let is_due = view.count_foldable(path) >= AMOUNTS_KEPT;
-    let waits_for_majority = write.waits_for_majority(cx);
-    if is_due && !has_read && waits_for_majority && write.may_read_majority(cx, path) {
-        return Err(NotPrepared::ReadFirst(path.clone(), PriorRead::Optional));
-    }
-
+    let has_read = has_client_read || write.has_read_majority(Extent::OwnPaths);
     let steady_ms = cx.cluster.heartbeats.steady_ms(cx.now.monotonic_ms);
-    let is_in_contact = !waits_for_majority && steady_ms >= STEADY_CONTACT_MS && cx.health().has_majority(write.partition);
-    Ok(if !is_due {
+    let is_in_contact =
+        !write.waits_for_majority(cx) && steady_ms >= STEADY_CONTACT_MS && cx.health().has_majority(write.partition);
+    if !is_due {
         FoldScope::NONE
     } else if has_read || is_in_contact {
         FoldScope::ALL
     } else {
         // Whoever has seen these amounts is still in contact. The hybrid clock may run an eighth slower.
-        mutant!(FoldsAcrossCut, return Ok(FoldScope::ALL));
+        mutant!(FoldsAcrossCut, return FoldScope::ALL);
         FoldScope::Since(Timestamp::from_wall_ms(view.time.wall_ms().saturating_sub(steady_ms * 7 / 8) + 1))
-    })
+    }
 }
 
 impl Requests {

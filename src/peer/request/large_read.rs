@@ -162,7 +162,7 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: imp
     let members = members_read(&mode);
     let is_large = match mode {
         ReadMode::Value => path.is_root(),
-        ReadMode::Snapshot { .. } => false,
+        ReadMode::Snapshot { .. } | ReadMode::Prior(_) => false,
         ReadMode::Sample(paths) => paths.iter().any(|path| path.is_root()),
         ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members > SMALL_MEMBERS_MAX,
         ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => is_long_range(cluster, replica, partition, key, *query),
@@ -179,7 +179,7 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: imp
 /// The most members that a read of a few of them returns, with the one that shows the collection's type.
 fn members_read(mode: &ReadMode) -> usize {
     let named = match mode {
-        ReadMode::Value | ReadMode::Snapshot { .. } => 0,
+        ReadMode::Value | ReadMode::Snapshot { .. } | ReadMode::Prior(_) => 0,
         ReadMode::Sample(paths) => paths.len(),
         ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members as usize,
         ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => query.limit.min(SMALL_MEMBERS_MAX) as usize,

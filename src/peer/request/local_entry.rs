@@ -116,17 +116,23 @@ impl PendingWrite {
         Some(digest)
     }
 
+    /// The part of a collection on which the write depends. `None` if that is all of it.
+    pub(super) fn selection(&self) -> Option<Selection> {
+        let mut selection = self.intent.selection()?;
+        // The increment of a Redis command finds its expiry in the counter.
+        let is_sampled = matches!(self.intent, Intent::Changes(_)) || !self.is_type_checked;
+        if (self.keeps_expiry() || self.last_writer_wins) && is_sampled {
+            selection.add_sample();
+        }
+        Some(selection)
+    }
+
     /// `None` if the write needs the whole collection.
     fn read_part(&self, cx: &Cx<'_>, store: &mut Store) -> Result<Option<LocalEntry>, StoreError> {
         let is_deadline = matches!(self.intent, Intent::Expire { .. });
         let collection = if is_deadline { store.read_newest(self.partition, &self.key)? } else { None };
 
-        let Some(mut selection) = collection.map(|_| Selection::summary()).or_else(|| self.intent.selection()) else {
-            return Ok(None);
-        };
-        if (self.kept.is_some() || self.last_writer_wins) && matches!(self.intent, Intent::Changes(_)) {
-            selection.add_sample();
-        }
+        let Some(selection) = collection.map(|_| Selection::summary()).or_else(|| self.selection()) else { return Ok(None) };
 
         let part = store.read_part(self.partition, &self.key, Some(&selection))?;
         if expired::needs_whole_collection(cx, store, self, &part) {

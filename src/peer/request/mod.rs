@@ -19,6 +19,8 @@ mod local_entry;
 mod local_read;
 pub(super) mod locked;
 pub(super) mod operation;
+mod ordered_delete;
+mod partial_write;
 pub(super) mod pending_transaction;
 mod prepare;
 mod prior_read;
@@ -33,7 +35,6 @@ mod slow_owners;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
-mod type_check;
 mod waiting_read;
 mod why;
 mod write;
@@ -54,6 +55,7 @@ use bytes::Bytes;
 use drain::Drain;
 use large_read::LargeReplies;
 use operation::{Caller, Machine};
+use ordered_delete::OrderedDelete;
 use pending_transaction::PendingCall;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -88,6 +90,7 @@ pub(super) struct Requests {
     drain: Drain,
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
+    ordered_deletes: BTreeMap<OperationId, OrderedDelete>,
     diverted: Vec<Diverted>,
     /// How many of the operations are transactions, which `peer::transaction` counts and limits.
     forwarded_transactions: usize,
@@ -102,6 +105,8 @@ pub(super) struct Requests {
 pub(super) enum Diverted {
     /// A plain request that has to be ordered.
     Request(Caller, TransactionRequest),
+    /// An [ordered delete](ordered_delete), whose result returns to `Requests`.
+    Delete(Caller, OperationId, TransactionRequest),
     /// A forwarded transaction whose proposer has not responded.
     Unanswered(PendingCall),
 }
@@ -132,6 +137,7 @@ impl Requests {
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
             probes: BTreeMap::new(),
+            ordered_deletes: BTreeMap::new(),
             diverted: Vec::new(),
             forwarded_transactions: 0,
             earlier_epochs: BTreeSet::new(),

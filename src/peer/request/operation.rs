@@ -3,7 +3,8 @@
 
 use super::forward::Forwarding;
 use super::large_read::leave_out;
-use super::prior_read::PriorRead;
+use super::partial_write::Inquiry;
+use super::prior_read::{Extent, PriorRead};
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
@@ -123,12 +124,15 @@ pub(in crate::peer) struct PendingWrite {
     pub kept: Option<KeyRead>,
     /// See `PlainWrite::last_writer_wins`.
     pub last_writer_wins: bool,
-    /// True if the write must not add to a value of another type.
-    pub needs_type_check: bool,
+    pub inquiry: Inquiry,
+    /// True for the edit of a Redis command.
+    pub is_type_checked: bool,
+    /// True for a delete that has yet to be [ordered with transactions](super::ordered_delete).
+    pub needs_order: bool,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
-    /// The subtree that has been read from other owners to bring the local replica up to date.
-    pub caught_up: Option<Box<(Path, PriorRead)>>,
+    /// The last read from other owners that was to bring the local replica up to date.
+    pub caught_up: Option<(Extent, PriorRead)>,
     /// For a delete of counters that has probed the owners, the dots that they have reported.
     pub reported: Option<Box<DotSet>>,
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
@@ -181,7 +185,15 @@ impl ReadParams {
             || cluster.is_owner(self.partition) && replica.store().is_collection_at(self.partition, &self.key, lookup);
         match &self.mode {
             ReadMode::Sample(paths) if is_collection() => Some(Arc::new(Selection::sample(paths.iter().cloned().collect()))),
-            ReadMode::Value if !self.path.is_root() && is_collection() => Some(Arc::new(Selection::of(&self.path))),
+            ReadMode::Prior(selection) if is_collection() => Some(selection.clone()),
+            ReadMode::Value if !self.path.is_root() && is_collection() => {
+                let mut selection = Selection::of(&self.path);
+                if self.last_writer_wins {
+                    // The path may belong to a whole document that has lost.
+                    selection.add_sample();
+                }
+                Some(Arc::new(selection))
+            }
             _ => None,
         }
     }

@@ -27,6 +27,8 @@ pub(in crate::peer) enum Caller {
     Peer(MemberId, OperationId),
     /// A plain request of one write, which gets a plain reply.
     Request(ReplyTo),
+    /// The delete with this id, and its client.
+    Delete(OperationId, ReplyTo),
     Update(UpdateId),
 }
 

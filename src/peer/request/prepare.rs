@@ -12,9 +12,8 @@ use super::counter_delete::await_all_owners;
 use super::folding::folding;
 use super::local_entry::LocalEntry;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
-use super::prior_read::{PriorRead, live_majority};
+use super::prior_read::{Extent, PriorRead, live_majority};
 use super::retry::plan_retry;
-use super::type_check::check_type;
 use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
 use crate::broken::mutant;
@@ -45,14 +44,16 @@ struct Prepared {
 
 /// Why a write is not replicated now.
 pub(super) enum NotPrepared {
-    /// This subtree of the local replica must first be updated from other owners.
-    ReadFirst(Path, PriorRead),
+    /// The local replica must first be updated from other owners.
+    ReadFirst(Extent, PriorRead),
     /// The owners must first report the amounts at these paths.
     ProbeFirst(Vec<Path>),
     /// The write is a retried delete, which reports the result of its first attempt.
     WaitsForFirstAttempt,
     /// The write changes a large object's expiry. A plain write could be acknowledged while a collector retires the object.
     NeedsTransaction,
+    /// The write is a delete that must be [ordered with transactions](super::ordered_delete).
+    NeedsOrder,
     /// The write ends with this reply.
     Reply(Box<Reply>),
 }
@@ -84,7 +85,7 @@ impl Requests {
         let is_new_expiry = matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none();
         if is_new_expiry && pending.caught_up.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
-            self.read_first(cx, replica, caller, pending, Path::ROOT, PriorRead::Majority);
+            self.read_first(cx, replica, caller, pending, Extent::WholeKey, PriorRead::Majority);
             return;
         }
 
@@ -148,10 +149,12 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         caller: Caller,
-        pending: PendingWrite,
+        mut pending: PendingWrite,
         local: &mut LocalEntry,
         lookup: LookupHint,
     ) {
+        pending.inherit_expiry(cx, replica, &local.entry);
+
         // The delete of a counter waits for all owners, or one of them could fold a deleted amount into a new one. A Redis command
         // need not, since its lock already orders it with the increments.
         let is_update = matches!(caller.to, ReplyTo::Update(_));
@@ -179,6 +182,10 @@ impl Requests {
                 if let Some(owners) = route.joint_owners() {
                     // During a ring change, reads may ask either set of owners, so each set needs its own quorum.
                     write.require_joint_quorum(owners, w(owners));
+                }
+                // A fallback node would decline a deadline, and has no room for the chunks of an upload.
+                if pending.concern.strict && (matches!(pending.intent, Intent::Expire { .. }) || is_internal_key(&pending.key)) {
+                    write.omit_hints();
                 }
                 if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
                     // The delete learns all its dots before it has any effect. Otherwise its second round could remove a value that
@@ -210,7 +217,8 @@ impl Requests {
                 let round = WriteRound { id, is_resumed: caller.resumed.is_some(), partition: pending.partition, lookup, merged };
                 self.replicate(cx, replica, round, operation, dedup_entry.as_ref());
             }
-            Err(NotPrepared::ReadFirst(path, kind)) => self.read_first(cx, replica, caller, pending, path, kind),
+            Err(NotPrepared::ReadFirst(extent, kind)) => self.read_first(cx, replica, caller, pending, extent, kind),
+            Err(NotPrepared::NeedsOrder) => self.order_delete(cx, caller, pending),
             Err(NotPrepared::ProbeFirst(paths)) => self.probe_first(cx, replica, caller, pending, paths),
             Err(NotPrepared::WaitsForFirstAttempt) => {
                 let id = self.suspend(cx, caller, pending);
@@ -249,6 +257,9 @@ impl Requests {
 
         let mut draft = self.draft(cx, replica, pending, local, is_repeated)?;
         draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
+        if !cx.cluster.keeps_wholes() {
+            draft.omit_whole();
+        }
 
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
@@ -279,27 +290,16 @@ impl Requests {
         is_repeated: bool,
     ) -> Result<Draft, NotPrepared> {
         let PendingWrite { partition, key, intent, .. } = pending;
-        // A path that has been read is not read again, so a write cannot loop. A fallback node has no replica to update.
-        let is_unread =
-            |path: &Path| pending.caught_up.as_ref().is_none_or(|read| !read.0.contains(path) || read.1 == PriorRead::Failed);
-        let may_read = || cx.cluster.is_holder(*partition) && is_unread(&Path::ROOT);
-
-        // A numeric segment may be an array index or a field name. A stale replica could mistake one for the other, or edit the
-        // wrong element.
-        let mut must_read = intent.may_index() && may_read() && !is_repeated;
-        mutant!(StaleArrayEdit, must_read = false);
-        if must_read {
-            // Of a large collection, only the subtree that decides the meaning of the path is read.
-            let is_partial = omitted.leaves > 0;
-            let extent = if is_partial { intent.extent(entry).cloned().unwrap_or_default() } else { Path::default() };
-            if is_unread(&extent) {
-                return Err(NotPrepared::ReadFirst(extent, live_majority(cx.cluster, *partition)));
-            }
+        let view = as_view(cx, replica, entry, *partition);
+        // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
+        if !is_repeated {
+            pending.check_order(cx, entry)?;
+            pending.check_partial(cx, view)?;
         }
 
         // Deleting expired members would make room, but only a majority can show that their TTL has not been extended.
-        if expired::needs_room(cx, replica.store(), pending, entry) && pending.may_read_majority(cx, &Path::ROOT) {
-            return Err(NotPrepared::ReadFirst(Path::ROOT, PriorRead::Optional));
+        if expired::needs_room(cx, replica.store(), pending, entry) && pending.may_read_majority(cx, Extent::WholeKey) {
+            return Err(NotPrepared::ReadFirst(Extent::WholeKey, PriorRead::Optional));
         }
 
         let compaction_bound = if matches!(intent, Intent::Increment { .. }) {
@@ -307,32 +307,34 @@ impl Requests {
         } else {
             None
         };
-        let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
+        let view = View { folds: compaction_bound, ..view };
 
         let signed = pending.signed.as_deref();
         let drafted = if is_repeated {
-            // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
             intent.draft(view, signed).map_err(PrepareError::from)
         } else {
-            if pending.needs_type_check {
-                check_type(cx, pending, view)?;
-            }
-            let folding = folding(cx, pending, view)?;
-            let is_cut_off = !cx.health().has_majority(*partition);
-            let time = expired::time_of_expiry_change(cx, pending, entry)?.into();
-            let lifetime = Lifetime { expires_at: pending.expires_at, kept: pending.kept, folding, is_cut_off, collection, time };
+            let lifetime = Lifetime {
+                expires_at: pending.expires_at,
+                kept: pending.kept,
+                keeps_fields: !pending.is_type_checked,
+                folding: folding(cx, pending, view),
+                is_cut_off: !cx.health().has_majority(*partition),
+                collection,
+                time: expired::time_of_expiry_change(cx, pending, entry)?.into(),
+            };
             if pending.last_writer_wins {
                 intent.prepare_on_winners(view, lifetime)
             } else {
                 intent.prepare_in_life(view, signed, lifetime)
             }
         };
+        let may_read = || pending.may_read(cx, Extent::WholeKey);
         let not_prepared = |error: PrepareError| match error {
             // The read also waits for the versions that the client saw.
-            PrepareError::Draft(DraftError::Behind) if may_read() => NotPrepared::ReadFirst(Path::ROOT, PriorRead::Of(1)),
+            PrepareError::Draft(DraftError::Behind) if may_read() => NotPrepared::ReadFirst(Extent::WholeKey, PriorRead::Of(1)),
             PrepareError::Draft(_) => error.into(),
             // The error may be due to a stale replica.
-            _ if may_read() => NotPrepared::ReadFirst(Path::ROOT, live_majority(cx.cluster, *partition)),
+            _ if may_read() => NotPrepared::ReadFirst(Extent::WholeKey, live_majority(cx.cluster, *partition)),
             _ => error.into(),
         };
         let mut draft = match drafted {

@@ -13,12 +13,13 @@ use crate::peer::replica::Replica;
 use crate::ring::PartitionId;
 use crate::vclock::{MemberQuery, PageRequest, Path};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// The kind of read that precedes a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) enum PriorRead {
     /// Of this many replicas.
-    Of(usize),
+    Of(u8),
     /// Of a majority of complete owners.
     Majority,
     /// Of a majority of complete owners, but the write goes on if the read fails.
@@ -27,10 +28,23 @@ pub(in crate::peer) enum PriorRead {
     Failed,
 }
 
+/// The part of its key that a write reads. Unless the key is a collection, that is always all of it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::peer) enum Extent {
+    /// Its [selection](PendingWrite::selection).
+    OwnPaths,
+    WholeKey,
+}
+
 impl PendingWrite {
-    /// True if the local replica has been updated from a majority, at this path.
-    pub fn has_read_majority(&self, path: &Path) -> bool {
-        matches!(self.caught_up.as_deref(), Some((read, PriorRead::Majority | PriorRead::Optional)) if read.contains(path))
+    /// True if the local replica has been updated from a majority, to this extent.
+    pub fn has_read_majority(&self, extent: Extent) -> bool {
+        matches!(self.caught_up, Some((read, PriorRead::Majority | PriorRead::Optional)) if read >= extent)
+    }
+
+    /// What has been read is not read again, so a write cannot loop. A fallback node has no replica to update.
+    pub fn may_read(&self, cx: &Cx<'_>, extent: Extent) -> bool {
+        cx.cluster.is_holder(self.partition) && self.caught_up.is_none_or(|(read, kind)| read < extent || kind == PriorRead::Failed)
     }
 
     /// False for a smaller W, which must not wait for a read from other sites.
@@ -38,23 +52,22 @@ impl PendingWrite {
         self.concern.w > cx.cluster.owners_of(self.partition).len() / 2
     }
 
-    /// True if an optional read of this path is worth its wait.
-    pub fn may_read_majority(&self, cx: &Cx<'_>, path: &Path) -> bool {
-        let has_tried =
-            self.has_read_majority(path) || matches!(self.caught_up.as_deref(), Some((_, PriorRead::Of(_) | PriorRead::Failed)));
+    /// True if an optional read is worth its wait.
+    pub fn may_read_majority(&self, cx: &Cx<'_>, extent: Extent) -> bool {
+        let has_tried = self.has_read_majority(extent) || matches!(self.caught_up, Some((_, PriorRead::Of(_) | PriorRead::Failed)));
         !has_tried && cx.cluster.is_holder(self.partition) && cx.health().has_majority(self.partition)
     }
 }
 
 impl Requests {
-    /// Suspends a write until a subtree of the local replica has been updated from other owners.
+    /// Suspends a write until the local replica has been updated from other owners.
     pub(super) fn read_first(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        path: Path,
+        extent: Extent,
         kind: PriorRead,
     ) {
         let partition = pending.partition;
@@ -65,7 +78,14 @@ impl Requests {
             .map(|signed| signed.live.clone())
             .filter(|live| !live.is_empty() && kind != PriorRead::Optional);
 
-        let is_expiry = matches!(pending.intent, Intent::Expire { .. });
+        let mode = match pending.selection().filter(|_| extent == Extent::OwnPaths) {
+            Some(selection) => ReadMode::Prior(Arc::new(selection)),
+            // If the owners agree on a collection, the local replica is up to date without a read of all members.
+            None if matches!(pending.intent, Intent::Expire { .. }) => {
+                ReadMode::querying(MemberQuery::Page(PageRequest::default()))
+            }
+            None => ReadMode::Value,
+        };
         let mut is_strict = !matches!(kind, PriorRead::Of(_));
         mutant!(ExpireSloppy, is_strict = false);
 
@@ -73,19 +93,18 @@ impl Requests {
         let deadline_ms =
             if kind == PriorRead::Optional { caller.deadline_ms.midpoint(cx.now.monotonic_ms) } else { caller.deadline_ms };
 
-        let write = self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new((path.clone(), kind))), ..pending });
+        let write = self.suspend(cx, caller, PendingWrite { caught_up: Some((extent, kind)), ..pending });
         let params = ReadParams {
             to: ReplyTo::Write(write),
             id: cx.next_operation_id(),
             deadline_ms,
             partition,
             key,
-            r: if let PriorRead::Of(r) = kind { r } else { cx.cluster.owners_of(partition).len() / 2 + 1 },
+            r: if let PriorRead::Of(r) = kind { r.into() } else { cx.cluster.owners_of(partition).len() / 2 + 1 },
             is_strict,
             must_see: must_see.map(Box::new),
-            path,
-            // If the owners agree on a collection, the local replica is up to date without a read of all members.
-            mode: if is_expiry { ReadMode::querying(MemberQuery::Page(PageRequest::default())) } else { ReadMode::Value },
+            path: Path::ROOT,
+            mode,
             last_writer_wins: false,
             wants_context: false,
             precedes_write: true,
@@ -115,7 +134,7 @@ impl Requests {
     /// Fails the write, unless its read was optional.
     pub(super) fn on_prior_read_failed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::PendingWrite(pending)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
-            && let Some((_, kind @ PriorRead::Optional)) = pending.caught_up.as_deref_mut()
+            && let Some((_, kind @ PriorRead::Optional)) = &mut pending.caught_up
         {
             *kind = PriorRead::Failed;
             let partition = pending.partition;
@@ -132,5 +151,5 @@ impl Requests {
 /// A majority of the owners, or all live ones if they are fewer: reading first must not refuse a write that can reach its W.
 pub(super) fn live_majority(cluster: &Cluster, partition: PartitionId) -> PriorRead {
     let owners = cluster.owners_of(partition);
-    PriorRead::Of(owners.iter().filter(|owner| cluster.is_live(**owner)).count().min(owners.len() / 2 + 1))
+    PriorRead::Of(owners.iter().filter(|owner| cluster.is_live(**owner)).count().min(owners.len() / 2 + 1) as u8)
 }

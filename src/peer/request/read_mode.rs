@@ -1,7 +1,8 @@
 //! The kinds of read.
 
 use crate::message::Part;
-use crate::vclock::{MemberQuery, Path, PathError};
+use crate::vclock::{MemberQuery, Path, PathError, Selection};
+use std::sync::Arc;
 
 /// The kind of result that a read returns.
 #[derive(Clone, Debug)]
@@ -10,6 +11,8 @@ pub(in crate::peer) enum ReadMode {
     Value,
     /// The whole value, except that the members of a collection outside these paths may be omitted.
     Sample(Vec<Path>),
+    /// The versions on which a write of this peer depends. It has no reply.
+    Prior(Arc<Selection>),
     /// A count, a page or ranks of a collection's members, or else the whole value. `attempts` have failed so far.
     Cardinality { query: MemberQuery, attempts: u8 },
     /// The key's encoded snapshot, or no value if that has more bytes.

@@ -21,7 +21,7 @@ impl ReadReply<'_> {
     pub fn send(&self, cx: &mut Cx<'_>, to: ReplyTo, merged: &Merged) {
         let signing_keys = self.wants_context.then(|| cx.cluster.signing_keys());
         let target = match *self.mode {
-            ReadMode::Value => Target::Path(self.path, signing_keys),
+            ReadMode::Value | ReadMode::Prior(_) => Target::Path(self.path, signing_keys),
             ReadMode::Sample(_) | ReadMode::Cardinality { .. } => Target::Sample(signing_keys.filter(|_| !self.is_partial)),
             ReadMode::Snapshot { bytes_max } => {
                 let reply = snapshot_reply(merged, cx.now.wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now));

@@ -6,7 +6,7 @@ use crate::consensus::{ConsensusMessage, FailedProposal};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::heartbeat::Stage;
 use crate::message::lock::LockMessage;
-use crate::message::{Failure, FailureKind, Lsn, Missing, Recipients, Reply, TransactionRequest, TransactionResult};
+use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients, Reply, TransactionRequest, TransactionResult};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::request::operation::send_reply;
@@ -18,6 +18,8 @@ use crate::ring::{MemberId, PartitionId};
 pub(super) struct InFlight {
     /// Calls of this peer's clients that it could not propose itself.
     declined: Vec<(PendingCall, Failure)>,
+    /// The results of ordered deletes, which `Requests` has yet to get.
+    pub deleted: Vec<(OperationId, Reply)>,
     calls: usize,
     call_bytes: usize,
     pub tickets: Tickets,
@@ -32,7 +34,7 @@ impl InFlight {
     }
 
     pub fn len(&self) -> usize {
-        self.calls
+        self.calls + self.deleted.len()
     }
 
     pub fn is_overloaded(&self) -> bool {
@@ -67,6 +69,7 @@ impl InFlight {
                 Err(error) => send_failure(cx, to, FailedProposal { id, error, is_declined: false }),
             },
             Caller::Request(to) => send_reply(cx, to, plain_reply(cx.cluster, reply), Lsn(0)),
+            Caller::Delete(id, _) => self.deleted.push((id, plain_reply(cx.cluster, reply))),
         }
     }
 

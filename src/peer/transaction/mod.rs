@@ -88,7 +88,7 @@ impl Transactions {
         self.start(cx, replica, requests, PendingCall { lock: lock.map_or(CallLock::None, CallLock::Needed), ..call });
     }
 
-    /// Starts the transaction of an update, which holds its key's lock.
+    /// Starts the transaction of an update. `lock` is absent if the update has asked for its key's lock already.
     pub fn on_update_step(
         &mut self,
         cx: &mut Cx<'_>,
@@ -96,10 +96,11 @@ impl Transactions {
         requests: &mut Requests,
         id: UpdateId,
         transaction: TransactionRequest,
+        lock: Option<LockNeed>,
     ) {
         cx.stats.count_transaction();
         let call = self.in_flight.open_call(Caller::Update(id), transaction, deadline(cx.now, 0));
-        self.start(cx, replica, requests, call);
+        self.start(cx, replica, requests, PendingCall { lock: lock.map_or(CallLock::None, CallLock::Needed), ..call });
     }
 
     /// True while a read for another peer's round waits, usually for the disk.
@@ -113,7 +114,10 @@ impl Transactions {
     }
 
     /// Routes the transactions that this peer has declined or paused, and those that `requests` has diverted.
-    pub fn reroute(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
+    pub fn reroute(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
+        for (id, reply) in std::mem::take(&mut self.in_flight.deleted) {
+            requests.on_delete_ordered(cx, replica, id, reply);
+        }
         for (call, failure) in self.in_flight.take_declined() {
             self.route(cx, replica, requests, call, Some(failure));
         }
@@ -130,6 +134,10 @@ impl Transactions {
             match diverted {
                 Diverted::Request(caller, transaction) => {
                     let call = self.in_flight.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
+                    self.start(cx, replica, requests, call);
+                }
+                Diverted::Delete(caller, id, transaction) => {
+                    let call = self.in_flight.open_call(Caller::Delete(id, caller.to), transaction, caller.deadline_ms);
                     self.start(cx, replica, requests, call);
                 }
                 Diverted::Unanswered(call) => {
@@ -390,6 +398,7 @@ impl Transactions {
     pub fn is_due(&self, now: Now, durable: Lsn) -> bool {
         self.schedule.has_input(durable)
             || self.in_flight.has_declined()
+            || !self.in_flight.deleted.is_empty()
             || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
     }
 

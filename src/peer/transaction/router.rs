@@ -105,7 +105,7 @@ pub(super) fn is_abandoned(cx: &Cx<'_>, call: &PendingCall) -> bool {
     let to = match call.caller {
         Caller::Client(origin) => ReplyTo::Client(origin),
         Caller::Update(id) => ReplyTo::Update(id),
-        Caller::Request(to) => to,
+        Caller::Request(to) | Caller::Delete(_, to) => to,
         Caller::Peer(..) => return false,
     };
     !call.is_retry() && to.is_abandoned(cx)

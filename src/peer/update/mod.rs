@@ -12,12 +12,13 @@ use super::request::Requests;
 use super::request::locked::{Coordinator, Locked};
 use super::request::operation::{ReplyTo, send_reply};
 use super::transaction::Transactions;
+use crate::broken::mutant;
 use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
-use crate::message::lock::LockId;
+use crate::message::lock::{LockId, LockNeed};
 use crate::message::operation::Operation;
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::{Expiry, Failure, FailureKind, Lsn, OperationId, Quorum, Reply};
-use crate::ring::MemberId;
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use slotmap::SlotMap;
 use std::collections::BTreeSet;
@@ -44,6 +45,8 @@ struct Running {
     machine: UpdateMachine,
     to: Part,
     lock: Lock,
+    /// When it got its lock or, until then, when it began (monotonic milliseconds).
+    locked_ms: u64,
     /// The id under which the driver has logged its call.
     logged_as: OperationId,
     stall_ms: u64,
@@ -54,6 +57,8 @@ struct Running {
 enum Lock {
     Nobody,
     Frontend,
+    /// The proposer of its transaction, which shares it with other transactions.
+    Proposer,
     /// This peer, until the update ends.
     Own(LockId),
     /// The owner to which the write is handed over.
@@ -63,7 +68,13 @@ enum Lock {
 impl Updates {
     pub fn on_call(&mut self, cx: &mut Cx<'_>, runners: &mut Runners<'_>, from: Origin, call: UpdateCall) {
         let UpdateCall { updates, locking, r, w, stall_ms } = call;
-        let isolation = if locking == Locking::Unordered { Isolation::Unordered } else { Isolation::Locked };
+        let replicas = cx.cluster.topology().map_or(0, |_| cx.cluster.owners_of(PartitionId(0)).len());
+        let isolation = match locking {
+            Locking::Unordered => Isolation::Unordered,
+            _ if w.capped_size(replicas) > replicas / 2 + 1 => Isolation::LockedBeyondMajority,
+            _ => Isolation::Locked,
+        };
+        let locked_ms = cx.now.monotonic_ms;
         let logged_as = cx.next_operation_id();
 
         for (to, update) in self.calls.open(from, updates.len(), cx.outbox).zip(updates) {
@@ -71,13 +82,18 @@ impl Updates {
             let may_hand_over =
                 w == Quorum::Default && matches!(update.operation, Operation::Put(_, Expiry::Never | Expiry::After(_)));
             let machine = UpdateMachine::new(update, isolation, r, w, cx.now.wall_ms);
-            let id = self.running.insert(Running { machine, to, lock: Lock::Nobody, logged_as, stall_ms });
+            let id = self.running.insert(Running { machine, to, lock: Lock::Nobody, locked_ms, logged_as, stall_ms });
             cx.outgoing.requesters.add_update(id, from);
 
             let Running { machine, lock, .. } = &mut self.running[id];
             *lock = match locking {
                 Locking::Unordered => Lock::Nobody,
                 Locking::Held => Lock::Frontend,
+                Locking::Lost => {
+                    machine.lose_lock();
+                    Lock::Frontend
+                }
+                Locking::Acquire if machine.is_proposing() => Lock::Proposer,
                 Locking::Acquire if may_hand_over && let Some(owner) = runners.locks.handover_target(cx, machine.key()) => {
                     Lock::Owner(owner)
                 }
@@ -101,7 +117,14 @@ impl Updates {
             }));
         }
 
-        for (index, UpdateGrant { update, digest, .. }) in grants.into_iter().enumerate() {
+        for (index, UpdateGrant { update, digest, is_ordered, .. }) in grants.into_iter().enumerate() {
+            if let Some(running) = self.running.get_mut(update) {
+                running.locked_ms = cx.now.monotonic_ms;
+                if !is_ordered {
+                    running.machine.lose_lock();
+                }
+            }
+
             let lookup = lookups.get(index).copied().unwrap_or_default();
             self.run_step(cx, runners, update, lookup, digest);
 
@@ -121,11 +144,16 @@ impl Updates {
 
     fn advance(&mut self, cx: &mut Cx<'_>, runners: &mut Runners<'_>, id: UpdateId, answer: Answer, lookup: LookupHint) {
         // It may have been cancelled.
-        let Some(Running { machine, lock, stall_ms, .. }) = self.running.get_mut(id) else { return };
+        let Some(Running { machine, lock, locked_ms, stall_ms, .. }) = self.running.get_mut(id) else { return };
 
+        let mut may_be_wrong = machine.depends_on_lock() && cx.interruptions.has_outage_since(*locked_ms);
+        mutant!(PausedHolderReplies, may_be_wrong = false);
         if matches!(lock, Lock::Owner(_)) && is_returned(&answer) {
             // The grant starts the same step again.
             *lock = Lock::Own(runners.locks.acquire_for_update(cx, id, machine.key(), machine.reads()));
+        } else if may_be_wrong && matches!(answer, Answer::Written { .. }) {
+            let message = "the write was applied, but this peer was paused meanwhile, so its reply might be wrong";
+            self.finish(cx, id, Failure::new(FailureKind::Unknown, message).into());
         } else if let Some(reply) = machine.advance(answer, cx.now.wall_ms) {
             self.finish(cx, id, reply);
         } else if *stall_ms > 0 && machine.is_writing() {
@@ -157,20 +185,24 @@ impl Updates {
 
     /// `digest` is that of the grant, which can confirm only the first read.
     fn run_step(
-        &self,
+        &mut self,
         cx: &mut Cx<'_>,
         runners: &mut Runners<'_>,
         id: UpdateId,
         mut lookup: LookupHint,
         digest: Option<(MemberId, u64)>,
     ) {
-        let Some(Running { machine, lock, logged_as, .. }) = self.running.get(id) else { return };
+        let Some(Running { machine, lock, locked_ms, logged_as, .. }) = self.running.get_mut(id) else { return };
+        if cx.interruptions.has_outage_since(*locked_ms) {
+            machine.lose_lock();
+        }
+
         let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
         tracing::debug!(request = %name(*logged_as), goes_on_as = %name(cx.upcoming_operation()), "update step");
 
         let partition = *lookup.partition.get_or_insert_with(|| cx.cluster.partition_of(machine.key()));
         let locked = match *lock {
-            Lock::Nobody => None,
+            Lock::Nobody | Lock::Proposer => None,
             Lock::Frontend | Lock::Own(_) => Some(Locked { coordinator: choose_coordinator(cx, partition), digest }),
             Lock::Owner(owner) => Some(Locked { coordinator: Some(Coordinator::Handover(owner)), digest: None }),
         };
@@ -186,7 +218,8 @@ impl Updates {
             }
             Step::Write(write) => requests.admit_write(cx, replica, to, write, lookup, locked.as_ref()),
             Step::Transact(transaction) => {
-                transactions.on_update_step(cx, replica, requests, id, transaction);
+                let need = matches!(lock, Lock::Proposer).then_some(LockNeed::Order);
+                transactions.on_update_step(cx, replica, requests, id, transaction, need);
                 Ok(())
             }
         };

@@ -157,12 +157,12 @@ fn a_journal_of_format_2_is_read_and_only_the_expiries_of_fields_need_it() {
     assert_eq!(Vec::from_iter(words("a b c d").iter().map(expiry_of)), [None, Some(Some(9)), Some(None), Some(None)]);
     assert_eq!(Item::build(item.changes(), None).unwrap(), item);
 
-    let formats = |dataset: &Dataset| (dataset.needs_format_2(), dataset.to_parts(1_000).next().unwrap()[1]);
-    assert_eq!(formats(&replay.dataset), (true, 2));
+    let format = |dataset: &Dataset| dataset.to_parts(1_000).next().unwrap()[1];
+    assert_eq!(format(&replay.dataset), 2);
     replay.dataset.apply(&change("hash", KeyChange::ExpireFields(vec![("b".into(), None)]))).unwrap();
     assert_ne!(replay.dataset.get(b"hash").unwrap(), item);
-    assert_eq!(formats(&replay.dataset), (false, 1));
-    assert_eq!(formats(&dataset_of(&every_effect())), (false, 1));
+    assert_eq!(format(&replay.dataset), 1);
+    assert_eq!(format(&dataset_of(&every_effect())), 1);
 }
 
 #[test]

@@ -194,7 +194,7 @@ impl Driver {
                 self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
             }
             Response::Changes(result) => self.deliver_changes(to, result),
-            Response::Locked | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {
+            Response::Locked { .. } | Response::Values(_) | Response::Updates(_) | Response::Channels(_) => {
                 unreachable!("only frontends make such calls")
             }
         }

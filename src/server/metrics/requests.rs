@@ -343,7 +343,9 @@ impl RequestMetrics {
                 self.hidden += replies.iter().map(|reply| u64::from(reply.hidden)).sum::<u64>();
                 Some(from)
             }
-            Response::Locked if is_tracked(origin) => self.in_flight.remove(slot_key(origin.request)).map(|tracked| tracked.from),
+            Response::Locked { .. } if is_tracked(origin) => {
+                self.in_flight.remove(slot_key(origin.request)).map(|tracked| tracked.from)
+            }
             _ => Some(origin),
         }
     }

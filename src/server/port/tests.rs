@@ -38,7 +38,7 @@ fn admit(port: &Port) -> (Vec<&'static str>, Vec<u64>) {
 }
 
 fn complete(port: &Port, id: u64) {
-    port.complete(&mut vec![(id, Completion::Response(Box::new(crate::peer::Response::Locked)))]);
+    port.complete(&mut vec![(id, Completion::Response(Box::new(crate::peer::Response::Locked { is_ordered: true })))]);
 }
 
 fn poll(ticket: &mut Ticket<&Port>, caller: &Arc<Task>) -> Poll<Completion> {

@@ -114,6 +114,11 @@ impl Completion {
         if let Response::Transaction(reply) = *response { reply } else { Err(unexpected_reply()) }
     }
 
+    /// True if a request for locks has certainly got them.
+    pub fn is_ordered(&self) -> bool {
+        matches!(self, Completion::Response(response) if matches!(**response, Response::Locked { is_ordered: true }))
+    }
+
     /// Like `into_reply`, for this many reads.
     pub fn into_brief_replies(self, count: usize) -> Vec<BriefReply> {
         let Completion::Response(response) = self else { return vec![self.failure(false).into(); count] };

@@ -13,20 +13,29 @@
 //! Blocks use the WAL's record framing. The CRC is seeded with the file's salt and the block's offset, and the LSN field holds the
 //! block number, starting at 1. The file ends immediately after an `END` block.
 
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError};
 use crate::storage::io::fields::Reader;
 use crate::storage::io::window::Window;
 use crate::storage::legacy;
 use crate::storage::log::frame::{self, FRAME_BYTES};
+use crate::storage::log::record::needs_format_9;
 use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// Offset of the first block.
 pub(in crate::storage) const HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"HENGECHK";
-/// The storage format. A release that would misread a file refuses this version, instead of discarding the file as corrupt.
-const VERSION: u32 = 8;
+/// The newest storage format. A release that would misread a file refuses its version, instead of discarding the file as corrupt.
+const VERSION: u32 = 9;
+/// Format 9 has not changed the manifest.
+pub(super) const MANIFEST_VERSION: u32 = 8;
+
+/// The version of the other files of a directory with this ring state.
+pub(super) fn version_for(ring_state: Option<&RingState>) -> u32 {
+    if needs_format_9(ring_state) { VERSION } else { 8 }
+}
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +51,8 @@ pub(in crate::storage) enum FileKind {
 /// A decoded file header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::storage) struct Header {
+    /// The format of the directory.
+    pub version: u32,
     /// The file type.
     pub kind: FileKind,
     /// The file number; never reused.
@@ -166,7 +177,7 @@ fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
 
     let mut out = Vec::with_capacity(HEADER_BYTES);
     out.put_slice(&MAGIC);
-    out.put_u32_le(VERSION);
+    out.put_u32_le(header.version);
     out.put_u32_le(kind);
     out.put_u64_le(header.number);
     out.put_u64_le(header.salt);
@@ -205,7 +216,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
             3 => FileKind::Manifest,
             _ => return None,
         };
-        Some(Header { kind, number, salt, actor, generation, position: Lsn(reader.u64()?) })
+        Some(Header { version, kind, number, salt, actor, generation, position: Lsn(reader.u64()?) })
     };
     read().ok_or_else(|| corrupt("its header is invalid"))
 }

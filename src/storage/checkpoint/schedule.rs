@@ -3,6 +3,7 @@
 use super::MANIFEST_PATHS;
 use super::dedup::DedupLog;
 use super::file::{FileKind, Header};
+use super::file::{MANIFEST_VERSION, version_for};
 use super::global::{GlobalEncoder, GlobalState, encode_spare};
 use super::job::{StoreCheckpointFile, StoreManifest};
 use super::manifest::{Manifest, ManifestEntry, Part, checkpoint_path, spare_path};
@@ -338,11 +339,11 @@ impl Checkpoints {
         replaced.chain(self.superseded.iter().copied()).collect()
     }
 
-    fn header(&mut self, kind: FileKind, writer: (Actor, Generation), position: Lsn) -> Header {
+    fn header(&mut self, version: u32, kind: FileKind, writer: (Actor, Generation), position: Lsn) -> Header {
         let (actor, generation) = writer;
         let number = self.next;
         self.next += 1;
-        Header { kind, number, salt: self.rng.next_u64(), actor, generation, position }
+        Header { version, kind, number, salt: self.rng.next_u64(), actor, generation, position }
     }
 
     /// Sets the minimum number of WAL bytes per checkpoint round.
@@ -416,7 +417,8 @@ impl Checkpoints {
     pub fn begin_file(&mut self, snapshot: Snapshot<'_>, part: usize, budget: &mut usize) -> Option<StoreCheckpointFile> {
         let Snapshot { writer, position, index, fences, members, repaired } = snapshot;
         let partition = part.checked_sub(1).map(|partition| partition as u16);
-        let header = self.header(partition.map_or(FileKind::Global, FileKind::Partition), writer, position);
+        let header =
+            self.header(version_for(index.ring_state()), partition.map_or(FileKind::Global, FileKind::Partition), writer, position);
 
         let (encoder, spare) = match partition {
             None => {
@@ -467,7 +469,7 @@ impl Checkpoints {
     fn make_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> StoreManifest {
         let mut durable = log.progress().durable;
         mutant!(ManifestAhead, durable = log.last());
-        let header = self.header(FileKind::Manifest, writer, durable);
+        let header = self.header(MANIFEST_VERSION, FileKind::Manifest, writer, durable);
 
         let files = (0..parts).map(|part| {
             let (entry, dirty_from) = match self.pending.get(&part) {

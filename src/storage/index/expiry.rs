@@ -84,6 +84,7 @@ mod tests {
             time: Timestamp::default(),
             expires_at: ExpiresAt::from_stored(*expiry_ms),
             life: Life::OWN,
+            whole: Default::default(),
         };
         Expiry::from_entry(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))
     }

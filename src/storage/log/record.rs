@@ -5,6 +5,7 @@
 use super::corrupt_range::CorruptRange;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::io::fields::{Reader, StackBuffer, put_slice, put_varint};
@@ -33,8 +34,14 @@ pub(in crate::storage) mod kind {
     pub const REGISTER: u8 = 17;
     pub const DELTA: u8 = 18;
     pub const HINT_DELTA: u8 = 19;
-    /// Names the directory's format, 8. A release that would misread its entries refuses this kind as unknown.
-    pub const RING_STATE: u8 = 22;
+    /// These name the directory's format. A release that would misread its entries refuses the kind as unknown.
+    pub const RING_STATE_8: u8 = 22;
+    pub const RING_STATE_9: u8 = 23;
+}
+
+/// A directory keeps format 8, and so can return to the previous release, until its cluster is upgraded.
+pub(in crate::storage) fn needs_format_9(state: Option<&RingState>) -> bool {
+    state.is_some_and(|state| state.config().keeps_wholes())
 }
 
 /// The epoch of a [`Record::Hint`] that is merged with the key's earlier hint instead of replacing it.
@@ -310,7 +317,8 @@ impl<'a> Record<'a> {
             Record::Hint { .. } => kind::HINT,
             Record::HintDelivered { .. } => kind::HINT_DELIVERED,
             Record::Formation(_) => kind::FORMATION,
-            Record::RingState(_) => kind::RING_STATE,
+            Record::RingState(state) if needs_format_9(RingState::decode(state).as_ref()) => kind::RING_STATE_9,
+            Record::RingState(_) => kind::RING_STATE_8,
             Record::Register { .. } => kind::REGISTER,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
             Record::Mark { .. } => kind::MARK,
@@ -411,7 +419,7 @@ impl<'a> Record<'a> {
             kind::HINT | kind::HINT_DELTA => decode_hint(&mut reader).filter(|hint| hint.kind() == kind),
             kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
             kind::FORMATION => reader.varint().filter(|index| *index == FORMATION_INDEX).map(|_| Record::Formation(reader.rest())),
-            kind::RING_STATE => Some(Record::RingState(body)),
+            kind::RING_STATE_8 | kind::RING_STATE_9 => Some(Record::RingState(body)),
             kind if legacy::RING_STATE_KINDS.contains(&kind) => Some(Record::RingState(body)),
             kind::REGISTER => {
                 reader.varint_u16().map(|partition| Record::Register { partition: PartitionId(partition), register: reader.rest() })

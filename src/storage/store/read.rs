@@ -345,5 +345,6 @@ fn dot_only_version(dot: Dot) -> Version {
         time: Timestamp::default(),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     }
 }

@@ -12,8 +12,16 @@ const KEY: Bytes = Bytes::from_static(b"key");
 fn replace(store: &mut Store, path: &str, kind: Kind) -> bool {
     let dot = store.issue_dots(PARTITION, 1);
     let path = Path::parse(path).unwrap();
-    let version =
-        Version { dot, path, kind, value: "12345678".into(), time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN };
+    let version = Version {
+        dot,
+        path,
+        kind,
+        value: "12345678".into(),
+        time: Timestamp(1),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+        whole: Default::default(),
+    };
     store.apply(PARTITION, &KEY, &pack(&Entry::new([version], store.clock(PARTITION).clone())), None).unwrap();
 
     let location = store.index.location(PARTITION, &KEY).unwrap();

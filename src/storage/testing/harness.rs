@@ -271,6 +271,7 @@ impl Harness {
             time,
             expires_at: ExpiresAt::from_stored(expiry_ms),
             life: Life::OWN,
+            whole: Default::default(),
         };
         let foreign = Dot {
             actor: Actor(u64::from(number % 5) + 1),

@@ -9,6 +9,7 @@
 //! * Object members are sorted bytewise by name, including inside arrays, and the last duplicate wins.
 
 pub(crate) mod array;
+pub(crate) mod copies;
 mod json;
 mod key_type;
 mod members;
@@ -32,7 +33,7 @@ pub(crate) use render::{ExpiryOf, render_with};
 
 use super::path::push_segment;
 use super::version::{Life, Version};
-use super::{Dot, Kind, Path, Timestamp};
+use super::{Dot, Kind, Path, Timestamp, Whole};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, PATH_BYTES_MAX};
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
@@ -104,7 +105,7 @@ impl Leaf {
 
     /// The version that this leaf becomes when it is written.
     pub fn stamp(self, dot: Dot, time: Timestamp, expires_at: ExpiresAt) -> Version {
-        Version { dot, path: self.path, kind: self.kind, value: self.value, time, expires_at, life: Life::OWN }
+        Version { dot, path: self.path, kind: self.kind, value: self.value, time, expires_at, life: Life::OWN, whole: Whole::NONE }
     }
 }
 

@@ -1,15 +1,19 @@
 //! Assembles an entry's live versions into a value and a list of conflicts.
 
+mod candidates;
 pub(super) mod outline;
 pub(super) mod winner;
 
+use super::copies;
 use super::json::write_string;
 use super::members::Members;
 use crate::broken::mutant;
 use crate::vclock::path::segment_name;
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, Dots, Entry, ExpiresAt, Expiries, Kind, Path, Timestamp, Typed, element_member, tagged};
+use crate::vclock::whole::losers_above;
+use crate::vclock::{Dots, Entry, ExpiresAt, Expiries, Kind, Path, Typed, element_member, has_rivals, tagged};
 use bytes::Bytes;
+use candidates::{Candidate, Candidates, Shape, candidates};
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
 
@@ -81,13 +85,16 @@ pub(crate) enum ExpiryOf {
 /// * Siblings that differ in kind or value are a conflict; equal siblings appear once.
 /// * A scalar, array or bytes value concurrent with an object is a conflict at that path. Conflicts inside the object are omitted
 ///   from its JSON and listed separately. An empty object does not conflict with a non-empty one.
+/// * Objects that were written whole and concurrently are a conflict too. Each is complete: it has the fields of all patches, and is
+///   repeated for each value of a field in conflict.
 /// * Counter increments at a path render as their exact sum; any that is not eight bytes long counts as 0. A counter TTL hides the
 ///   increments that it expires and is not shown itself.
 /// * Set elements are children of the set's path. In JSON they render as an array of distinct strings, in hex if not UTF-8.
 /// * Bytes at the root render as `Value::Bytes`, or `Value::Typed` with a content type. Clients cannot write bytes elsewhere; there
 ///   they would render as a string, in hex if not UTF-8. A typed value with a malformed content type renders entirely as bytes.
 /// * With `last_writer_wins`, each conflict resolves to the newest version by (time, dot), ranking an object by its newest leaf.
-///   The losing versions are counted in `hidden` and no conflicts are listed. A plain value also loses to one that has expired.
+///   The losing versions are counted in `hidden` and no conflicts are listed. A plain value also loses to one that has expired. The
+///   fields of an object that loses above `at` are missing.
 pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> Option<Rendered> {
     render_with(entry, at, now_ms, last_writer_wins, ExpiryOf::FirstPart)
 }
@@ -123,7 +130,10 @@ fn with_visible<T>(
 ) -> Option<T> {
     let versions = entry.live();
     let expiries = entry.expiries();
-    let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
+    let is_unexpired = |version: &Version| !expiries.has_expired(version, now_ms);
+    let may_lose = last_writer_wins && !at.is_root() && has_rivals(versions, at.as_bytes().len());
+    let losers = if may_lose { losers_above(versions.iter().filter(|version| is_unexpired(version)), at) } else { Vec::new() };
+    let is_live = |version: &Version| is_unexpired(version) && !losers.contains(&version.whole);
     let is_masked = |version: &Version| last_writer_wins && expiries.is_masked(versions, version, now_ms);
 
     let from = if at.is_root() { 0 } else { versions.partition_point(|version| version.path < *at) };
@@ -160,73 +170,12 @@ fn array_elements<'a>(arrays: impl Iterator<Item = &'a Version> + Clone, at: &Pa
     arrays.filter_map(|array| Some(Version { path: at.clone(), value: array.array_element(at)?, ..*array })).collect()
 }
 
-/// A candidate value for a path. Multiple candidates are siblings.
-struct Candidate<'a> {
-    shape: Shape,
-    /// Non-empty, in (path, dot) order.
-    versions: SmallVec<[&'a Version; 2]>,
-}
-
-type Candidates<'a> = SmallVec<[Candidate<'a>; 1]>;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Shape {
-    /// Versions of equal kind and value.
-    Leaf,
-    /// Counter increments.
-    Counter,
-    /// Set elements.
-    Set,
-    /// Descendant leaves and empty maps.
-    Map,
-}
-
-impl Candidate<'_> {
-    fn newest(&self) -> (Timestamp, Dot) {
-        self.versions.iter().map(|version| (version.time, version.dot)).max().expect("a candidate has a version")
-    }
-
-    fn first_dot(&self) -> Dot {
-        self.versions.iter().map(|version| version.dot).min().expect("a candidate has a version")
-    }
-}
-
 /// Fast path: returns the subtree's only version if it is a scalar or array that can be emitted as is.
 fn single_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version> {
     match versions {
         [version] if version.path.as_bytes().len() == depth && matches!(version.kind, Kind::Scalar | Kind::Array) => Some(version),
         _ => None,
     }
-}
-
-/// Groups a subtree's versions into candidates, ordered by lowest dot. `depth` is the encoded length of the subtree's path.
-fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Candidates<'a> {
-    let mut candidates = Candidates::new();
-    for version in versions {
-        let below = &version.path.as_bytes()[depth..];
-        let is_child = below.iter().position(|byte| *byte == 0) == below.len().checked_sub(1);
-        let shape = match version.kind {
-            Kind::Element if !below.is_empty() && is_child => Shape::Set,
-            Kind::EmptyMap => Shape::Map,
-            _ if !below.is_empty() => Shape::Map,
-            Kind::Amount => Shape::Counter,
-            Kind::Bytes | Kind::Scalar | Kind::Array | Kind::Element | Kind::Term | Kind::Typed => Shape::Leaf,
-        };
-
-        let same = |old: &&mut Candidate<'_>| {
-            let first = old.versions[0];
-            old.shape == shape && (shape != Shape::Leaf || (first.kind, &first.value) == (version.kind, &version.value))
-        };
-        match candidates.iter_mut().find(same) {
-            Some(old) => old.versions.push(version),
-            None => candidates.push(Candidate { shape, versions: smallvec![*version] }),
-        }
-    }
-
-    if candidates.len() > 1 {
-        candidates.sort_by_key(Candidate::first_dot);
-    }
-    candidates
 }
 
 #[derive(Default)]
@@ -281,9 +230,9 @@ impl Renderer {
         }
 
         if last_writer_wins {
-            let newest = (0..candidates.len()).max_by_key(|index| candidates[*index].newest())?;
+            let newest = (0..candidates.len()).max_by_key(|index| candidates[*index].rank(depth))?;
             let chosen = candidates.swap_remove(newest);
-            let hidden: usize = candidates.iter().map(|candidate| candidate.versions.len()).sum();
+            let hidden = candidates::hidden_by(&chosen, &candidates).dots().count();
             self.hidden = self.hidden.saturating_add(u32::try_from(hidden).unwrap_or(u32::MAX));
             return Some(chosen);
         }
@@ -291,8 +240,20 @@ impl Renderer {
         let path = Path::from_checked(Bytes::copy_from_slice(&candidates[0].versions[0].path.as_bytes()[..depth]));
         let at = self.conflicts.len();
         self.conflicts.push(Conflict { path: path.to_text(), values: Vec::new() });
+
         // Nested conflicts are listed after this one. The client must see them, because the response's context includes their dots.
-        self.conflicts[at].values = candidates.iter().map(|candidate| self.value(candidate, depth, false)).collect();
+        let has_several_objects = candidates.iter().filter(|candidate| candidate.shape == Shape::Map).count() > 1;
+        for candidate in &candidates {
+            let value = self.value(candidate, depth, false);
+            if has_several_objects {
+                // The list could not tell to which object a nested conflict belongs.
+                let nested = self.conflicts.split_off(at + 1);
+                let complete = copies::complete(Some(&value), &nested, path.depth());
+                self.conflicts[at].values.extend(complete.unwrap_or_else(|_| vec![value]));
+            } else {
+                self.conflicts[at].values.push(value);
+            }
+        }
         None
     }
 

@@ -12,7 +12,7 @@ impl IndexedEntry {
         let added_bytes: usize = self.added.values().map(|version| 16 + version.path.as_bytes().len() + version.value.len()).sum();
         let capacity = self.base.len() + added_bytes;
         let dots = first_of_each_author(self.live_dots().dots);
-        let mut encoder = Encoder::new(count, context, dots.into_iter(), self.min_time_ms(), self.totals.has_lives(), capacity);
+        let mut encoder = Encoder::new(count, context, dots.into_iter(), self.min_time_ms(), self.totals.columns(), capacity);
 
         let mut renumbered = vec![None; self.base_dots.len()];
         let mut added_dots = Vec::with_capacity(self.added.len());

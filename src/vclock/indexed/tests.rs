@@ -132,6 +132,7 @@ fn a_cardinality_and_its_pages_match_the_rendered_value_after_every_change() {
                     time: Timestamp(time),
                     expires_at: ExpiresAt::NEVER,
                     life: Life::OWN,
+                    whole: Default::default(),
                 }
             };
             let mut steps = steps.into_iter().map(|leaves| Vec::from_iter(leaves.into_iter().map(&mut version)));

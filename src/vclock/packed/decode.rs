@@ -7,14 +7,14 @@ pub(crate) use string::live_bytes;
 pub(crate) use validate::Unpacker;
 pub(super) use validate::unpack_general;
 
-use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LIVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
+use super::{BLOCK_LEAVES, Columns, EXPIRY, KIND, LOGICAL, PackError, Previous, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::dot_set_codec::each_interval;
 use crate::vclock::path::check_encoded;
 use crate::vclock::short_bytes::INLINE_BYTES_MAX;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
 use crate::vclock::version::{Life, Version, Versions};
-use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp};
+use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Whole};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -45,7 +45,7 @@ struct AuthorRow {
 /// The decoded header.
 struct Header<'a> {
     count: usize,
-    has_lives: bool,
+    columns: Columns,
     context: DotSet,
     /// All that follows the context.
     after_context: &'a [u8],
@@ -66,6 +66,7 @@ struct Leaf {
     time: Timestamp,
     expires_at: ExpiresAt,
     life: Life,
+    whole: Whole,
     /// Range within `Header::body`.
     value: Range<usize>,
 }
@@ -74,11 +75,7 @@ struct Leaf {
 fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let mut rest = packed;
     let [tag] = take_array(&mut rest)?;
-    if tag & !LIVES != LEAVES {
-        return Err(PackError::Form(tag));
-    }
-
-    let has_lives = tag & LIVES != 0;
+    let columns = Columns::of_tag(tag).ok_or(PackError::Form(tag))?;
     let count = take_count(&mut rest, LEAF_BYTES_MIN)?;
     let mut context = DotSet::new();
     each_interval(&mut rest, |interval| context.append(interval))?;
@@ -86,12 +83,12 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let mut rows = AuthorRows::new();
     take_rows(&mut rest, &mut rows)?;
     if count == 0 {
-        return Ok(Header { count, has_lives, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
+        return Ok(Header { count, columns, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
     }
 
     let min_time_ms = take(&mut rest)?;
     let table = take_bytes(&mut rest, 4 * (count.div_ceil(BLOCK_LEAVES) - 1))?;
-    Ok(Header { count, has_lives, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
+    Ok(Header { count, columns, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
 }
 
 #[inline]
@@ -141,7 +138,7 @@ impl<'a> Header<'a> {
             rest: &self.body[self.block_offset(block)?..],
             index: block * BLOCK_LEAVES,
             path: Cow::Borrowed(&[]),
-            life: Life::OWN,
+            previous: Previous::default(),
         })
     }
 
@@ -172,9 +169,9 @@ struct Cursor<'h, 'a> {
     rest: &'a [u8],
     /// Index of the next leaf.
     index: usize,
-    /// Path and life of the last leaf decoded. A path that is stored whole is borrowed.
+    /// The path of the last leaf decoded. One that shares no prefix is borrowed.
     path: Cow<'a, [u8]>,
-    life: Life,
+    previous: Previous,
 }
 
 impl Cursor<'_, '_> {
@@ -196,7 +193,7 @@ impl Cursor<'_, '_> {
 
     #[inline(always)]
     fn begin_block(&mut self) -> Result<Ordering, PackError> {
-        self.life = Life::OWN;
+        self.previous = Previous::default();
         let length = take_count(&mut self.rest, 1)?;
         let path = take_bytes(&mut self.rest, length)?;
 
@@ -254,8 +251,12 @@ impl Cursor<'_, '_> {
             return Err(PackError::Number);
         }
         let expires_at = if flags & EXPIRY == 0 { ExpiresAt::NEVER } else { ExpiresAt::at(take_nonzero(rest)?) };
-        if self.header.has_lives {
-            self.life.0.0 ^= take(rest)?;
+        let Previous { life, whole } = &mut self.previous;
+        if self.header.columns.lives {
+            life.0.0 ^= take(rest)?;
+        }
+        if self.header.columns.wholes {
+            *whole = Whole::from_stored(whole.to_stored() ^ take(rest)?).ok_or(PackError::Number)?;
         }
 
         let length = take_count(rest, 1)?;
@@ -264,7 +265,7 @@ impl Cursor<'_, '_> {
 
         let dot = Dot { actor: author.actor, counter: author.generation.base() | u64::from(n) };
         let time = Timestamp(wall_ms << 16 | logical);
-        Ok(Leaf { dot, row, n, kind, time, expires_at, life: self.life, value: start..start + length })
+        Ok(Leaf { dot, row, n, kind, time, expires_at, life: *life, whole: *whole, value: start..start + length })
     }
 }
 
@@ -329,9 +330,9 @@ impl<'a> Collector<'a> {
             }
         };
 
-        let Leaf { dot, kind, time, expires_at, life, value, .. } = leaf;
+        let Leaf { dot, kind, time, expires_at, life, whole, value, .. } = leaf;
         let value = self.packed.slice(self.body + value.start..self.body + value.end);
-        self.versions.push(Version { dot, path, kind, value, time, expires_at, life });
+        self.versions.push(Version { dot, path, kind, value, time, expires_at, life, whole });
         Ok(())
     }
 
@@ -381,8 +382,8 @@ impl<'a> Blocks<'a> {
     #[inline]
     pub fn for_each_leaf(&self, mut visit: impl FnMut(VersionRef<'_>)) -> Result<(), PackError> {
         let mut cursor = self.header.cursor(0)?;
-        while let Some((Leaf { dot, kind, time, expires_at, life, value, .. }, _)) = cursor.next()? {
-            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expires_at, life });
+        while let Some((Leaf { dot, kind, time, expires_at, life, whole, value, .. }, _)) = cursor.next()? {
+            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expires_at, life, whole });
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Encodes entries in the general (multi-leaf) form.
 
-use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LIVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
+use super::{BLOCK_LEAVES, Columns, EXPIRY, LOGICAL, Previous, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
 use crate::vclock::varint::put;
-use crate::vclock::version::{Life, Version};
+use crate::vclock::version::Version;
 use crate::vclock::{Actor, Dot, DotSet, encode_dot_set};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -31,9 +31,9 @@ fn split(dot: Dot) -> (Author, u32) {
 pub(super) fn pack_general(versions: &[Version], context: &DotSet, omit_values: bool) -> Bytes {
     let values: usize = if omit_values { 0 } else { versions.iter().map(|version| version.value.len()).sum() };
     let min_time_ms = versions.iter().map(|version| version.time.wall_ms()).min().unwrap_or(0);
-    let has_lives = versions.iter().any(|version| version.has_life());
+    let columns = versions.iter().fold(Columns::default(), |columns, version| columns.including(version.life, version.whole));
     let dots = versions.iter().map(|version| version.dot);
-    let mut encoder = Encoder::new(versions.len(), context, dots, min_time_ms, has_lives, values + 32 * versions.len());
+    let mut encoder = Encoder::new(versions.len(), context, dots, min_time_ms, columns, values + 32 * versions.len());
 
     let mut previous: &[u8] = &[];
     for version in versions.iter().map(VersionRef::from) {
@@ -52,8 +52,8 @@ pub(in crate::vclock) struct Encoder {
     table: usize,
     body: usize,
     added: usize,
-    /// The life of the last leaf in this block; `None` if the entry has no lives.
-    life: Option<Life>,
+    columns: Columns,
+    previous: Previous,
 }
 
 impl Encoder {
@@ -64,12 +64,12 @@ impl Encoder {
         context: &DotSet,
         dots: impl Iterator<Item = Dot>,
         min_time_ms: u64,
-        has_lives: bool,
+        columns: Columns,
         capacity: usize,
     ) -> Encoder {
         let mut out = Vec::with_capacity(128 + capacity);
         let rows = rows(dots);
-        put_prefix(count, has_lives, context, &mut out);
+        put_prefix(count, columns, context, &mut out);
         put_rows(&rows, &mut out);
         if count > 0 {
             put(&mut out, min_time_ms);
@@ -77,7 +77,7 @@ impl Encoder {
 
         let table = out.len();
         out.resize(table + 4 * count.div_ceil(BLOCK_LEAVES).saturating_sub(1), 0);
-        Encoder { body: out.len(), out, rows, min_time_ms, table, added: 0, life: has_lives.then_some(Life::OWN) }
+        Encoder { body: out.len(), out, rows, min_time_ms, table, added: 0, columns, previous: Previous::default() }
     }
 
     /// Adds the next version in (path, dot) order. `previous` is the path of the last one.
@@ -86,12 +86,21 @@ impl Encoder {
         if self.added > 0 && self.added.is_multiple_of(BLOCK_LEAVES) {
             let offset = block_offset(self.out.len() - self.body);
             self.out[self.table + 4 * (self.added / BLOCK_LEAVES - 1)..][..4].copy_from_slice(&offset);
-            self.life = self.life.and(Some(Life::OWN));
+            self.previous = Previous::default();
         }
 
         put_path(self.added, previous, version.path, &mut self.out);
-        put_version(version, &self.rows, self.min_time_ms, self.life, &mut self.out);
-        self.life = self.life.and(Some(version.life));
+        put_version(version, &self.rows, self.min_time_ms, &mut self.out);
+        if self.columns.lives {
+            put(&mut self.out, version.life.0.0 ^ self.previous.life.0.0);
+        }
+        if self.columns.wholes {
+            put(&mut self.out, version.whole.to_stored() ^ self.previous.whole.to_stored());
+        }
+        put(&mut self.out, version.value.len() as u64);
+        self.out.extend(version.value);
+
+        self.previous = Previous { life: version.life, whole: version.whole };
         self.added += 1;
     }
 
@@ -101,8 +110,8 @@ impl Encoder {
 }
 
 #[inline]
-pub(super) fn put_prefix(count: usize, has_lives: bool, context: &DotSet, out: &mut Vec<u8>) {
-    out.push(if has_lives { LEAVES | LIVES } else { LEAVES });
+pub(super) fn put_prefix(count: usize, columns: Columns, context: &DotSet, out: &mut Vec<u8>) {
+    out.push(columns.to_tag());
     put(out, count as u64);
     encode_dot_set(context, out);
 }
@@ -159,8 +168,9 @@ fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
     }
 }
 
+/// The fields of a leaf from its flags to its expiry.
 #[inline]
-fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, previous_life: Option<Life>, out: &mut Vec<u8>) {
+fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mut Vec<u8>) {
     let (author, n) = split(version.dot);
     let row = rows.binary_search_by_key(&author, |row| row.author).expect("the table has every author");
 
@@ -180,10 +190,4 @@ fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, previous
     if let Some(at_ms) = version.expires_at.unix_ms() {
         put(out, at_ms);
     }
-    if let Some(Life(previous)) = previous_life {
-        put(out, version.life.0.0 ^ previous.0);
-    }
-
-    put(out, version.value.len() as u64);
-    out.extend(version.value);
 }

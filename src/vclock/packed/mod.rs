@@ -25,11 +25,12 @@
 //!   path: first in its block  length, bytes
 //!         otherwise           length of the prefix shared with the previous path, suffix length, suffix
 //!   flags: 1 = kind (3 bits) + 8 if there is an expiry + 16 if the time has a logical part + 32 × author row (7: it follows)
-//!   [row - 7] | n - the row's lowest n | milliseconds - lowest time | [logical part] | [expiry] | [life] | length, value
+//!   [row - 7] | n - the row's lowest n | milliseconds - lowest time | [logical part] | [expiry] | [life] | [whole]
+//!     | length, value
 //! ```
 //!
 //! **If any version has a life**, 80 is added to the tag, and all have that field: 0 for none. In a block, each is XORed with the
-//! one before it.
+//! one before it. **If any is part of a whole value**, 01 is added, and the same holds for `whole`. Such an entry is never plain.
 //!
 //! Values are offsets from a minimum, rather than deltas from the previous leaf, for two reasons. A counter is generation × 2^32 +
 //! n and generations are Unix seconds, so a delta across generations would take seven bytes. And each block can be decoded
@@ -48,7 +49,7 @@ pub(crate) use plain::split_context;
 pub use plain::{PlainHeader, plain, plain_with_context};
 
 use super::version::{Life, Version};
-use super::{Dot, Entry, Kind, Path, PathError, Timestamp};
+use super::{Dot, Entry, Kind, Path, PathError, Timestamp, Whole};
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 
@@ -89,6 +90,7 @@ pub enum PackError {
 
 const FORM: u8 = 0x70;
 const LIVES: u8 = 0x80;
+const WHOLES: u8 = 0x01;
 const PLAIN: u8 = 0x10;
 const PLAIN_CONTEXT: u8 = 0x20;
 const LEAVES: u8 = 0x30;
@@ -101,6 +103,39 @@ const ROW_FOLLOWS: usize = 7;
 /// Restart interval for path prefix compression.
 pub(super) const BLOCK_LEAVES: usize = 16;
 
+/// The optional fields that all leaves of an entry have.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) struct Columns {
+    pub lives: bool,
+    pub wholes: bool,
+}
+
+impl Columns {
+    /// Adds those that a version needs.
+    #[inline]
+    fn including(self, life: Life, whole: Whole) -> Columns {
+        Columns { lives: self.lives || life != Life::OWN, wholes: self.wholes || whole != Whole::NONE }
+    }
+
+    #[inline]
+    fn to_tag(self) -> u8 {
+        LEAVES | if self.lives { LIVES } else { 0 } | if self.wholes { WHOLES } else { 0 }
+    }
+
+    /// `None` unless the tag is one of the general form.
+    #[inline]
+    fn of_tag(tag: u8) -> Option<Columns> {
+        (tag & !(LIVES | WHOLES) == LEAVES).then_some(Columns { lives: tag & LIVES != 0, wholes: tag & WHOLES != 0 })
+    }
+}
+
+/// The optional fields of the last leaf in a block, to which those of the next are relative.
+#[derive(Clone, Copy, Default, Debug)]
+struct Previous {
+    life: Life,
+    whole: Whole,
+}
+
 /// A version that borrows its encoded path and its value. A pass over these allocates nothing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct VersionRef<'a> {
@@ -111,12 +146,22 @@ pub(super) struct VersionRef<'a> {
     pub time: Timestamp,
     pub expires_at: ExpiresAt,
     pub life: Life,
+    pub whole: Whole,
 }
 
 impl<'a> From<&'a Version> for VersionRef<'a> {
     #[inline]
-    fn from(Version { dot, path, kind, value, time, expires_at, life }: &'a Version) -> VersionRef<'a> {
-        VersionRef { dot: *dot, path: path.as_bytes(), kind: *kind, value, time: *time, expires_at: *expires_at, life: *life }
+    fn from(Version { dot, path, kind, value, time, expires_at, life, whole }: &'a Version) -> VersionRef<'a> {
+        VersionRef {
+            dot: *dot,
+            path: path.as_bytes(),
+            kind: *kind,
+            value,
+            time: *time,
+            expires_at: *expires_at,
+            life: *life,
+            whole: *whole,
+        }
     }
 }
 
@@ -135,15 +180,15 @@ pub(crate) fn pack_versions(entry: &Entry) -> Bytes {
     encode::pack_general(entry.live(), &super::DotSet::new(), false)
 }
 
-/// False for a single version at the root.
+/// False for a single version at the root, unless that is an empty object which was put whole.
 #[inline]
 pub(crate) fn needs_general_form(entry: &Entry) -> bool {
-    !matches!(entry.live(), [only] if only.path.is_root())
+    !matches!(entry.live(), [only] if only.path.is_root() && only.whole == Whole::NONE)
 }
 
 fn pack_as(entry: &Entry, omit_values: bool) -> Bytes {
     match entry.live() {
-        [version] if version.path.is_root() => plain::pack_root_version(version, entry.context(), omit_values),
+        [version] if !needs_general_form(entry) => plain::pack_root_version(version, entry.context(), omit_values),
         _ => encode::pack_general(entry.live(), entry.context(), omit_values),
     }
 }
@@ -168,10 +213,10 @@ pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
 /// True if an entry starts like one that is not a single version at the root.
 #[inline]
 pub(crate) fn is_general_form(packed: &[u8]) -> bool {
-    packed.first().is_some_and(|tag| tag & !LIVES == LEAVES)
+    packed.first().is_some_and(|tag| Columns::of_tag(*tag).is_some())
 }
 
-/// True if an entry starts like one with a single version below the root, and no life.
+/// True if an entry starts like one with a single version below the root, and no optional field.
 #[inline]
 pub(crate) fn has_one_member(packed: &[u8]) -> bool {
     packed.starts_with(&[LEAVES, 1])

@@ -2,6 +2,7 @@
 
 use super::{EXPIRY, FORM, KIND, LIVES, PLAIN, PLAIN_CONTEXT, PackError, VersionRef, is_general_form, kind_of};
 use crate::broken::mutant;
+use crate::vclock::Whole;
 use crate::vclock::dot_set_codec::{each_interval, with_encoded};
 use crate::vclock::varint::{encoded_len, put, take_bytes, take_count};
 use crate::vclock::version::{Life, Version};
@@ -208,7 +209,16 @@ pub(super) fn unpack_root_version(packed: &Bytes) -> Result<Entry, PackError> {
 
     let value = packed.slice(packed.len() - rest.len()..);
     Ok(Entry::from_sorted(
-        [Version { dot, path: Path::ROOT, kind, value, time, expires_at: ExpiresAt::from_stored(expiry_ms), life }],
+        [Version {
+            dot,
+            path: Path::ROOT,
+            kind,
+            value,
+            time,
+            expires_at: ExpiresAt::from_stored(expiry_ms),
+            life,
+            whole: Whole::NONE,
+        }],
         context,
     ))
 }

@@ -123,7 +123,16 @@ fn plain_header_matches_the_entry() {
         let PlainHeader { dot, kind, time, expiry_ms, value } = plain(&packed).unwrap();
         let value = packed.slice(value);
         prop_assert_eq!(
-            Version { dot, path: Path::ROOT, kind, value, time, expires_at: ExpiresAt::from_stored(expiry_ms), life: version.life },
+            Version {
+                dot,
+                path: Path::ROOT,
+                kind,
+                value,
+                time,
+                expires_at: ExpiresAt::from_stored(expiry_ms),
+                life: version.life,
+                whole: Default::default()
+            },
             version
         );
         let is_plain = matches!(other.live(), [version] if version.path.is_root()) && other.context().is_empty();
@@ -162,6 +171,7 @@ fn selecting_finds_siblings_that_fill_more_than_a_block() {
         time: Timestamp(n),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     };
     let versions =
         (1..=20).map(|n| version(n, "a")).chain((21..=90).map(|n| version(n, "b.c"))).chain([version(91, "b.d"), version(92, "c")]);
@@ -183,6 +193,7 @@ fn duplicate_dot_is_rejected() {
         time: Timestamp(1 << 16),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     };
     // `Entry::new` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
     let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
@@ -211,6 +222,7 @@ fn oversized_counts_and_paths_are_rejected() {
         time: Timestamp(0),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     };
     let packed = pack(&Entry::new((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
     assert_eq!(unpack(&packed).unwrap_err(), PackError::TooLarge);
@@ -228,6 +240,7 @@ fn all_three_forms_match_golden_bytes() {
         time: Timestamp(ms << 16 | logical),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     };
     let plain = Version { kind: Kind::Bytes, ..version("", 0xaa, 0x68f0_0000, 7, 0x0199_0000_0000, 0, "hi") };
     let plain_hex = ["00000000000000aa", "68f0000000000007", "0199000000000000", "6869"].concat();

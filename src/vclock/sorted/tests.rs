@@ -72,6 +72,7 @@ fn an_index_ranks_the_newest_score_of_each_member_after_every_change() {
                 time: Timestamp(rng.random_range(0..50)),
                 expires_at: ExpiresAt::NEVER,
                 life: Life::OWN,
+                whole: Default::default(),
             };
             (version, member)
         };

@@ -77,14 +77,18 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
     let expiry = prop_oneof![4 => Just(0), 1 => 1u64..u64::MAX];
     let value = prop::collection::vec(any::<u8>(), 0..20);
     let life = prop_oneof![6 => Just(0), 1 => Just(1 << 56), 1 => any::<u64>()];
-    (dot(), path, kind, value, time, expiry, life).prop_map(|(dot, path, kind, value, time, expiry_ms, life)| Version {
-        dot,
-        path,
-        kind,
-        value: value.into(),
-        time: Timestamp(time),
-        expires_at: ExpiresAt::from_stored(expiry_ms),
-        life: Life(Timestamp(life)),
+    let whole = prop_oneof![6 => Just(0), 1 => Just(1), 1 => 0..1_u64 << 48];
+    (dot(), path, kind, value, time, expiry, life, whole).prop_map(|(dot, path, kind, value, time, expiry_ms, life, whole)| {
+        Version {
+            dot,
+            path,
+            kind,
+            value: value.into(),
+            time: Timestamp(time),
+            expires_at: ExpiresAt::from_stored(expiry_ms),
+            life: Life(Timestamp(life)),
+            whole: super::Whole::from_stored(whole).unwrap(),
+        }
     })
 }
 
@@ -144,7 +148,16 @@ pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Valu
 /// A version of the given leaf with `number` as its value.
 pub(super) fn version_of(dot: Dot, leaf: u8, number: u32) -> Version {
     let (kind, value) = (Kind::Scalar, Bytes::from([&[leaf][..], &number.to_be_bytes()[..]].concat()));
-    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expires_at: ExpiresAt::NEVER, life: Life::OWN }
+    Version {
+        dot,
+        path: path_of(leaf),
+        kind,
+        value,
+        time: Timestamp(number.into()),
+        expires_at: ExpiresAt::NEVER,
+        life: Life::OWN,
+        whole: Default::default(),
+    }
 }
 
 /// The leaf and the number of a version made by `version_of`.

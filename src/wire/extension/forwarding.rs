@@ -110,7 +110,7 @@ pub(super) fn read(frame: &Frame, id: u64, body: &[u8], payload_bytes: &[u8]) ->
 
         let body = match body.number("tag")? {
             READ => ForwardBody::Request(Request::Read(body.array("contents", 7, decode_read)?), lock),
-            WRITE => ForwardBody::Request(Request::Write(body.array("contents", 10, |body| decode_write(body, contents))?), lock),
+            WRITE => ForwardBody::Request(Request::Write(decode_write(body, contents)?), lock),
             WRITTEN => ForwardBody::Reply(Reply::Written(body.array("contents", 6, reply::read_written)?)),
             FOUND => ForwardBody::Reply(Reply::Found(body.array("contents", 9, |body| reply::read_found(body, contents))?)),
             MISSING => ForwardBody::Reply(Reply::Missing(body.array("contents", 2, reply::read_missing)?)),
@@ -158,7 +158,9 @@ fn decode_read(body: &mut BodyReader<'_>) -> Result<PlainRead, WireError> {
 }
 
 fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
-    out.array(10);
+    // The last field is left out while it has the value that a receiver would assume.
+    let names_type_check = write.is_type_checked != was_type_checked(write.expiry);
+    out.array(if names_type_check { 11 } else { 10 });
     out.bytes(&write.key);
     match &write.change {
         Change::Put(Body::Bytes(_)) => out.nil(),
@@ -176,16 +178,26 @@ fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
     out.retry(&write.retry);
     out.flag(write.wants_context);
     out.flag(write.last_writer_wins);
+    if names_type_check {
+        out.flag(write.is_type_checked);
+    }
+}
+
+/// Protocol 9 has no field for that, and takes every write that has read its key for a Redis command.
+fn was_type_checked(expiry: WriteExpiry) -> bool {
+    expiry.kept().is_some()
 }
 
 fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_, ExtensionKind>) -> Result<PlainWrite, WireError> {
+    let appended = body.fields("contents", 10)?;
     let key = body.bytes("key")?;
     let change = body.option(|body| read_field(body, "change"))?.unwrap_or_else(|| Change::Put(Body::Bytes(contents.payload())));
+    let expiry = body.option(|body| read_field(body, "expiry"))?.unwrap_or(WriteExpiry::Unset);
 
-    Ok(PlainWrite {
+    let write = PlainWrite {
         key,
         change,
-        expiry: body.option(|body| read_field(body, "expiry"))?.unwrap_or(WriteExpiry::Unset),
+        expiry,
         context: body.bytes("context")?,
         w: body.quorum("w")?,
         strict: body.flag("strict")?,
@@ -193,7 +205,10 @@ fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_, ExtensionKind
         retry: body.retry("retry")?,
         wants_context: body.flag("wants_context")?,
         last_writer_wins: body.flag("last_writer_wins")?,
-    })
+        is_type_checked: if appended > 0 { body.flag("is_type_checked")? } else { was_type_checked(expiry) },
+    };
+    body.skip(appended.saturating_sub(1))?;
+    Ok(write)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! No acknowledged increment, member or field is lost, none counts twice, and no refused one takes effect.
+//! No acknowledged increment, member or field is lost, none counts twice, and no refused one takes effect. Reads show
+//! all that were acknowledged, and no two increments miss each other, which would give two clients of INCR one number.
 
 use super::{Outcome, members};
 use crate::workload::redis::expiry::KeyType;
@@ -66,6 +67,32 @@ impl Additions {
             };
             if !allowed.contains(&count) {
                 return Err(format!("addition {number} ended as {outcome:?}, and counts {count} times in {response:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The numbers of the additions that have been acknowledged.
+    pub fn acknowledged(&self) -> Vec<usize> {
+        (0..self.outcomes.len()).filter(|number| matches!(self.outcomes[*number], Outcome::Replied(_))).collect()
+    }
+
+    /// Checks a read that began after these additions were acknowledged.
+    pub fn check_current(&self, response: &Response, acknowledged: &[usize]) -> Result<(), String> {
+        let counts = self.counts(response).ok_or_else(|| format!("{response:?} has a part that no client added"))?;
+        let missed = acknowledged.iter().find(|number| counts[**number] == 0);
+        missed.map_or(Ok(()), |number| Err(format!("a read is stale: {response:?} lacks the acknowledged addition {number}")))
+    }
+
+    /// Checks that of any two acknowledged increments, exactly one has the other in its reply.
+    pub fn check_order(&self) -> Result<(), String> {
+        let sum = |number: usize| if let Outcome::Replied(Response::Integer(sum)) = self.outcomes[number] { sum as u64 } else { 0 };
+        let has_seen = |number: usize, other: usize| !(sum(number) / Additions::amount(other)).is_multiple_of(BASE);
+
+        let acknowledged = self.acknowledged();
+        for (index, a) in acknowledged.iter().copied().enumerate() {
+            if let Some(b) = acknowledged[..index].iter().copied().find(|b| has_seen(a, *b) == has_seen(*b, a)) {
+                return Err(format!("the increments {b} and {a} have no order: they returned {} and {}", sum(b), sum(a)));
             }
         }
         Ok(())

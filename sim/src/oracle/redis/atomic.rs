@@ -99,7 +99,7 @@ impl History {
         (self.calls[id].ended_at, self.calls[id].outcome) = (Some(self.clock), response.into());
     }
 
-    /// Records that a request may have run unordered, or has relied on a fallback node or on a disk that was lost.
+    /// Records that a request may have run unordered, or has relied on a disk that was lost.
     /// A plain read or a refused request leaves the keys as they were, so that excuses only its own reply.
     pub fn disturb(&mut self, id: usize) {
         self.calls[id].is_disturbed = self.guarantee == Guarantee::OrderedUntilDisturbed;
@@ -251,10 +251,12 @@ impl Call {
         self.ended_at.filter(|_| self.outcome != Outcome::Unknown)
     }
 
-    /// No read of the group may be older than the WATCH before it.
+    /// No read of the group may be older than the WATCH before it. Its keys share a hash tag, so all its writes keep their order.
     fn must_precede(&self, later: &Call) -> bool {
         self.connection == later.connection
-            && (self.is_watch() || ((self.writes() || later.writes()) && self.shares_key_with(later)))
+            && (self.is_watch()
+                || (self.writes() && later.writes())
+                || ((self.writes() || later.writes()) && self.shares_key_with(later)))
     }
 
     fn evidence_before(&self, end: u64) -> Evidence<'_> {

@@ -1,7 +1,7 @@
 //! A key with one client has exactly the members and expiries that were acknowledged. In particular, a member that keeps the key's
 //! expiry lives as long as the key, and PERSIST keeps everything. Clocks must be correct, and times are Unix milliseconds.
 //!
-//! Later commands may miss a write that is unknown or that a fallback node took, so such a write is the key's last. The read after
+//! Later commands may miss a write that is unknown, or a native one that a fallback node took, so such a write is the key's last. The read after
 //! healing still checks its effect.
 
 use super::{OK, Outcome, members};
@@ -21,9 +21,7 @@ pub struct Circumstances {
     pub start_ms: u64,
     /// When it ended.
     pub end_ms: u64,
-    /// A fallback node completed one of its reads.
-    pub is_stale: bool,
-    /// A fallback node counted towards the quorum of its write.
+    /// A fallback node counted towards the quorum of its write, which is then not a Redis command.
     pub is_hinted: bool,
 }
 
@@ -53,11 +51,10 @@ impl Model {
 
     /// Checks the outcome of a step, and applies it.
     pub fn record(&mut self, step: &Step, outcome: &Outcome, circumstances: Circumstances) -> Result<(), String> {
-        let Circumstances { start_ms, end_ms, is_stale, is_hinted } = circumstances;
+        let Circumstances { start_ms, end_ms, is_hinted } = circumstances;
         let reply = match (outcome, step) {
             (Outcome::Refused, _) | (Outcome::Unknown, Step::ReadExpiry | Step::ReadMembers) => return Ok(()),
             (Outcome::Replied(reply @ Response::Error(_)), _) => return Err(format!("{step:?} got the reply {reply:?}")),
-            (Outcome::Replied(_), Step::ReadExpiry | Step::ReadMembers) if is_stale => return Ok(()),
             (Outcome::Replied(reply), Step::ReadMembers) => return self.check_members(reply, [start_ms, end_ms]),
             (Outcome::Replied(reply), _) => Some(reply),
             (Outcome::Unknown, _) => None,
@@ -65,7 +62,7 @@ impl Model {
         let before = live(&self.members, start_ms);
         let (after, expected) = self.apply(step, &before);
         let races_expiry = before.values().chain(after.values()).any(|(_, expiry_ms)| *expiry_ms <= end_ms);
-        if let Some(reply) = reply.filter(|reply| **reply != expected && !is_stale && !races_expiry) {
+        if let Some(reply) = reply.filter(|reply| **reply != expected && !races_expiry) {
             return Err(format!("{step:?} at {start_ms} got the reply {reply:?}, but the members were {before:?}"));
         }
         if *step == Step::ReadExpiry {
@@ -73,16 +70,16 @@ impl Model {
         }
         let mut alternatives = Vec::new();
         // A hinted write may leave the old value as a sibling, which shows again if the new one expires first.
-        if reply.is_none() || races_expiry || (is_hinted && matches!(step, Step::AddUntil(..))) {
+        if reply.is_none() || races_expiry || is_hinted {
             alternatives.push(before);
         }
-        // The command may not have seen an expiry, because its read was stale or the key was gone by then.
+        // The command may not have seen an expiry, because the key was gone by then.
         if let Step::Add(name, value) = step
-            && (reply.is_none() || races_expiry || is_stale)
+            && (reply.is_none() || races_expiry)
         {
             alternatives.push(after.clone().into_iter().chain([(name.clone(), (value.clone(), NEVER))]).collect());
         }
-        self.alternatives = (is_stale || is_hinted || !alternatives.is_empty()).then_some(alternatives);
+        self.alternatives = (!alternatives.is_empty()).then_some(alternatives);
         self.members = after;
         Ok(())
     }

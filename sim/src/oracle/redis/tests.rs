@@ -198,36 +198,33 @@ fn a_scan_lists_the_lasting_keys_once_and_in_order() {
 }
 
 /// A set has the members `a` until 100 and `b` until 200, and gets one more step at 50. Returns whether it may later have these.
-fn may_have(step: &Step, response: &str, is_stale: bool, time_ms: u64, names: &[&str]) -> bool {
+fn may_have(step: &Step, response: &str, time_ms: u64, names: &[&str]) -> bool {
     let at = |time_ms| Circumstances { start_ms: time_ms, end_ms: time_ms, ..Circumstances::default() };
     let mut model = Model::new("k".into(), KeyType::Set);
     for (name, expiry_ms) in [("a", 100), ("b", 200)] {
         model.record(&Step::AddUntil(name.into(), String::new(), expiry_ms), &Outcome::Replied(OK), at(0)).unwrap();
     }
-    model.record(step, &reply(response).into(), Circumstances { is_stale, is_hinted: is_stale, ..at(50) }).is_ok()
+    model.record(step, &reply(response).into(), at(50)).is_ok()
         && model.record(&Step::ReadMembers, &Outcome::Replied(set(names)), at(time_ms)).is_ok()
 }
 
 #[test]
 fn a_new_member_lives_as_long_as_its_key() {
     let add = &Step::Add("c".into(), String::new());
-    for is_stale in [false, true] {
-        assert!(may_have(add, ":1", is_stale, 150, &["b", "c"]) && !may_have(add, ":1", is_stale, 150, &["b"]));
-        assert!(may_have(add, ":1", is_stale, 250, &[]));
-        assert_eq!(may_have(add, ":1", is_stale, 250, &["c"]), is_stale);
-    }
-    assert!(may_have(add, "-UNKNOWN", false, 150, &["b"]) && !may_have(add, "-UNKNOWN", false, 150, &["c"]));
-    assert!(!may_have(add, "-UNAVAILABLE", false, 150, &["b", "c"]));
+    assert!(may_have(add, ":1", 150, &["b", "c"]) && !may_have(add, ":1", 150, &["b"]));
+    assert!(may_have(add, ":1", 250, &[]) && !may_have(add, ":1", 250, &["c"]));
+    assert!(may_have(add, "-UNKNOWN", 150, &["b"]) && !may_have(add, "-UNKNOWN", 150, &["c"]));
+    assert!(!may_have(add, "-UNAVAILABLE", 150, &["b", "c"]));
 }
 
 #[test]
 fn persist_and_removals_apply_even_after_a_stale_read() {
     let (persist, remove) = (&Step::Persist, &Step::Remove("b".into()));
-    assert!(may_have(persist, ":0", true, 250, &["a", "b"]) && !may_have(persist, ":0", true, 250, &["b"]));
-    assert!(may_have(remove, ":0", true, 150, &[]) && !may_have(remove, ":0", true, 150, &["b"]));
+    assert!(may_have(persist, ":0", 250, &["a", "b"]) && !may_have(persist, ":0", 250, &["b"]));
+    assert!(may_have(remove, ":0", 150, &[]) && !may_have(remove, ":0", 150, &["b"]));
 }
 
 #[test]
 fn the_expiry_of_a_key_is_that_of_its_last_member() {
-    assert_eq!([":200", ":100"].map(|time| may_have(&Step::ReadExpiry, time, false, 250, &[])), [true, false]);
+    assert_eq!([":200", ":100"].map(|time| may_have(&Step::ReadExpiry, time, 250, &[])), [true, false]);
 }

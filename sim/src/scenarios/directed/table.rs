@@ -12,7 +12,9 @@ use crate::scenarios::{
     replication_factor, restarts, rewrites, ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages,
     shared_rounds, sites, transactions, upgrades,
 };
-use crate::scenarios::{appends, changes, field_ttls, functions, inquiries, journal_damage, peeks, ranges, slow, tracking, values};
+use crate::scenarios::{
+    appends, changes, field_ttls, functions, inquiries, journal_damage, lost_locks, peeks, ranges, slow, tracking, values,
+};
 use henge::unstable::broken::Rule;
 
 /// All directed runs.
@@ -348,7 +350,7 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::CloseAloneAbandons],
     },
     Directed { name: "a set hides a string", run: redis::last_member_of_a_winning_set, detects: &[Rule::EditKeepsLosers] },
-    Directed { name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner, detects: &[Rule::DeleteTrustsSloppyRead] },
+    Directed { name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner, detects: &[] },
     Directed {
         name: "a cut-off site has missed an expiry",
         run: sites::persist_at_a_cut_off_site,
@@ -367,10 +369,10 @@ pub const DIRECTED: &[Directed] = &[
         run: redis::add_beside_short_lived_member,
         detects: &[Rule::KeptExpiryEarliest],
     },
-    Directed { name: "an owner has missed a PERSIST", run: redis::add_after_missed_persist, detects: &[Rule::KeptExpiryStale] },
+    Directed { name: "an owner has missed a PERSIST", run: redis::add_after_missed_persist, detects: &[] },
     Directed { name: "only one member has a TTL", run: redis::persist_short_lived_member, detects: &[Rule::PersistSkipsMembers] },
-    Directed { name: "an owner has missed a member", run: redis::remove_missed_member, detects: &[Rule::StaleSampleTrusted] },
-    Directed { name: "an owner has missed an expiry", run: redis::persist_missed_expiry, detects: &[Rule::StaleSampleTrusted] },
+    Directed { name: "an owner has missed a member", run: redis::remove_missed_member, detects: &[] },
+    Directed { name: "an owner has missed an expiry", run: redis::persist_missed_expiry, detects: &[] },
     Directed { name: "owners differ on a field", run: prior_reads::field_differs_in_a_round, detects: &[Rule::PartWrittenBack] },
     Directed {
         name: "the first owner is cut off",
@@ -794,7 +796,7 @@ pub const DIRECTED: &[Directed] = &[
         run: lifetimes::slow_clocks_extend_after_a_pull,
         detects: &[Rule::ReclaimIgnoresSkew],
     },
-    Directed { name: "a stale owner increments", run: lifetimes::stale_owner_increments, detects: &[Rule::StaleIncrementUnread] },
+    Directed { name: "a stale owner increments", run: lifetimes::stale_owner_increments, detects: &[] },
     Directed { name: "a stale owner meets an integer", run: values::stale_owner_meets_an_integer, detects: &[Rule::TypeUnchecked] },
     Directed {
         name: "a stale owner has a deleted string",
@@ -1385,5 +1387,44 @@ pub const DIRECTED: &[Directed] = &[
         name: "the values in a slow consumer's copy keep expiring",
         run: changes::values_keep_expiring,
         detects: &[Rule::AsOfIgnoresExpiry],
+    },
+    Directed {
+        name: "a stale owner patches a session",
+        run: values::stale_owner_patches_a_session,
+        detects: &[Rule::PartialWriteUnread, Rule::PartOutlivesKey],
+    },
+    Directed {
+        name: "a field with a TTL is patched",
+        run: values::short_lived_field_is_patched,
+        detects: &[Rule::FieldTakesKeyExpiry],
+    },
+    Directed { name: "a stale owner patches bytes", run: values::stale_owner_patches_bytes, detects: &[Rule::PatchDiscardsBytes] },
+    Directed { name: "two whole puts have one context", run: values::whole_puts_race, detects: &[Rule::WholeValuesBlend] },
+    Directed { name: "a delete meets a renewal", run: values::delete_meets_a_renewal, detects: &[Rule::DeleteUnordered] },
+    Directed { name: "an increment loses its lock", run: lost_locks::increment_loses_its_lock, detects: &[Rule::IncrementPlain] },
+    Directed {
+        name: "additions race without their lock server",
+        run: lost_locks::additions_race_without_their_server,
+        detects: &[Rule::LocklessWritePlain],
+    },
+    Directed {
+        name: "a holder freezes during its write",
+        run: lost_locks::holder_freezes_during_its_write,
+        detects: &[Rule::PausedHolderReplies],
+    },
+    Directed {
+        name: "a deleted key is read at a cut-off owner",
+        run: lost_locks::deleted_key_is_read_at_a_cut_off_owner,
+        detects: &[Rule::RedisReadSloppy],
+    },
+    Directed {
+        name: "a SET is left with fallback nodes",
+        run: lost_locks::write_is_left_with_fallback_nodes,
+        detects: &[Rule::RedisWriteSloppy],
+    },
+    Directed {
+        name: "a plain write follows a transaction",
+        run: lost_locks::plain_write_follows_a_transaction,
+        detects: &[Rule::WriteOvertakesWrite],
     },
 ];

@@ -287,6 +287,9 @@ impl World {
         let own_increments = saved.as_ref().map_or(0, |saved| saved.own_increments);
         let context = saved.as_ref().map(|saved| saved.context.clone()).unwrap_or_default();
         set_context(&mut operation.request, context, deadline_ms);
+        if operation.is_opaque() {
+            self.history.record_opaque(operation.values[0].1);
+        }
         let ttl_ms = operation.ttl_ms();
         // Without clock faults, this is a lower bound on the expiry at any coordinator. Setting a clock can lose up to 1 ms.
         let at_ms = if plan.has_exact_clocks() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };

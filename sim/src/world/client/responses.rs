@@ -3,7 +3,7 @@
 use super::{CONTEXTS_MAX, SavedContext};
 use crate::history::crdt::{self, CrdtRead};
 use crate::history::{KeyId, Outcome, Read, Scope, ValueId, Values, key_of, typed_values, values_in};
-use crate::oracle::{Violation, dots, receipts};
+use crate::oracle::{Violation, dots, receipts, siblings};
 use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
@@ -62,6 +62,11 @@ impl World {
                     | FailureKind::Storage
                     | FailureKind::OutOfMemory => {
                         self.give_up_or_retry(c, true);
+                    }
+                    FailureKind::BadRequest
+                        if is_patch(&pending.operation.request) && failure.message.contains("not a document") =>
+                    {
+                        self.give_up_or_retry(c, false)
                     }
                     FailureKind::TooManySiblings => self.give_up_or_retry(c, false),
                     FailureKind::Unknown => {
@@ -137,6 +142,11 @@ impl World {
         let all_known = found.dots.iter().all(|dot| self.dots.is_known(partition, *dot));
         self.stats.conflicts += u64::from(!found.conflicts.is_empty());
         self.stats.versions_max = self.stats.versions_max.max(found.dots.len() as u64);
+        // Until a cluster has the newest protocol, whole puts merge.
+        if self.plan.old_peers.is_empty() && self.plan.old_level.is_none() {
+            let documents = found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values));
+            self.violations.extend(documents.filter_map(|document| siblings::blend(&self.history, key, &values_of(document))));
+        }
         let has_hidden = found.hidden > 0;
         self.violations.extend(all_known.then(|| dots::check_response(key, &shown, &from_dots, has_hidden)).flatten());
         shown.extend(from_dots);
@@ -241,6 +251,10 @@ impl World {
             contexts.pop_front();
         }
     }
+}
+
+fn is_patch(request: &NativeRequest) -> bool {
+    matches!(request, NativeRequest::Update(_))
 }
 
 /// The values in a response and its siblings.

@@ -6,7 +6,7 @@ use crate::oracle::redis::Outcome;
 use crate::oracle::redis::additions::{Additions, check_scan};
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
-use crate::workload::redis::expiry::KeyType;
+use crate::workload::redis::expiry::{KeyType, Step};
 use crate::world::World;
 use crate::world::tasks::Task;
 use henge::unstable::redis::Response;
@@ -46,8 +46,9 @@ impl SharedKey {
 
 impl World {
     pub(super) fn start_additions(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
-        match rng.weighted(&[8, 4, 4, 1]) {
+        match rng.weighted(&[8, 4, 4, 1, 4]) {
             0 => self.start_commands(node, rng, on_end),
+            4 => self.start_read(node, rng, on_end),
             1 => self.start_native_addition(node, Method::Swap, on_end),
             2 => self.start_native_addition(node, Method::Patch { is_conditional: rng.chance(0.5) }, on_end),
             _ => self.start_scan(node, rng.between(1, 4) as u32, on_end),
@@ -62,16 +63,42 @@ impl World {
         let body = async move |task: Task| {
             let frontend = Frontend::new(task);
             let mut connection = Connection::new(&frontend);
-            let listener = frontend.task.listener.clone();
-            let hinted_before = Vec::from_iter(pending.iter().map(|(key, _)| listener.fallback_writes(&key.name)));
             let record = move |index: usize, progress| {
                 if let (Progress::Ended(response), (key, number)) = (progress, &pending[index]) {
-                    key.end(*number, response.into(), listener.fallback_writes(&key.name) > hinted_before[index]);
+                    key.end(*number, response.into(), false);
                 }
             };
             connection.pipeline(&requests, record).await;
         };
         self.spawn_then(node, body, on_end);
+    }
+
+    /// Redis oracle: a read shows every addition that was acknowledged before it began.
+    fn start_read(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
+        let key_type = *rng.pick(&KeyType::ALL);
+        let key = self.redis.shared_keys.iter().rfind(|key| key.method == Method::Command(key_type)).cloned();
+
+        let body = async move |task: Task| {
+            let Some((key, command)) = key.and_then(|key| Some((key.clone(), Step::ReadMembers.command(&key.name, key_type)?)))
+            else {
+                return;
+            };
+            let acknowledged = key.additions.borrow().acknowledged();
+            let response = Connection::new(&Frontend::new(task.clone())).send(command).await;
+            let Outcome::Replied(response) = response.into() else { return };
+
+            task.effect(move |world| {
+                if world.has_kept_majority(&key.name) {
+                    world.violations.extend(violation(&key.name, key.additions.borrow().check_current(&response, &acknowledged)));
+                }
+            });
+        };
+        self.spawn_then(node, body, on_end);
+    }
+
+    /// False if a majority of the key's owners may have forgotten a write.
+    fn has_kept_majority(&self, key: &str) -> bool {
+        !self.disk_rolled_back && !self.has_lost_majority(self.partition_of(key.as_bytes()))
     }
 
     fn start_native_addition(&mut self, node: usize, method: Method, on_end: impl FnOnce(&mut World) + 'static) {
@@ -84,7 +111,7 @@ impl World {
             };
             let is_acknowledged = matches!(outcome, Outcome::Replied(_));
             frontend.task.effect(move |world| world.stats.swaps_and_patches += u64::from(is_acknowledged));
-            key.end(number, outcome, frontend.fallbacks.in_write.get());
+            key.end(number, outcome, frontend.has_hinted_write.get());
         };
         self.spawn_then(node, body, on_end);
     }
@@ -134,6 +161,9 @@ impl World {
                 // Only a counter has compactions.
                 let may_count_twice = self.disks_lost > 0 && key.method != Method::Swap;
                 self.violations.extend(violation(&key.name, key.additions.borrow().check(&response, may_count_twice)));
+                if key.method == Method::Command(KeyType::String) && self.has_kept_majority(&key.name) {
+                    self.violations.extend(violation(&key.name, key.additions.borrow().check_order()));
+                }
             }
         }
     }

@@ -78,7 +78,7 @@ impl Client {
     pub async fn pipeline(&mut self, requests: &[Request]) -> Vec<Response> {
         let Recording { history, connection, disks_lost, .. } = self.recording.clone();
         let ids: Vec<usize> = requests.iter().map(|request| history.borrow_mut().receive(connection, request.clone())).collect();
-        let Frontend { task, fallbacks, .. } = self.frontend.clone();
+        let task = self.frontend.task.clone();
         let node = task.node;
         let record = move |index: usize, progress| {
             let call = RecordedCall { history: history.clone(), id: ids[index], node, disks_lost };
@@ -89,8 +89,7 @@ impl Client {
                 }
                 Progress::Ended(response) => {
                     history.borrow_mut().end(call.id, response);
-                    let has_used_fallbacks = fallbacks.in_read.get() || fallbacks.in_write.get();
-                    task.effect(move |world| world.on_redis_call_end(call, has_used_fallbacks));
+                    task.effect(move |world| world.on_redis_call_end(call));
                 }
             }
         };

@@ -1,7 +1,7 @@
 //! Connects the operations of a task to its peer.
 
 use crate::plan::Plan;
-use crate::request::{NativeRequest, written_key};
+use crate::request::NativeRequest;
 use crate::workload::redis::races::LINEARIZABLE_PREFIX;
 use crate::world::calls::{self, DELAYED_CLIENT, FrontendCall, LOCAL_CLIENT};
 use crate::world::tasks::Task;
@@ -20,8 +20,7 @@ use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend,
 use henge::unstable::ring::DatabaseId;
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::vclock::CheckedTime;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +32,8 @@ const PREFETCH: usize = 2;
 #[derive(Clone)]
 pub(crate) struct Frontend {
     pub task: Task,
-    pub(super) fallbacks: Rc<Fallbacks>,
+    /// True once a hint has counted towards the quorum of a write that is not a Redis command.
+    pub(super) has_hinted_write: Rc<Cell<bool>>,
     /// The delay of each request that follows the first under a lock (microseconds).
     pub(super) stall: u64,
     /// True at a serial port, which serves no other database here.
@@ -47,8 +47,6 @@ pub(crate) struct Listener {
     /// The client id of the calls without a lock.
     client: u64,
     last_lock_id: Cell<u64>,
-    /// The writes of each key that fallback nodes have acknowledged. One connection may write on behalf of others.
-    fallback_writes: RefCell<BTreeMap<Bytes, u64>>,
 }
 
 pub(super) fn policy(quorums: Quorums) -> Policy {
@@ -64,25 +62,13 @@ impl Listener {
             buckets: Rc::new(Buckets::with_sizes(plan.s3.map(|s3| s3.sizes).unwrap_or_default())),
             client,
             last_lock_id: Cell::new(0),
-            fallback_writes: RefCell::default(),
         }
     }
-
-    pub(super) fn fallback_writes(&self, key: &str) -> u64 {
-        self.fallback_writes.borrow().get(key.as_bytes()).copied().unwrap_or(0)
-    }
-}
-
-/// Whether fallback nodes have counted towards a quorum, which Redis replies do not show.
-#[derive(Default)]
-pub(super) struct Fallbacks {
-    pub in_read: Cell<bool>,
-    pub in_write: Cell<bool>,
 }
 
 impl Frontend {
     pub fn new(task: Task) -> Frontend {
-        Frontend { task, fallbacks: Rc::default(), stall: 0, writes_only_database_0: false }
+        Frontend { task, has_hinted_write: Rc::default(), stall: 0, writes_only_database_0: false }
     }
 
     /// Delays the requests under a lock by this many microseconds.
@@ -95,23 +81,11 @@ impl Frontend {
         self.call(request.into()).await
     }
 
-    /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
-    fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
-        match &reply {
-            Reply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
-            Reply::Written(receipt) if !receipt.stood_in.is_empty() => self.record_sloppy_write(key.unwrap_or_default()),
-            _ => {}
+    fn observe(&self, reply: Reply) -> Reply {
+        if matches!(&reply, Reply::Written(receipt) if !receipt.stood_in.is_empty()) {
+            self.has_hinted_write.set(true);
         }
         reply
-    }
-
-    fn record_sloppy_write(&self, key: Bytes) {
-        self.fallbacks.in_write.set(true);
-        *self.task.listener.fallback_writes.borrow_mut().entry(key).or_default() += 1;
-    }
-
-    fn observe_brief(&self, reply: BriefReply) -> BriefReply {
-        if let BriefReply::Other(reply) = reply { BriefReply::Other(Box::new(self.observe(None, *reply))) } else { reply }
     }
 
     /// Waits as long as a request or reply of this listener takes.
@@ -127,10 +101,9 @@ impl Backend for Frontend {
     type Runtime = Frontend;
 
     fn call(&self, request: Request) -> impl Future<Output = Reply> {
-        let key = written_key(&request);
         let call = calls::Call::Frontend(FrontendCall::Request(request));
         let reply = self.task.send(self.task.listener.client, call, calls::Response::into_reply);
-        async move { self.observe(key, reply.await) }
+        async move { self.observe(reply.await) }
     }
 
     fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
@@ -199,22 +172,13 @@ impl RedisBackend for Frontend {
         self.delay().await;
         let (count, response) = (keys.len(), self.task.call_locally(Call::Reads(keys)).await);
         self.delay().await;
-        response.into_brief_replies(count).into_iter().map(|reply| self.observe_brief(reply)).collect()
+        response.into_brief_replies(count)
     }
 
     fn update_all(&self, call: UpdateCall) -> impl Future<Output = Vec<UpdateReply>> {
-        let keys = Vec::from_iter(call.updates.iter().map(|update| update.key.clone()));
+        let count = call.updates.len();
         let response = self.task.call_locally(Call::Updates(UpdateCall { stall_ms: self.stall.div_ceil(1_000), ..call }));
-        async move {
-            let replies = response.await.into_update_replies(keys.len());
-            for (key, reply) in keys.into_iter().zip(&replies) {
-                self.fallbacks.in_read.update(|earlier| earlier || reply.has_sloppy_read);
-                if reply.has_sloppy_write {
-                    self.record_sloppy_write(key);
-                }
-            }
-            replies
-        }
+        async move { response.await.into_update_replies(count) }
     }
 
     async fn call_channels(&self, call: ChannelCall) -> ChannelReply {
@@ -238,8 +202,8 @@ impl RedisBackend for Frontend {
         LockId(last.get())
     }
 
-    async fn lock(&self, lock: LockRequest) {
-        self.task.call_locked(LockedCall::Acquire(lock)).await;
+    async fn lock(&self, lock: LockRequest) -> bool {
+        matches!(self.task.call_locked(LockedCall::Acquire(lock)).await, calls::Response::Locked { is_ordered: true })
     }
 
     async fn transact_locked(&self, transaction: TransactionRequest, need: LockNeed) -> TransactionResult {
@@ -251,8 +215,7 @@ impl RedisBackend for Frontend {
         if self.stall > 0 {
             self.task.wait(self.stall).await;
         }
-        let key = written_key(&request);
-        self.observe(key, self.task.call_locked(LockedCall::Run(request)).await.into_reply())
+        self.observe(self.task.call_locked(LockedCall::Run(request)).await.into_reply())
     }
 
     fn unlock(&self, id: LockId, commands: u32) {

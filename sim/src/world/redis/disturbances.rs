@@ -39,10 +39,10 @@ impl World {
         self.redis.disturbances.running.push(call);
     }
 
-    pub(super) fn on_redis_call_end(&mut self, call: RecordedCall, has_used_fallbacks: bool) {
+    pub(super) fn on_redis_call_end(&mut self, call: RecordedCall) {
         // A lost disk may have held one of a majority's copies, and a write never replaces one with a later timestamp.
         let has_lost_disk = self.disks_lost > call.disks_lost || self.disk_rolled_back;
-        if has_used_fallbacks || has_lost_disk || self.clocks_jumped {
+        if has_lost_disk || self.clocks_jumped {
             call.disturb();
         }
 

@@ -66,16 +66,11 @@ impl World {
         let body = async move |task: Task| {
             let frontend = Frontend::new(task);
             let response = send(&frontend, &key, key_type, sent, form).await;
-            slot.set(Some((response.into(), frontend.fallbacks.in_read.get(), frontend.fallbacks.in_write.get())));
+            slot.set(Some((response.into(), frontend.has_hinted_write.get())));
         };
         self.spawn_then(node, body, move |world| {
-            let (outcome, is_stale, is_hinted) = result.take().unwrap_or((Outcome::Unknown, false, false));
-            world.record_expiry_step(
-                model,
-                &step,
-                &outcome,
-                Circumstances { start_ms, end_ms: world.true_wall_ms(), is_stale, is_hinted },
-            );
+            let (outcome, is_hinted) = result.take().unwrap_or((Outcome::Unknown, false));
+            world.record_expiry_step(model, &step, &outcome, Circumstances { start_ms, end_ms: world.true_wall_ms(), is_hinted });
             on_end(world);
         });
     }

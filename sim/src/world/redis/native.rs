@@ -95,12 +95,12 @@ pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> R
 
 /// Replaces the value of a key with a plain write.
 pub(super) async fn put(frontend: &Frontend, key: &str, value: Body, expiry: Expiry) -> Result<(), Failure> {
-    let options = WriteOptions { expiry, ..WriteOptions::default() };
+    let options = WriteOptions { expiry: Some(expiry), ..WriteOptions::default() };
     Write { key: bytes(key), change: Change::Put(value), options }.send(frontend).await.map(drop)
 }
 
 /// Increments a counter or a plain integer.
-pub(crate) async fn increment(frontend: &Frontend, key: &str, path: &str, amount: i64, expiry: Expiry) -> Outcome {
+pub(crate) async fn increment(frontend: &Frontend, key: &str, path: &str, amount: i64, expiry: Option<Expiry>) -> Outcome {
     let change = Change::Increment { path: path.to_string(), amount };
     match (Write { key: bytes(key), change, options: WriteOptions { expiry, ..WriteOptions::default() } }).send(frontend).await {
         Ok(_) => Outcome::Replied(Response::Integer(1)),
@@ -126,7 +126,7 @@ pub(crate) async fn renew(frontend: &Frontend, key: &str, patch: String, expiry:
 
 /// Applies a plain write with an absolute expiry.
 pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), Failure> {
-    let options = WriteOptions { expiry: Expiry::At(expiry_ms), ..WriteOptions::default() };
+    let options = WriteOptions { expiry: Some(Expiry::At(expiry_ms)), ..WriteOptions::default() };
     Write { key: bytes(key), change, options }.send(frontend).await.map(drop)
 }
 

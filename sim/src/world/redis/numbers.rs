@@ -35,7 +35,7 @@ impl World {
 
         // Under faults the number may get a counter as its sibling, and a Redis command would keep only the winner.
         let is_redis = self.plan.is_fault_free() && rng.chance(0.3);
-        let expiry = if self.has_lasting_ttls() && rng.chance(0.2) { Expiry::After(native::LONG_TTL_MS) } else { Expiry::Never };
+        let expiry = (self.has_lasting_ttls() && rng.chance(0.2)).then_some(Expiry::After(native::LONG_TTL_MS));
         let may_fail = !self.plan.is_fault_free() || self.plan.ring.is_some();
 
         let body = async move |task: Task| {

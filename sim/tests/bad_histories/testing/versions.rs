@@ -21,6 +21,7 @@ pub fn version(counter: u64, path: &str, text: &str) -> Version {
         time: Timestamp(0),
         expires_at: ExpiresAt::NEVER,
         life: Default::default(),
+        whole: Default::default(),
     }
 }
 

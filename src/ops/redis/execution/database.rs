@@ -15,7 +15,7 @@ use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
 use crate::message::{
     DatabaseId, Detail, Failure, FailureKind, Found, KeyStep, PlainRead, Quorum, Reply, Request, TransactionRequest,
-    TransactionResult, key_name,
+    TransactionResult, check_redis_read, key_name,
 };
 use crate::ops::redis::arguments::check_key;
 use crate::ops::redis::backend::RedisBackend;
@@ -223,9 +223,12 @@ impl<B: RedisBackend> Database<B> {
 
         let mut read = Read { part, consistency, ..read_of(key) };
         if consistency != Consistency::Linearizable {
-            read.set_quorum(self.quorums.r);
+            read.r = self.quorums.r;
         }
-        Ok(read.send(self).await?.into_found())
+
+        let found = read.send(self).await?.into_found();
+        check_redis_read(read.r, found.as_ref().map_or(0, |found| found.stood_in))?;
+        Ok(found)
     }
 
     /// Like [`Database::peek`], but from one replica, which may be stale.
@@ -265,6 +268,7 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     pub(crate) fn finish_get(&self, reply: Reply) -> Result<Option<Found>, Response> {
         let Reply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
+        check_redis_read(self.quorums.r, found.stood_in)?;
         self.record_hidden(Some(&found));
         Ok(Some(found))
     }

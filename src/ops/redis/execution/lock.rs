@@ -4,6 +4,7 @@ use super::database::{Database, Mode};
 use crate::broken::mutant;
 use crate::message::Quorum;
 use crate::message::lock::{LockMode, LockRequest};
+use crate::message::update::Locking;
 use crate::ops::redis::backend::RedisBackend;
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -11,7 +12,14 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 /// The latest request for a command's locks.
-pub(crate) type LatestLock = Rc<RefCell<LockRequest>>;
+pub(crate) type LatestLock = Rc<RefCell<HeldLock>>;
+
+/// A request for locks whose wait has ended.
+pub(crate) struct HeldLock {
+    request: LockRequest,
+    /// False if a fault may let another peer write the keys at the same time.
+    is_ordered: bool,
+}
 
 /// Releases locks when dropped. It must outlive the requests that run under them.
 struct LockGuard<B: RedisBackend> {
@@ -37,7 +45,7 @@ impl<B: RedisBackend> Database<B> {
     pub(crate) async fn lock_for_work(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode, work_ms_max: u32) -> Locked<B> {
         let request = LockRequest { id: self.backend.next_lock_id(), mode, keys: keys.into_iter().collect(), work_ms_max };
         let commands = u32::from(!request.keys.iter().all(|key| self.is_linearizable(key)));
-        let latest = Rc::new(RefCell::new(request.clone()));
+        let latest = Rc::new(RefCell::new(HeldLock { request: request.clone(), is_ordered: false }));
         let guard = LockGuard { backend: self.backend.clone(), latest: latest.clone(), commands };
 
         // The next holder's read would miss a write to a minority.
@@ -46,7 +54,8 @@ impl<B: RedisBackend> Database<B> {
             quorums.w = Quorum::Default;
         }
 
-        self.backend.lock(request).await;
+        let is_ordered = self.backend.lock(request).await;
+        latest.borrow_mut().is_ordered = is_ordered;
         Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(latest)) }, guard }
     }
 
@@ -56,9 +65,15 @@ impl<B: RedisBackend> Database<B> {
         mutant!(LostLockNotRetaken, return);
         let Mode::Locked(latest) = &self.mode else { return };
 
-        let request = LockRequest { id: self.backend.next_lock_id(), ..latest.borrow().clone() };
-        self.backend.unlock(latest.replace(request.clone()).id, 0);
-        self.backend.lock(request).await;
+        let request = LockRequest { id: self.backend.next_lock_id(), ..latest.borrow().request.clone() };
+        self.backend.unlock(latest.replace(HeldLock { request: request.clone(), is_ordered: false }).request.id, 0);
+        let is_ordered = self.backend.lock(request).await;
+        latest.borrow_mut().is_ordered = is_ordered;
+    }
+
+    /// How an update runs under the command's locks.
+    pub(super) fn held_locking(&self) -> Locking {
+        if matches!(&self.mode, Mode::Locked(latest) if !latest.borrow().is_ordered) { Locking::Lost } else { Locking::Held }
     }
 
     /// Waits for a key's exclusive lock, unless the command has it or runs on a copy.
@@ -91,6 +106,6 @@ impl<B: RedisBackend> Deref for Locked<B> {
 impl<B: RedisBackend> Drop for LockGuard<B> {
     #[inline]
     fn drop(&mut self) {
-        self.backend.unlock(self.latest.borrow().id, self.commands);
+        self.backend.unlock(self.latest.borrow().request.id, self.commands);
     }
 }

@@ -1,7 +1,7 @@
 //! Counts, pages and ranks of a collection, which its owners can compute without reading all members.
 
 use super::database::{Database, Mode};
-use crate::message::{Failure, Found, FoundMembers, Part, PlainRead, Quorum, Reply, Request};
+use crate::message::{Failure, Found, FoundMembers, Part, PlainRead, Reply, Request, check_redis_read};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::ops::{Backend, Lookup, unexpected_reply};
@@ -60,8 +60,7 @@ impl<B: RedisBackend> Database<B> {
         match self.call(Request::Read(read)).await {
             Reply::Members(found) => Ok(Queried::Answered(*found)),
             Reply::Diverged { .. } => Ok(Queried::Diverged),
-            // A read from all replicas is strict.
-            Reply::Found(found) if self.quorums.r == Quorum::All => found.require_owners().map(|()| Queried::Whole(Some(found))),
+            Reply::Found(found) => check_redis_read(self.quorums.r, found.stood_in).map(|()| Queried::Whole(Some(found))),
             other => Ok(Queried::Whole(Lookup::of(other)?.into_found())),
         }
     }

@@ -9,8 +9,9 @@ use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::lock::LockMode;
 use crate::message::operation::{Operation, OperationError, OperationResult, Outcome};
 use crate::message::update::{KeyUpdate, Locking, UpdateCall, UpdateReply};
-use crate::message::{Expiry, Quorum};
+use crate::message::{Expiry, Part, Quorum};
 use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::{CommandResult, Response};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -85,7 +86,7 @@ impl<B: RedisBackend> Database<B> {
     /// Commits a plain operation by a quorum, and returns its command's reply.
     pub(super) async fn update(&self, key: &Bytes, operation: Operation) -> CommandResult {
         if self.is_exclusive() {
-            return reply(self.send_update(key, operation, Locking::Held, self.quorums).await);
+            return reply(self.send_update(key, operation, self.held_locking(), self.quorums).await);
         }
 
         let mut is_unordered = self.quorums.w != Quorum::Default && Box::pin(self.writes_to_minority()).await;
@@ -112,6 +113,12 @@ impl<B: RedisBackend> Database<B> {
             Err(OperationError::NeedsTransaction) => {
                 // Its write is a transaction, so the increments at several peers can overlap.
                 let locked = self.lock([key.clone()], LockMode::Shared).await;
+                // A transaction reads any majority, so this read first repairs the owners that lack this site's string.
+                let mut needs_repair = true;
+                mutant!(IncrementMissesLocalString, needs_repair = false);
+                if needs_repair {
+                    locked.with_quorums(Quorums::default()).peek(key, Part::Whole).await?;
+                }
                 reply(locked.send_update(key, operation, Locking::Held, Quorums::default()).await)
             }
             result => reply(result),
@@ -203,8 +210,22 @@ impl Job for Operation {
     }
 
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Operation]) -> Result<Vec<Response>, Response> {
+        let locking = db.held_locking();
+        if locking == Locking::Lost && jobs[0].names_members() {
+            // The result of a transaction only counts the members that it has changed, so each command needs one of its own.
+            let Quorums { r, w } = db.quorums;
+            let updates = jobs.iter().map(|job| KeyUpdate { key: keys[0].clone(), operation: job.clone() }).collect();
+            let replies = db.backend.update_all(UpdateCall { updates, locking, r, w, stall_ms: 0 }).await;
+            return Ok(replies.into_iter().map(|update| reply(db.finish_update(update)).unwrap_or_else(|error| error)).collect());
+        }
+
         let merged = jobs[1..].iter().try_fold(jobs[0].clone(), Operation::then).ok_or(OperationError::Overflow)?;
-        let mut outcome = db.send_update(&keys[0], merged.clone(), Locking::Held, db.quorums).await?;
+        let mut outcome = db.send_update(&keys[0], merged.clone(), locking, db.quorums).await?;
+        if merged.names_members() && matches!(outcome, Outcome::Number(_)) {
+            // A pause has turned the write into a transaction.
+            let message = "the write was applied together with others, and this peer was paused meanwhile, so its reply is unknown";
+            return if jobs.len() == 1 { Ok(vec![outcome.into()]) } else { Err(ErrorCode::Unknown.reply(message)) };
+        }
 
         // Each increment replies with the sum up to its own amount.
         if let Outcome::Number(sum) = &mut outcome

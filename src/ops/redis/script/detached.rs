@@ -155,7 +155,9 @@ impl RedisBackend for Detached {
         LockId(0)
     }
 
-    async fn lock(&self, _: LockRequest) {}
+    async fn lock(&self, _: LockRequest) -> bool {
+        true
+    }
 
     async fn transact_locked(&self, transaction: TransactionRequest, _: LockNeed) -> TransactionResult {
         self.transact(transaction).await

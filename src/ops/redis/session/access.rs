@@ -1,12 +1,13 @@
 //! The dependencies of a command in its connection's queue.
 
-use super::queue::KeyAccess;
+use super::key_access::{KeyAccess, Usage};
+use super::plain::usage_of;
 use super::shared::Shared;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::script;
 use crate::ops::redis::table::command::{Args, Command, Handler};
-use crate::ops::redis::table::property::Flag;
+use crate::ops::redis::table::property::{Flag, PlainForm};
 
 impl<B: RedisBackend> Command<B> {
     /// True if it must keep its place among all of a connection's messages, at the sharded port.
@@ -31,10 +32,18 @@ impl<B: RedisBackend> Command<B> {
             Handler::Script if self.may_publish(shared, args) => KeyAccess::All { writes: true },
             Handler::Scan(_) => KeyAccess::All { writes: false },
             Handler::Flush(_) => KeyAccess::All { writes: true },
-            Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
-            Handler::Script => KeyAccess::keys(self.keys(args), !self.has(Flag::ReadOnlyScript)),
-            Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
+            Handler::Read(_) => KeyAccess::keys(self.keys(args), Usage::Read),
+            Handler::Script if self.has(Flag::ReadOnlyScript) => KeyAccess::keys(self.keys(args), Usage::Read),
+            Handler::Script | Handler::Write(_) => KeyAccess::keys(self.keys(args), self.write_usage(args)),
             _ => KeyAccess::Nothing,
+        }
+    }
+
+    fn write_usage(&self, args: &Args) -> Usage {
+        match self.plain {
+            // DEL of several keys is not one operation, but each is plain.
+            Some(PlainForm::Update(parse)) => parse(args).map_or(Usage::PlainWrite, |operation| usage_of(&operation)),
+            _ => Usage::Transaction,
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Checks a connection's commands, and starts or queues them.
 
+use super::key_access::KeyAccess;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
-use super::queue::KeyAccess;
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use super::wait::AwaitedWrites;

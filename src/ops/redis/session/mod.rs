@@ -6,6 +6,7 @@
 mod access;
 pub(super) mod answers;
 pub(super) mod dispatch;
+pub(super) mod key_access;
 mod libraries;
 mod monitored;
 mod multi;

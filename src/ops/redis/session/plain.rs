@@ -1,6 +1,8 @@
 //! Reads of whole keys, and updates, in their plain forms. Consecutive ones of a connection form a *run*, which is one call to the
 //! backend.
 
+use super::key_access::Usage;
+use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
 use crate::message::values::BriefReply;
 use crate::ops::redis::backend::RedisBackend;
@@ -55,12 +57,26 @@ impl Plain {
         }
     }
 
+    #[inline]
+    pub(super) fn usage(&self) -> Usage {
+        match self {
+            Plain::Get(..) => Usage::Read,
+            Plain::Update(update) => usage_of(&update.operation),
+        }
+    }
+
     /// The key that the command reads or writes.
     #[inline]
     pub fn key(&self) -> &Bytes {
         let (Plain::Get(key, _) | Plain::Update(KeyUpdate { key, .. })) = self;
         key
     }
+}
+
+/// How an operation is committed while all peers are healthy.
+#[inline]
+pub(super) fn usage_of(operation: &Operation) -> Usage {
+    if operation.is_plain() && !matches!(operation, Operation::Add(_)) { Usage::PlainWrite } else { Usage::Transaction }
 }
 
 impl Run {

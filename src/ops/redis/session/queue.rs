@@ -1,96 +1,19 @@
-//! A connection's in-flight commands, which run concurrently but respond in order.
-//!
-//! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
-//! commands that access keys. Pipelining clients therefore read their own writes on each key.
+//! A connection's in-flight commands, which run concurrently but respond in order. `key_access` decides which must wait.
 //!
 //! Consecutive reads or updates that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
 //! If it comes upon large values, it is split, and each of those is read alone.
 
+use super::key_access::{KeyAccess, Usage};
 use super::plain::{Plain, Run, Runner};
 use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::DatabaseId;
 use crate::ops::redis::response::{CommandFuture, Response};
 use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use twox_hash::XxHash3_64;
-
-/// The keys that a command accesses.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum KeyAccess {
-    /// No stored data.
-    Nothing,
-    /// Channels. Such commands take effect in the order in which they start, so they need not wait for each other. They do wait for
-    /// writes, which a message often announces.
-    Channels,
-    /// A serial database. It runs commands in the order in which they start, so those need not wait for each other either.
-    Serial(DatabaseId),
-    /// Specific keys.
-    Keys {
-        /// Key hashes. A collision only makes a command wait for another of its connection.
-        hashes: SmallVec<[u64; 2]>,
-        /// True if the command may write them.
-        writes: bool,
-    },
-    /// All keys, or more than `KEYS_MAX`.
-    All {
-        /// True if the command may write them.
-        writes: bool,
-    },
-}
-
-/// Commands with more keys than this count as touching all. It is also the length of a run.
-const KEYS_MAX: usize = 32;
-
-impl KeyAccess {
-    pub(crate) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool) -> KeyAccess {
-        if keys.len() > KEYS_MAX {
-            return KeyAccess::All { writes };
-        }
-        KeyAccess::Keys { hashes: keys.map(XxHash3_64::oneshot).collect(), writes }
-    }
-
-    fn weight(&self) -> usize {
-        match self {
-            KeyAccess::Nothing | KeyAccess::Channels | KeyAccess::Serial(_) => 1,
-            KeyAccess::Keys { hashes, .. } => hashes.len().max(1),
-            KeyAccess::All { .. } => KEYS_MAX,
-        }
-    }
-
-    fn writes(&self) -> bool {
-        matches!(
-            self,
-            KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true } | KeyAccess::Channels | KeyAccess::Serial(_)
-        )
-    }
-
-    /// True if a read may have to wait for this command.
-    fn may_block(&self) -> bool {
-        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { .. } | KeyAccess::Serial(_))
-    }
-
-    /// True if a later command must wait for this one.
-    fn conflicts_with(&self, other: &KeyAccess) -> bool {
-        match (self, other) {
-            (KeyAccess::Nothing, _) | (_, KeyAccess::Nothing) => false,
-            (KeyAccess::All { .. }, _) | (_, KeyAccess::All { .. }) => true,
-            (KeyAccess::Serial(_), _) | (_, KeyAccess::Serial(_)) => self != other,
-            (KeyAccess::Channels, _) => false,
-            (KeyAccess::Keys { writes, .. }, KeyAccess::Channels) => {
-                mutant!(MessageOvertakesWrite, return false);
-                *writes
-            }
-            (KeyAccess::Keys { hashes, writes }, KeyAccess::Keys { hashes: others, writes: other_writes }) => {
-                (*writes || *other_writes) && hashes.iter().any(|hash| others.contains(hash))
-            }
-        }
-    }
-}
 
 struct Slot<T> {
     access: KeyAccess,
@@ -120,7 +43,7 @@ impl<T> Slot<T> {
             return Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None };
         };
 
-        let access = KeyAccess::keys([&key[..]].into_iter(), false);
+        let access = KeyAccess::keys([&key[..]].into_iter(), Usage::Read);
         let state = State::Gathering(Run::Gets(vec![key], read_as));
         Slot { access, state, tag, bytes, runner: Some(runner.clone()) }
     }
@@ -248,21 +171,18 @@ impl<T: Clone> Queue<T> {
     /// Like [`Queue::push`], for a plain command. A command that joins a run gets the run's `runner` and `tag`.
     #[inline]
     pub fn push_plain(&mut self, mut command: Plain, runner: Rc<dyn Runner>, tag: T, bytes: usize) {
-        let hash = XxHash3_64::oneshot(command.key());
-        let writes = matches!(command, Plain::Update(_));
-        let access = KeyAccess::Keys { hashes: smallvec![hash], writes };
+        let access = KeyAccess::keys([&command.key()[..]].into_iter(), command.usage());
+        let writes = access.writes();
         // Count a write before the check, which would otherwise skip the reads that it must wait for.
         self.writers += usize::from(writes);
 
         let is_blocked = self.is_blocked(&access);
         if !is_blocked
-            && let Some(Slot { state: State::Gathering(run), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. }) =
-                self.slots.back_mut()
-            && hashes.len() < KEYS_MAX
+            && let Some(Slot { state: State::Gathering(run), access: run_access, bytes: run_bytes, .. }) = self.slots.back_mut()
+            && run_access.has_room_for(&access)
         {
             let Err(other_kind) = run.push(command) else {
-                hashes.reserve((KEYS_MAX / 2).saturating_sub(hashes.len()));
-                hashes.push(hash);
+                run_access.extend(&access);
                 *run_bytes += bytes;
 
                 // A run counts as one writer.

@@ -1,7 +1,7 @@
 //! WAIT and WAITAOF. A write has its quorum before its reply, and later acknowledgements are not tracked, so both answer at once.
 
 use super::dispatch::{Session, Step};
-use super::queue::KeyAccess;
+use super::key_access::KeyAccess;
 use crate::ops::redis::arguments::parse_integer;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::listener::Listener;

@@ -212,8 +212,16 @@ fn hint_updated_during_delivery_is_not_lost() {
         let dot = peer.replica.store_mut().issue_dots(partition, 1);
         let (path, value) = (crate::vclock::Path::ROOT, bytes("2"));
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
-        let version =
-            crate::vclock::version::Version { dot, path, kind, value, time, expires_at: ExpiresAt::NEVER, life: Life::OWN };
+        let version = crate::vclock::version::Version {
+            dot,
+            path,
+            kind,
+            value,
+            time,
+            expires_at: ExpiresAt::NEVER,
+            life: Life::OWN,
+            whole: Default::default(),
+        };
         crate::vclock::pack(&crate::vclock::Entry::new(vec![version], Default::default()))
     };
     let apply = Apply { operation: OperationId(0), key, entry, report: DotReport::Nothing, hint_targets, needs_sync: false };

@@ -23,6 +23,7 @@ fn hint() -> Entry {
             time: Timestamp::from_wall_ms(1),
             expires_at: ExpiresAt::NEVER,
             life: Life::OWN,
+            whole: Default::default(),
         }],
         DotSet::new(),
     )

@@ -516,6 +516,7 @@ impl Rounds {
         let store = replica.store();
         let now_ms = cx.now.monotonic_ms;
         let env = Environment {
+            keeps_wholes: cx.cluster.keeps_wholes(),
             time: time.into(),
             clock: cx.clock,
             signing_keys: cx.cluster.signing_keys(),

@@ -60,6 +60,7 @@ fn version(dot: Dot) -> Version {
         time: Timestamp(0),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     }
 }
 

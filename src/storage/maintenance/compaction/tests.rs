@@ -237,6 +237,7 @@ fn put_value(harness: &mut Harness, key: &Bytes, value: Bytes) {
         time: Timestamp(1),
         expires_at: ExpiresAt::NEVER,
         life: Life::OWN,
+        whole: Default::default(),
     };
     let entry = pack(&Entry::new(vec![version], harness.store.clock(PARTITION).clone()));
     harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("the entry is applied");

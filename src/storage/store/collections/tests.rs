@@ -26,6 +26,7 @@ fn member(number: u64) -> Version {
         time: Timestamp(number),
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
+        whole: Default::default(),
     }
 }
 

@@ -27,6 +27,7 @@ fn change(added: impl IntoIterator<Item = u64>, removed: impl IntoIterator<Item 
             time: Timestamp(number),
             expires_at: ExpiresAt::NEVER,
             life: Life::OWN,
+            whole: Default::default(),
         }
     };
     Entry::new(Vec::from_iter(added.into_iter().map(member)), removed.into_iter().map(dot).collect())

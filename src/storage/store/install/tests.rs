@@ -22,8 +22,16 @@ fn random_write(rng: &mut ChaCha8Rng, store: &mut Store, key: &Bytes, counter: u
 
     let expires_at = if rng.random_bool(0.5) { ExpiresAt::at(counter) } else { ExpiresAt::NEVER };
     let dot = Dot { actor: Actor(7), counter };
-    let version =
-        Version { dot, path, kind: Kind::Scalar, value: "1".into(), time: Timestamp(counter), expires_at, life: Life::OWN };
+    let version = Version {
+        dot,
+        path,
+        kind: Kind::Scalar,
+        value: "1".into(),
+        time: Timestamp(counter),
+        expires_at,
+        life: Life::OWN,
+        whole: Default::default(),
+    };
     pack(&Entry::new(Vec::from_iter(rng.random_bool(0.7).then_some(version)), context))
 }
 
@@ -55,8 +63,16 @@ fn only_an_amount_beside_other_versions_needs_a_result() {
     for (actor, has_result) in [(7, false), (8, true)] {
         let dot = Dot { actor: Actor(actor), counter: 1 };
         let (kind, value) = (Kind::Amount, Bytes::copy_from_slice(&1i64.to_be_bytes()));
-        let version =
-            Version { dot, path: Path::ROOT, kind, value, time: Timestamp(1), expires_at: ExpiresAt::NEVER, life: Life::OWN };
+        let version = Version {
+            dot,
+            path: Path::ROOT,
+            kind,
+            value,
+            time: Timestamp(1),
+            expires_at: ExpiresAt::NEVER,
+            life: Life::OWN,
+            whole: Default::default(),
+        };
         let write = pack(&Entry::new([version], DotSet::new()));
 
         let result = coordinate(&mut coordinator, &KEYS[0], &write, dot);

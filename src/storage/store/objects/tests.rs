@@ -33,6 +33,7 @@ fn put(harness: &mut Harness, key: &Bytes, bytes: usize, expiry_ms: u64) -> Dot 
         time: Timestamp(1),
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
+        whole: Default::default(),
     };
     harness.store.apply(HOME, key, &pack(&Entry::new([version], DotSet::new())), None).unwrap();
     dot

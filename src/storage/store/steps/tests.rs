@@ -25,6 +25,7 @@ fn put(harness: &mut Harness, number: usize, expiry_ms: u64) {
         time,
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
+        whole: Default::default(),
     };
     let entry = pack(&Entry::new([version], harness.store.clock(PARTITION).clone()));
     let covered = Default::default();

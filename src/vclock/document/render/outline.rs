@@ -148,6 +148,7 @@ mod tests {
                     time: Timestamp(rng.random_range(1..9)),
                     expires_at: ExpiresAt::from_stored(rng.random_range(0..5)),
                     life: Life::OWN,
+                    whole: Default::default(),
                 }
             }));
             let entry = Entry::new(versions, DotSet::new());

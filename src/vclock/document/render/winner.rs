@@ -1,8 +1,9 @@
 //! The value at a path as the whole value has it under last-writer-wins. A plain render of a path ignores the conflicts above it.
 
-use super::{ExpiryOf, Rendered, candidates, render_with, with_visible};
+use super::candidates::{candidates, hidden_by};
+use super::{ExpiryOf, Rendered, render_with, with_visible};
 use crate::vclock::version::Version;
-use crate::vclock::{DotSet, Entry, Kind, Path, at_path};
+use crate::vclock::{DotSet, Entry, Kind, Path, at_path, has_rivals};
 use std::borrow::Cow;
 
 /// `None` if there is no value at the path, or only a sibling that loses at one of its ancestors.
@@ -48,16 +49,18 @@ fn may_conflict_above(entry: &Entry, at: &Path) -> bool {
     let has_leaf_above = values().any(|version| version.kind != Kind::EmptyMap && is_above(&version.path));
 
     let is_element = |version: &Version| version.kind == Kind::Element;
-    has_leaf_above || (values().any(is_element) && !values().all(|version| is_element(version) && version.path.depth() == 1))
+    has_leaf_above
+        || has_rivals(values(), at.as_bytes().len())
+        || (values().any(is_element) && !values().all(|version| is_element(version) && version.path.depth() == 1))
 }
 
 /// The versions that lose a conflict at exactly this path. `None` if it has no value.
 fn losers_at(entry: &Entry, at: &Path, now_ms: u64) -> Option<DotSet> {
     with_visible(entry, at, now_ms, true, |_, visible, _| {
-        let candidates = candidates(visible, at.as_bytes().len());
-        let newest = candidates.iter().map(|candidate| candidate.newest()).max();
-        let losers = candidates.iter().filter(|candidate| Some(candidate.newest()) != newest);
-        losers.flat_map(|loser| &loser.versions).map(|version| version.dot).collect()
+        let depth = at.as_bytes().len();
+        let candidates = candidates(visible, depth);
+        let winner = candidates.iter().max_by_key(|candidate| candidate.rank(depth));
+        winner.map_or_else(DotSet::new, |winner| hidden_by(winner, &candidates))
     })
 }
 
@@ -100,6 +103,7 @@ mod tests {
                     time: Timestamp(rng.random_range(1..9)),
                     expires_at: ExpiresAt::NEVER,
                     life: Life::OWN,
+                    whole: Default::default(),
                 }
             }));
             let entry = Entry::new(versions, DotSet::new());

@@ -130,6 +130,7 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
         time: Timestamp(n),
         expires_at: ExpiresAt::from_stored(expiry_ms),
         life: Life::OWN,
+        whole: Default::default(),
     };
     let entry = Entry::new(vec![version("a", 1, 1_000), version("a", 2, 0), version("b.c", 3, 500)], DotSet::new());
     let at = |now_ms| render(&entry, &Path::ROOT, now_ms, false).unwrap();

@@ -30,9 +30,9 @@ fn beside_deadline(packed: &[u8], wall_ms: u64) -> Option<Range<usize>> {
     cursor.rest = cursor.rest.strip_prefix(&[0])?;
     let string = cursor.next_leaf().ok().filter(|leaf| leaf.kind == Kind::Bytes)?;
     cursor.rest = cursor.rest.strip_prefix(&[0, path.len() as u8])?.strip_prefix(path)?;
-    let Leaf { dot, kind, time, expires_at, life, value, .. } = cursor.next_leaf().ok()?;
+    let Leaf { dot, kind, time, expires_at, life, whole, value, .. } = cursor.next_leaf().ok()?;
 
-    let deadline = Deadline::decode(VersionRef { dot, path, kind, value: &header.body[value], time, expires_at, life })?;
+    let deadline = Deadline::decode(VersionRef { dot, path, kind, value: &header.body[value], time, expires_at, life, whole })?;
     let is_governed = deadline.governs(Newest { born: string.life.start(string.time), written: string.time }, string.expires_at);
     let body = packed.len() - header.body.len();
     (is_governed && !expires_at.has_passed(wall_ms)).then_some(body + string.value.start..body + string.value.end)

@@ -3,7 +3,8 @@
 use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, PATHS_BYTES_MAX, Short, header};
 use crate::vclock::packed::encode::put_prefix;
 use crate::vclock::packed::{BLOCK_LEAVES, PackError};
-use crate::vclock::version::{Life, Version, Versions};
+use crate::vclock::packed::{Columns, Previous};
+use crate::vclock::version::{Version, Versions};
 use crate::vclock::{Dot, DotSet, Entry};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -23,8 +24,9 @@ struct Validator {
     offset: usize,
     /// The path and dot of the last leaf.
     last: (Vec<u8>, Option<Dot>),
-    last_life: Life,
-    has_lives: bool,
+    previous: Previous,
+    /// The optional fields that the leaves so far need.
+    columns: Columns,
     min_time_ms: u64,
     min_sequence: Short<Option<u32>>,
     /// The author row and sequence number of each leaf so far.
@@ -40,8 +42,8 @@ impl Validator {
         Validator {
             offset: 0,
             last: (Vec::new(), None),
-            last_life: Life::OWN,
-            has_lives: false,
+            previous: Previous::default(),
+            columns: Columns::default(),
             min_time_ms: u64::MAX,
             min_sequence,
             dots,
@@ -56,7 +58,7 @@ impl Validator {
         let (path, mut previous) = std::mem::take(&mut self.last);
         let path = if path.is_empty() { Cow::Borrowed(&[][..]) } else { Cow::Owned(path) };
         let end = header.count.min(index + count);
-        let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path, life: self.last_life };
+        let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path, previous: self.previous };
         let mut collector = Collector::new(packed, header, end - index);
 
         while cursor.index < end {
@@ -71,7 +73,7 @@ impl Validator {
             }
 
             previous = Some(leaf.dot);
-            self.has_lives |= leaf.life != Life::OWN;
+            self.columns = self.columns.including(leaf.life, leaf.whole);
             self.min_time_ms = self.min_time_ms.min(leaf.time.wall_ms());
             self.min_sequence[leaf.row] = Some(self.min_sequence[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
             self.dots.push((leaf.row as u64) << 32 | u64::from(leaf.n));
@@ -80,7 +82,7 @@ impl Validator {
 
         self.path_bytes += collector.path_bytes;
         self.offset = cursor.offset();
-        self.last_life = cursor.life;
+        self.previous = cursor.previous;
 
         if self.path_bytes > PATHS_BYTES_MAX {
             return Err(PackError::TooLarge);
@@ -104,10 +106,10 @@ impl Validator {
             return Err(PackError::Duplicate);
         }
 
-        let is_plain = header.count == 1 && self.path_bytes == 0;
+        let is_plain = header.count == 1 && self.path_bytes == 0 && !header.columns.wholes;
         let rows_are_minimal = header.rows.iter().zip(&self.min_sequence).all(|(row, lowest)| *lowest == Some(row.min_sequence));
         let has_min_time = header.count == 0 || self.min_time_ms == header.min_time_ms;
-        if is_plain || !rows_are_minimal || !has_min_time || self.has_lives != header.has_lives {
+        if is_plain || !rows_are_minimal || !has_min_time || self.columns != header.columns {
             return Err(PackError::Spelling);
         }
         Ok(())
@@ -168,7 +170,7 @@ impl Unpacker {
     pub fn with_context(&self, context: &DotSet) -> Bytes {
         let header = header(&self.packed).expect("the header was decoded before");
         let mut out = Vec::new();
-        put_prefix(header.count, header.has_lives, context, &mut out);
+        put_prefix(header.count, header.columns, context, &mut out);
         [&out, header.after_context].concat().into()
     }
 }

@@ -26,6 +26,7 @@ fn write(change: Change, expiry: WriteExpiry) -> Request {
         retry: None,
         wants_context: true,
         last_writer_wins: false,
+        is_type_checked: false,
     })
 }
 

@@ -11,7 +11,7 @@ mod offload;
 mod serial;
 
 use super::dispatch::{self, Connection, Session, Step};
-use super::queue::KeyAccess;
+use super::key_access::{KeyAccess, Usage};
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
 use crate::broken::mutant;
@@ -258,7 +258,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
 
     // WATCH is a barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
     let mut access = KeyAccess::All { writes: false };
-    mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), true));
+    mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), Usage::Transaction));
 
     let db = session.db.clone();
     let read = async move {
@@ -322,7 +322,11 @@ fn start_block(connection: &mut impl Connection) -> Result<Step, Response> {
     }
 
     let is_barrier = scans || commands.iter().any(|(command, args)| command.may_publish(&env.shared, args));
-    let access = if is_barrier { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
+    let access = if is_barrier {
+        KeyAccess::All { writes: true }
+    } else {
+        KeyAccess::keys(keys.iter().map(|key| &key[..]), Usage::Transaction)
+    };
     let items = start_all(connection, commands);
     Ok(Step::Block(Box::pin(run(env, db, items, is_one_group.then_some(keys), watches, turn)), access, bytes))
 }

@@ -3,6 +3,7 @@ use crate::message::Expiry;
 use crate::message::operation::Operation;
 use crate::message::update::KeyUpdate;
 use crate::ops::redis::response::ReadAs;
+use crate::ops::redis::session::key_access::KEYS_MAX;
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::task::Waker;
@@ -30,7 +31,7 @@ impl Harness {
     }
 
     fn keys(&mut self, keys: &[&str], writes: bool) {
-        let access = KeyAccess::keys(keys.iter().map(|key| key.as_bytes()), writes);
+        let access = KeyAccess::keys(keys.iter().map(|key| key.as_bytes()), if writes { Usage::PlainWrite } else { Usage::Read });
         self.push(access);
     }
 
@@ -91,7 +92,7 @@ fn command_on_all_keys_is_a_barrier() {
     assert_eq!(harness.end(0), [1]);
     assert_eq!(harness.end(1), [3]);
     let many: Vec<String> = (0..=KEYS_MAX).map(|number| number.to_string()).collect();
-    assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), false), KeyAccess::All { writes: false });
+    assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), Usage::Read), KeyAccess::All { writes: false });
 }
 
 #[test]

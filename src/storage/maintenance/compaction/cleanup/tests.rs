@@ -21,6 +21,7 @@ fn fill(harness: &mut Harness, keys: u16, value_bytes: usize) {
             time: Timestamp(1),
             expires_at: ExpiresAt::NEVER,
             life: Life::OWN,
+            whole: Default::default(),
         };
         harness.store.apply(partition, &key, &pack(&Entry::new([version], DotSet::new())), None).unwrap();
         harness.store.read(partition, &key).unwrap();

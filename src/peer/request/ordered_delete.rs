@@ -1,0 +1,106 @@
+//! Deletes without a context, as transactions.
+//!
+//! A transaction that has read a key may write after a plain delete has collected its versions. The session that it renews, or the
+//! number that it adds to, would then be back. Such a delete needs a majority of the owners anyway, so at the default W the key's
+//! proposer runs it. A counter keeps to [its own rules](super::counter_delete), since no transaction is ordered with its increments.
+
+use super::operation::{Caller, PendingWrite, send_reply};
+use super::prepare::NotPrepared;
+use super::prior_read::{Extent, PriorRead};
+use super::{Diverted, Requests};
+use crate::broken::mutant;
+use crate::coordinator::{Acknowledged, RecordedWrite};
+use crate::message::operation::Edit;
+use crate::message::{
+    Change, Expiry, FailureKind, KeyStep, Lsn, OperationId, Part, PlainWrite, Quorum, Reply, TransactionRequest, is_internal_key,
+};
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::storage::LookupHint;
+use crate::vclock::{Dot, DotSet, Entry, Path};
+
+/// A delete whose transaction is running.
+#[derive(Debug)]
+pub(super) struct OrderedDelete {
+    caller: Caller,
+    pending: PendingWrite,
+    /// Until when it has the time to run as a plain write instead (monotonic milliseconds).
+    plain_until_ms: u64,
+}
+
+/// False for Redis's DEL, which its lock orders.
+#[inline]
+pub(super) fn needs_order(write: &PlainWrite) -> bool {
+    mutant!(DeleteUnordered, return false);
+    let is_blind_delete = matches!(write.change, Change::Delete { .. }) && write.context.is_empty();
+    is_blind_delete && write.w == Quorum::Default && !write.is_type_checked && !is_internal_key(&write.key)
+}
+
+impl PendingWrite {
+    /// Fails if the write is a delete that must not run as a plain one.
+    #[inline]
+    pub(super) fn check_order(&self, cx: &Cx<'_>, entry: &Entry) -> Result<(), NotPrepared> {
+        if !self.needs_order || !cx.cluster.is_holder(self.partition) || self.deleted_amounts(entry).next().is_some() {
+            return Ok(());
+        }
+        if entry.live().iter().any(|version| self.intent.deletes(&version.path)) || self.has_read_majority(Extent::OwnPaths) {
+            return Err(NotPrepared::NeedsOrder);
+        }
+
+        // A value that this replica has yet to receive may be a counter.
+        if self.may_read_majority(cx, Extent::OwnPaths) {
+            return Err(NotPrepared::ReadFirst(Extent::OwnPaths, PriorRead::Optional));
+        }
+        Ok(())
+    }
+}
+
+impl Requests {
+    /// Starts the transaction of a delete.
+    pub(super) fn order_delete(&mut self, cx: &mut Cx<'_>, caller: Caller, pending: PendingWrite) {
+        let now_ms = cx.now.monotonic_ms;
+        if let Some(id) = pending.id {
+            // A retry waits for the result. After a restart it is told that this is unknown, so the log needs no entry.
+            let until_ms = caller.deadline_ms;
+            let attempt = RecordedWrite {
+                digest: id.digest,
+                first: Dot::LOWEST,
+                count: 0,
+                covered: DotSet::new(),
+                until_ms,
+                acknowledged: None,
+            };
+            self.dedup.insert(now_ms, id.session, id.number, attempt);
+        }
+
+        let path = pending.intent.target().map(Path::to_text).unwrap_or_default();
+        let edit = Edit { change: Change::Delete { path }, expiry: Expiry::Never };
+        let step = KeyStep::new(pending.key.clone()).at(Part::SUMMARY).then(edit);
+
+        let id = cx.next_operation_id();
+        self.ordered_deletes.insert(id, OrderedDelete { caller, pending, plain_until_ms: caller.deadline_ms.midpoint(now_ms) });
+        self.diverted.push(Diverted::Delete(caller, id, TransactionRequest::new([step])));
+    }
+
+    /// Handles the result of that transaction.
+    pub fn on_delete_ordered(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, reply: Reply) {
+        let Some(OrderedDelete { caller, pending, plain_until_ms }) = self.ordered_deletes.remove(&id) else { return };
+        let is_refused = matches!(&reply, Reply::Failed(failure) if failure.kind != FailureKind::Unknown);
+
+        match (&reply, pending.id) {
+            (Reply::Written(receipt), Some(id)) => {
+                self.dedup.acknowledge(id.session, id.number, Acknowledged { demand: pending.concern, receipt: receipt.clone() });
+            }
+            (_, Some(id)) if is_refused => self.dedup.forget(id.session, id.number),
+            _ => {}
+        }
+
+        // A key may be too large for a transaction, or its owners unable to vote. It must still be possible to delete it.
+        if is_refused && cx.now.monotonic_ms < plain_until_ms && !caller.to.is_abandoned(cx) {
+            let pending = PendingWrite { needs_order: false, ..pending };
+            self.start_write(cx, replica, Caller { resumed: None, ..caller }, pending, LookupHint::default());
+        } else {
+            send_reply(cx, caller.to, reply, Lsn(0));
+        }
+    }
+}
