@@ -35,6 +35,22 @@ def edit(page: Page, old: str, new: str) -> None:
     text.fill(text.input_value().replace(old, new))
 
 
+def agree(page: Page, question: str, answer: str = "Save anyway") -> None:
+    expect(page.get_by_role("dialog").last).to_contain_text(question)
+    submit(page, answer)
+
+
+def set_ttl(page: Page, text: str) -> None:
+    page.get_by_label("Expires in seconds").fill(text)
+
+
+def ttl(peer: HttpPeer, path: str) -> int | None:
+    response = peer.get(path)
+    response.raise_for_status()
+    seconds = response.headers.get("Henge-TTL")
+    return seconds and int(seconds)
+
+
 def downloaded(page: Page) -> bytes:
     with page.expect_download() as download:
         click(page, "Download")
@@ -116,6 +132,96 @@ def test_an_edit_changes_only_what_was_edited(page: Page, peer: HttpPeer) -> Non
     assert peer.get("/doc/ada/visits").text == "1"
 
 
+def test_a_new_ttl_writes_no_value(page: Page, peer: HttpPeer, redis: Redis) -> None:
+    redis.hset("renewed", mapping={"gone": "1", "name": "Ada"})
+    for path, change in [("visits", {"increment": 1}), ("tags", {"add": ["a"]})]:
+        peer.request("POST", f"/doc/renewed/{path}", json=change).raise_for_status()
+    open_key(page, peer, "renewed")
+    click(page, "Edit")
+    peer.request("PATCH", "/doc/renewed", json={"gone": None, "name": "Augusta"}).raise_for_status()
+    set_ttl(page, "5000")
+    submit(page, "Save")
+
+    assert peer.get("/doc/renewed").json() == {"name": "Augusta", "tags": ["a"], "visits": 1}
+    assert 4900 < ttl(peer, "/doc/renewed") <= 5000
+    kinds = {version["kind"] for version in peer.get("/why/renewed").json()["versions"] if version["status"] == "shown"}
+    assert {"an amount", "an element"} <= kinds
+
+
+def test_a_new_ttl_reaches_every_field(page: Page, peer: HttpPeer, redis: Redis) -> None:
+    redis.hset("wide", mapping={f"field-{number}": "old" if number < 5 else "" for number in range(1200)})
+    redis.expire("wide", 1000)
+    peer.put("/doc/mixed", '{"a": 1}')
+    peer.put("/doc/mixed/b?ttl=1000", "2")
+
+    for key in ["mixed", "wide"]:
+        open_key(page, peer, key)
+        click(page, "Edit")
+        set_ttl(page, "5000")
+        submit(page, "Save")
+        assert 4900 < ttl(peer, f"/doc/{key}") <= 5000 and 4900 < redis.ttl(key) <= 5000
+
+    # More fields change than can have a condition each.
+    edit(page, "old", "new")
+    redis.hset("wide", "added", "meanwhile")
+    set_ttl(page, "never")
+    submit(page, "Save")
+    assert redis.hmget("wide", "field-0", "field-4", "added") == [b"new", b"new", b"meanwhile"]
+    assert ttl(peer, "/doc/wide") is None
+
+
+def test_a_field_keeps_its_own_ttl(page: Page, peer: HttpPeer) -> None:
+    peer.put("/doc/visit?ttl=36900", '{"user": "ada"}')
+    peer.put("/doc/visit/code?ttl=650", '"1234"')
+    open_key(page, peer, "visit")
+    expect(page.locator(".facts .move")).to_have_text(["expires in 10 h", "first part expires in 10 min"])
+
+    edit(page, '"1234"', '"5678", "new": null')
+    assert int(page.get_by_label("Expires in seconds").input_value()) > 36000
+    peer.put("/doc/visit/user", '"bob"')
+    submit(page, "Save")
+    assert peer.get("/doc/visit").json() == {"code": "5678", "new": None, "user": "bob"}
+    assert ttl(peer, "/doc/visit/code") <= 650 and ttl(peer, "/doc/visit/new") > 36000
+
+
+def test_a_deleted_key_returns_only_whole_and_on_request(page: Page, peer: HttpPeer, redis: Redis) -> None:
+    peer.put("/doc/ended?ttl=5000", '{"role": "guest", "user": "ada"}')
+    open_key(page, peer, "ended")
+    edit(page, "guest", "admin")
+    redis.delete("ended")
+    click(page, "Save")
+    expect(page.get_by_role("dialog").last).to_contain_text("This key has been deleted")
+    click(page, "Cancel")
+    assert peer.get("/doc/ended").status_code == 404
+
+    click(page, "Save")
+    agree(page, "creates it again")
+    assert peer.get("/doc/ended").json() == {"role": "admin", "user": "ada"}
+    assert 4900 < ttl(peer, "/doc/ended") <= 5001
+
+
+def test_a_concurrent_change_is_overwritten_only_on_request(page: Page, peer: HttpPeer) -> None:
+    for key, url, content_type in [("raced", "/doc/raced/city", "application/json"), ("note", "/kv/note", "text/plain")]:
+        peer.put(url, '"London"', content_type)
+        open_key(page, peer, key)
+        edit(page, "London", "Paris")
+        peer.put(url, '"Rome"', content_type)
+        click(page, "Save")
+        expect(page.get_by_role("dialog").last).to_contain_text(re.compile('Another client has changed .* to: "Rome"'))
+
+        # The user has agreed to overwrite Rome, and nothing else.
+        peer.put(url, '"Oslo"', content_type)
+        click(page, "Save anyway")
+        expect(page.get_by_role("alert")).to_contain_text("nothing was written")
+        assert peer.get(url).text == '"Oslo"'
+
+        click(page, "Save")
+        expect(page.get_by_role("dialog").last).to_contain_text("Oslo")
+        peer.put("/doc/raced/unrelated", "1")
+        submit(page, "Save anyway")
+        assert peer.get(url).text == '"Paris"'
+
+
 def test_an_edit_keeps_a_sorted_set_and_its_expiry(page: Page, peer: HttpPeer, redis: Redis) -> None:
     redis.zadd("ranking", {"a": 1, "b": 2})
     redis.expire("ranking", 5000)
@@ -131,7 +237,6 @@ def test_an_edit_keeps_a_sorted_set_and_its_expiry(page: Page, peer: HttpPeer, r
     redis.zrem("ranking", "b")
     assert redis.expiretime("ranking") == 4_000_000_000
 
-    # With another expiry, the whole value is written.
     page.reload()
     edit(page, "2000E-0", "-1e21")
     page.get_by_label("Expires in seconds").fill("6000")
@@ -228,10 +333,10 @@ def test_siblings_are_resolved_with_a_click(page: Page, peer: HttpPeer) -> None:
         page.get_by_role("article").filter(has_text=text).get_by_role("button", name="Keep this").click()
 
     peer.put("/doc/cart", '{"a.b": {"city": "London"}, "n": 1}')
+    context = peer.context("/doc/cart")
+    for text in ['"Paris"', '"Rome"']:
+        peer.put("/doc/cart/a.b/city", text, context=context)
     open_key(page, peer, "cart")
-    edit(page, "London", "Paris")
-    peer.put("/doc/cart/a.b/city", '"Rome"')
-    submit(page, "Save")
     expect(page.get_by_role("article")).to_have_count(2)
     left, right = (card.bounding_box() for card in page.get_by_role("article").all())
     assert left["y"] == right["y"] and left["x"] + left["width"] < right["x"]
@@ -243,8 +348,8 @@ def test_siblings_are_resolved_with_a_click(page: Page, peer: HttpPeer) -> None:
     # Keeping the object would drop the conflict inside it.
     peer.put("/doc/nested", "0")
     context = peer.context("/kv/nested")
-    for text in ['{"a": 1, "b": 1}', '{"a": 2, "b": 1}', '"scalar"']:
-        peer.put("/doc/nested", text, context=context)
+    for path, text in [("/a", "1"), ("/a", "2"), ("", '"scalar"')]:
+        peer.put(f"/doc/nested{path}", text, context=context)
     open_key(page, peer, "nested")
     expect(page.get_by_role("article").filter(has_text="resolve the conflicts inside it")).to_have_count(1)
     expect(page.get_by_role("button", name="Keep this")).to_have_count(3)
@@ -269,6 +374,22 @@ def test_siblings_are_resolved_with_a_click(page: Page, peer: HttpPeer) -> None:
     submit(page, "Keep")
     response = peer.get("/kv/cart")
     assert response.headers["Content-Type"] == "video/mp4" and response.content == LARGE
+
+
+def test_concurrent_documents_are_whole_siblings(page: Page, peer: HttpPeer) -> None:
+    peer.put("/doc/rivals", '{"city": "London"}')
+    context = peer.context("/doc/rivals")
+    for text in ['{"city": "Paris", "zip": "75007"}', '{"city": "Rome", "street": "Via Appia"}']:
+        peer.put("/doc/rivals?ttl=5000", text, context=context)
+    peer.request("POST", "/doc/rivals/visits", json={"increment": 1}).raise_for_status()
+    open_key(page, peer, "rivals")
+    expect(page.get_by_role("article")).to_have_count(2)
+
+    page.get_by_role("article").filter(has_text="Rome").get_by_role("button", name="Keep this").click()
+    expect(page.locator("#toast")).to_have_text("Resolved")
+    assert peer.get("/doc/rivals").json() == {"city": "Rome", "street": "Via Appia", "visits": 1}
+    assert 4900 < ttl(peer, "/doc/rivals") <= 5000
+    assert "an amount" in [version["kind"] for version in peer.get("/why/rivals").json()["versions"]]
 
 
 def test_a_key_at_a_typed_url_shows_each_edit(page: Page, peer: HttpPeer) -> None:
@@ -308,12 +429,14 @@ def test_siblings_are_merged_by_typing_and_a_survivor_is_reported(page: Page, pe
     click(page, "Type a merged value")
     peer.put("/doc/basket/items", '["tea"]', context=context)
     page.locator("textarea").fill('["milk", "eggs"]')
-    submit(page, "Save")
-    expect(page.locator("#toast")).to_have_text("Written, but the key has siblings.")
+    click(page, "Save")
+    expect(page.get_by_role("dialog").last).to_contain_text("Another client has changed the field items")
+    click(page, "Cancel")
+    expect(page.locator("textarea")).to_have_value('["milk", "eggs"]')
 
-    click(page, "Type a merged value")
     page.locator("textarea").fill('["milk", "eggs", "tea"]')
-    submit(page, "Save")
+    click(page, "Save")
+    agree(page, "tea", "Keep anyway")
     expect(page.locator("#toast")).to_have_text("Resolved")
     assert peer.get("/doc/basket").json() == {"items": ["milk", "eggs", "tea"]}
 
@@ -328,8 +451,8 @@ def test_a_save_that_outlasts_cancel_is_shown(page: Page, peer: HttpPeer) -> Non
     open_key(page, peer, "late")
     edit(page, "old", "new")
     held = []
-    page.route("**/batch/put", lambda route: held.append(route))
-    with page.expect_request("**/batch/put"):
+    page.route("**/transact", lambda route: held.append(route) if "if_match" in route.request.post_data else route.fallback())
+    with page.expect_request(lambda request: "if_match" in (request.post_data or "")):
         click(page, "Save")
     click(page, "Cancel")
     expect(page.locator("dialog")).to_have_count(0)

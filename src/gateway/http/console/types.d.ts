@@ -236,5 +236,8 @@ interface Window {
   showSaveFilePicker?(options: { suggestedName: string }): Promise<FileSystemFileHandle>;
 }
 
-/** When a write expires: a time in Unix milliseconds, never, or with its key. */
-type Expiry = number | null | "keep";
+/** A value that the user has typed. `type` is its content type, or empty. */
+type Content = { json: Json } | { bytes: Bytes; type: string };
+
+/** When a write expires: after some seconds, never, or when the value that it replaces would have. */
+type Ttl = number | "never" | "keep";

@@ -1,9 +1,9 @@
 // What a value's JSON does not show, and a careless write would destroy: counters, sets and the expiry of each member.
-// The versions come from /why. If they are unavailable or incomplete, the answers assume the worst.
+// The versions come from /why. They may be unavailable or incomplete.
 
-import { isWithin, pathNames, pathText } from "./json.js";
+import { isObject, isWithin, memberAt, pathNames, pathText } from "./json.js";
 
-/** Expiries this close count as one. A TTL has whole seconds, so an edit shifts it slightly. */
+/** Expiries this close count as one, as for the fields that a client has written in turn with one TTL. */
 const SAME_EXPIRY_MS = 5000;
 
 /** @param {Version} version */
@@ -12,15 +12,37 @@ export const isLive = ({ status }) => status !== "expired" && status !== "replac
 /** @param {Why | null} why */
 const liveVersions = (why) => (why && why.more === 0 ? why.versions.filter(isLive) : null);
 
-/** The expiry that everything within `path` shares. @param {Entry} entry @param {Why | null} why @param {string} path */
-export function commonExpiry({ expiresAt, value }, why, path) {
-  if (expiresAt === null || (value && value.kind !== "json")) return expiresAt;
-  const live = liveVersions(why) ?? [];
-  const times = live.filter((version) => isWithin(version.path, path)).map((version) => version.expiry_ms);
-  if (times.length === 0 || Math.max(...times) - Math.min(...times) > SAME_EXPIRY_MS) return "mixed";
-  // `expiresAt` is the earliest of all expiries, translated to the browser's clock.
-  const earliest = Math.min(...live.map((version) => version.expiry_ms || Infinity));
-  return times[0] === 0 ? null : expiresAt + Math.min(...times) - earliest;
+/**
+ * When the key expires, which is when its last part does, and whether other parts expire earlier.
+ * @param {Entry} entry @param {Why | null} why @returns {{at: number | null | "unknown", isMixed: boolean}} `at` is null for never.
+ */
+export function keyExpiry({ expiresAt, value, conflicts }, why) {
+  const hasParts = conflicts.length > 0 || value?.kind === "set" || (value?.kind === "json" && isObject(value.json));
+  if (expiresAt === null || !hasParts) return { at: expiresAt, isMixed: false };
+
+  const parts = (why?.versions ?? []).filter((version) => isLive(version) && version.kind !== "a term");
+  const times = parts.map((version) => version.expiry_ms);
+  if (times.includes(0)) return { at: null, isMixed: true };
+  if (why?.more !== 0 || times.length === 0) return { at: "unknown", isMixed: true };
+
+  // `expiresAt` is the earliest of these times, translated to the browser's clock.
+  const spread = Math.max(...times) - Math.min(...times);
+  return { at: expiresAt + spread, isMixed: spread > SAME_EXPIRY_MS };
+}
+
+/** The JSON of a key, without the members that have siblings. @param {Entry} entry */
+export const jsonOf = ({ value }) => (value?.kind === "json" ? value.json : undefined);
+
+/**
+ * Text that is equal for two reads if they have found the same value or siblings at a path.
+ * @param {Entry} entry @param {string} path
+ */
+export function stateAt(entry, path) {
+  const conflicts = entry.conflicts.filter((conflict) => isWithin(conflict.path, path) || isWithin(path, conflict.path));
+  // A new member needs its object.
+  const hasParent = path === "" || isObject(memberAt(jsonOf(entry), pathText(pathNames(path).slice(0, -1))));
+  const value = path ? memberAt(jsonOf(entry), path) : entry.value;
+  return JSON.stringify({ value, conflicts, hasParent }, (_, part) => (part instanceof Uint8Array ? part.join() : part));
 }
 
 /**

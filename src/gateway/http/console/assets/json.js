@@ -21,40 +21,45 @@ export const pathNames = (path) =>
 /** True if `path` is `ancestor` or below it. @param {string} path @param {string} ancestor */
 export const isWithin = (path, ancestor) => ancestor === "" || path === ancestor || path.startsWith(`${ancestor}.`);
 
+/** The member at a path, unless it is missing or inside an array. @param {Json | undefined} json @param {string} path */
+export const memberAt = (json, path) =>
+  pathNames(path).reduce((parent, name) => (isObject(parent) && Object.hasOwn(parent, name) ? parent[name] : undefined), json);
+
+/** False if a merge patch would take a null in this value for a removal. @param {Json} json @returns {boolean} */
+const fitsPatch = (json) => json !== null && (!isObject(json) || Object.values(json).every(fitsPatch));
+
 /**
  * The difference between two documents.
  * @param {JsonObject} before @param {JsonObject} after
- * @returns {{patch: JsonObject, nulls: string[][], written: string[]}} A merge patch; the members to set to null, which a merge
- *   patch cannot express; and the dotted paths that get a new value.
+ * @returns {{patch: JsonObject, puts: {path: string, json: Json}[], paths: string[]}} A merge patch; the new values that it cannot
+ *   express; and the paths of all members that are added, replaced or removed.
  */
 export function difference(before, after) {
-  /** @type {string[][]} */
-  const nulls = [];
+  /** @type {{path: string, json: Json}[]} */
+  const puts = [];
   /** @type {string[]} */
-  const written = [];
+  const paths = [];
 
   /** @param {JsonObject} old @param {JsonObject} now @param {string[]} parent */
   function compare(old, now, parent) {
     // Without a prototype, `__proto__` is a name like any other.
     /** @type {JsonObject} */
     const patch = Object.create(null);
-    for (const name of Object.keys(old)) {
-      if (!Object.hasOwn(now, name)) patch[name] = null;
-    }
-    for (const [name, value] of Object.entries(now)) {
-      const path = [...parent, name];
-      const previous = Object.hasOwn(old, name) ? old[name] : undefined;
-      if (isObject(previous) && isObject(value)) {
-        const inner = compare(previous, value, path);
+    for (const name of new Set([...Object.keys(old), ...Object.keys(now)])) {
+      const [previous, json] = [old, now].map((object) => (Object.hasOwn(object, name) ? object[name] : undefined));
+      if (isObject(previous) && isObject(json)) {
+        const inner = compare(previous, json, [...parent, name]);
         if (Object.keys(inner).length > 0) patch[name] = inner;
-      } else if (JSON.stringify(previous) !== JSON.stringify(value)) {
-        written.push(pathText(path));
-        if (value === null) nulls.push(path);
-        else patch[name] = isObject(value) ? compare({}, value, path) : value;
+      } else if (JSON.stringify(previous) !== JSON.stringify(json)) {
+        const path = pathText([...parent, name]);
+        paths.push(path);
+        // An array may be a set, into which a patch cannot write.
+        if (json === undefined || (fitsPatch(json) && !(isObject(json) && Array.isArray(previous)))) patch[name] = json ?? null;
+        else puts.push({ path, json });
       }
     }
     return patch;
   }
 
-  return { patch: compare(before, after, []), nulls, written };
+  return { patch: compare(before, after, []), puts, paths };
 }

@@ -4,6 +4,7 @@ import { keyTitle } from "./database.js";
 import { openForm } from "./dialog.js";
 import { button, byId, fill, html, messageOf, toast } from "./dom.js";
 import { editValue } from "./editor.js";
+import { keyExpiry } from "./entry.js";
 import { duration } from "./format.js";
 import { removeFromList } from "./key-list.js";
 import { hideReplicas, showReplicas } from "./replicas.js";
@@ -68,7 +69,7 @@ async function reportWrite(key, outcome) {
 
 /** @param {Entry} entry @param {Promise<Why | null>} why @param {HTMLElement} title @param {HTMLElement} reload */
 function show(entry, why, title, reload) {
-  const { key, value, conflicts, expiresAt } = entry;
+  const { key, value, conflicts } = entry;
   const edit = async () => (await editValue(entry, await why)) && reportWrite(key, "Saved");
   const erase = async () => {
     // A busy counter changes all the time, which a delete with its context would not get past.
@@ -96,8 +97,8 @@ function show(entry, why, title, reload) {
     // With conflicts, the value lacks some fields, so only its kind is given.
     ...(value ? describe(value).slice(0, whole ? undefined : 1) : []).map((fact) => html("span", { class: "pill" }, fact)),
     conflicts.length > 0 && html("span", { class: "pill warn" }, "siblings"),
-    expiresAt !== null && html("span", { class: "pill move" }, `expires in ${duration(expiresAt - Date.now())}`),
   );
+  why.then((versions) => facts.append(...expiryTexts(entry, versions).map((text) => html("span", { class: "pill move" }, text))));
   const isSorted = value?.kind === "json" && isSortedSet(value.json);
   const remark = (/** @type {string} */ text) => html("p", { class: "dim" }, text);
   fill(
@@ -110,6 +111,14 @@ function show(entry, why, title, reload) {
     value?.kind === "counter" && remark("Change a counter with henge incr, or INCR over the Redis protocol."),
     value?.kind === "set" && remark("Change a set with SADD and SREM over the Redis protocol."),
   );
+}
+
+/** @param {Entry} entry @param {Why | null} why */
+function expiryTexts(entry, why) {
+  const { at, isMixed } = keyExpiry(entry, why);
+  const texts = typeof at === "number" ? [`expires in ${duration(at - Date.now())}`] : [];
+  if (isMixed && entry.expiresAt !== null) texts.push(`first part expires in ${duration(entry.expiresAt - Date.now())}`);
+  return texts;
 }
 
 function introduction() {

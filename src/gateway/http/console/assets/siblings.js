@@ -1,36 +1,44 @@
-// Concurrent values side by side. The one that is kept or typed is written with the context of the read, which supersedes them all.
+// Concurrent values side by side. The one that is kept or typed replaces them all, on the condition that they are still as shown.
 
 import { textOf, toHex } from "./bytes.js";
 import { confirm } from "./dialog.js";
 import { button, html } from "./dom.js";
-import { composeValue } from "./editor.js";
-import { commonExpiry, flatteningWarnings } from "./entry.js";
-import { isObject, isWithin, pathNames } from "./json.js";
-import { put, putMember } from "./store.js";
+import { changeWarnings, composeValue } from "./editor.js";
+import { flatteningWarnings } from "./entry.js";
+import { difference, isObject, isWithin } from "./json.js";
+import { commit, exists, readWithConditions, valueMembers } from "./store.js";
 import { download, rewriteObject } from "./transfer.js";
 import { describe, renderValue } from "./value.js";
 
 /**
- * Writes a value in the place of the siblings at a path. Returns false if the user declines.
- * @param {Entry} entry @param {Why | null} why @param {string} path @param {Value} value
+ * The paths at which a value would turn a counter or set into plain JSON. The peer spares the unchanged ones in an object.
+ * @param {Entry} entry @param {string} path @param {Value} value
  */
-async function keep(entry, why, path, value) {
+function rewrittenPaths({ conflicts }, path, value) {
+  if (value.kind !== "json") return value.kind === "counter" || value.kind === "set" ? [path] : [];
+  const siblings = conflicts.find((conflict) => conflict.path === path)?.values ?? [];
+  const object = siblings.map((sibling) => (sibling.kind === "json" ? sibling.json : null)).find(isObject);
+  if (!object || !isObject(value.json)) return [];
+  return difference(object, value.json).paths.map((inner) => (path ? `${path}.${inner}` : inner));
+}
+
+/**
+ * Writes a value in the place of the siblings at a path, with the latest of their expiries. Returns false if the user declines.
+ * @param {Entry} entry @param {Why | null} why @param {string} path @param {Value} value @param {AbortSignal} [signal]
+ */
+async function keep(entry, why, path, value, signal) {
   if (path && value.kind === "bytes") throw new Error("A field of a document must be JSON.");
-  const common = commonExpiry(entry, why, path);
-  const expiresAt = common === "mixed" ? null : common;
-  const isPlain = value.kind === "bytes" || value.kind === "object" || (value.kind === "json" && !isObject(value.json));
-  const warnings = isPlain ? [] : flatteningWarnings(why, [path]);
-  if (common === "mixed") warnings.push("The siblings expire at different times. The one you keep will not expire.");
+  const { current, conditions } = await readWithConditions(entry.key, [path]);
+  signal?.throwIfAborted();
+  if (!exists(current)) throw new Error("This key has been deleted, or has expired, since you opened it. Nothing was written.");
+
+  const warnings = [...changeWarnings(entry, current, [path]), ...flatteningWarnings(why, rewrittenPaths(current, path, value))];
   if (warnings.length > 0 && !(await confirm("Keep it anyway?", warnings, "Keep anyway"))) return false;
 
-  if (value.kind === "object") return rewriteObject(entry, value, expiresAt);
-  if (value.kind === "bytes") {
-    await put(entry, value, expiresAt);
-  } else {
-    const json =
-      value.kind === "set" ? value.members.map((member) => textOf(member) ?? toHex(member).replace(/\s/g, "")) : value.json;
-    await (path ? putMember(entry, pathNames(path), json, expiresAt) : put(entry, { json }, expiresAt));
-  }
+  if (value.kind === "object") return rewriteObject(current, value);
+  const content =
+    value.kind === "set" ? { json: value.members.map((member) => textOf(member) ?? toHex(member).replace(/\s/g, "")) } : value;
+  await commit(entry.key, [{ ...conditions[0], ...valueMembers(content), ttl: "keep" }]);
   return true;
 }
 
@@ -64,7 +72,8 @@ export function renderConflicts(entry, why, onResolved) {
       path && " at ",
       path && html("code", { class: "data" }, path),
     );
-    const merge = async () => (await composeValue(values[0], async (value) => keep(entry, await why, path, value))) && onResolved();
+    const merge = async () =>
+      (await composeValue(values[0], async (value, signal) => keep(entry, await why, path, value, signal))) && onResolved();
     const actions = !hasInner && html("div", { class: "actions" }, button("Type a merged value", merge));
     return html("section", { class: "conflict" }, heading, html("div", { class: "siblings" }, ...cards), actions);
   });

@@ -1,40 +1,32 @@
-// Reads and writes keys. Every write carries the context of the read that it follows, so it cannot erase a concurrent one.
+// Reads and writes keys. No write can erase one that the user has not seen: an edit is a transaction with conditions, and any other
+// write carries the context of the read that it follows.
 //
-// Whole values use the batch routes, which take any key and report the kind of each value.
+// The batch routes and /transact take any key and path, which a browser's URL cannot, and report the kind of each value.
 
 import { Problem, TIMEOUT_MS, getJson, request } from "./api.js";
-import { fromJson, keyText, keyToUrl, toBase64, utf8 } from "./bytes.js";
+import { fromJson, keyText, keyToUrl, toBase64 } from "./bytes.js";
 import { parseJson } from "./json.js";
 
 const JSON_TYPE = { "Content-Type": "application/json" };
 
-/** Browsers resolve the segments `.` and `..` even if they are percent-encoded. @param {Bytes} segment */
-export const fitsUrl = (segment) => !["", ".", ".."].includes(keyToUrl(segment));
-
-/** @param {string} route @param {Bytes} key @param {string[]} names */
-export function urlOf(route, key, names = []) {
-  const segments = [key, ...names.map(utf8)];
-  const unfit = segments.find((segment) => !fitsUrl(segment));
-  if (unfit) throw new Error(`A browser cannot put the name “${keyText(unfit)}” in a URL. Use the henge command for this.`);
-  return [route, ...segments.map(keyToUrl)].join("/");
+/** @param {string} route @param {Bytes} key */
+export function urlOf(route, key) {
+  // Browsers resolve the segments `.` and `..` even if they are percent-encoded.
+  if (["", ".", ".."].includes(keyToUrl(key)))
+    throw new Error(`A browser cannot put the name “${keyText(key)}” in a URL. Use the henge command for this.`);
+  return `${route}/${keyToUrl(key)}`;
 }
 
 /** @param {Entry} entry @returns {Record<string, string>} */
 export const contextOf = ({ context }) => (context ? { "Henge-Context": context } : {});
 
-/** Seconds from now. @param {number | null} expiresAt */
-export const ttlUntil = (expiresAt) => (expiresAt === null ? undefined : Math.max(1, Math.round((expiresAt - Date.now()) / 1000)));
-
-/** @param {Expiry} expiry */
-const ttlOf = (expiry) => (expiry === "keep" ? expiry : ttlUntil(expiry));
-
-/** @param {Expiry} expiry */
-export const ttlQuery = (expiry) => (expiry === null ? "" : `?ttl=${ttlOf(expiry)}`);
+/** @param {string} route @param {object} body */
+const post = (route, body) =>
+  request(route, { method: "POST", headers: JSON_TYPE, body: JSON.stringify(body), timeoutMs: TIMEOUT_MS });
 
 /** Sends a batch of one, and returns the response's text and its result. @param {string} route @param {object} body */
 async function batch(route, body) {
-  const options = { method: "POST", headers: JSON_TYPE, body: JSON.stringify(body), timeoutMs: TIMEOUT_MS };
-  const text = await (await request(route, options)).text();
+  const text = await (await post(route, body)).text();
   const [result] = JSON.parse(text).results;
   if (result.problem) throw new Problem(result.status, result.problem);
   return { text, result };
@@ -55,8 +47,8 @@ function toValue(kind, body) {
 }
 
 /** @param {Bytes} key @returns {Promise<Entry>} */
-export async function read(key) {
-  const { text, result } = await batch("/batch/get", { keys: [{ base64: toBase64(key) }] });
+export async function read(key, query = "") {
+  const { text, result } = await batch(`/batch/get${query}`, { keys: [{ base64: toBase64(key) }] });
   /** @type {Value["kind"][][]} */
   const kinds = result.conflict_kinds ?? [];
   const hasNumbers = [result.kind, ...kinds.flat()].some((kind) => kind === "json" || kind === "counter");
@@ -75,36 +67,49 @@ export const exists = ({ value, conflicts }) => value !== null || conflicts.leng
 /** @param {Bytes} key @returns {Promise<Why>} */
 export const explain = async (key) => getJson(urlOf("/why", key));
 
-/**
- * Replaces the whole value.
- * @param {Entry} entry @param {{json: Json} | {bytes: Bytes, type: string}} value @param {Expiry} expiry
- */
-export async function put({ key, context }, value, expiry) {
-  const content = "json" in value ? { json: value.json } : { base64: toBase64(value.bytes), content_type: value.type || undefined };
-  const entry = { key: { base64: toBase64(key) }, ...content, context: context || undefined, ttl: ttlOf(expiry) };
-  await batch("/batch/put", { entries: [entry] });
+/** The members of a batch entry or an operation that give its value. @param {Content} content */
+export const valueMembers = (content) =>
+  "json" in content ? { json: content.json } : { base64: toBase64(content.bytes), content_type: content.type || undefined };
+
+/** Replaces the whole value. @param {Entry} entry @param {Content} content @param {Ttl} ttl */
+export async function put({ key, context }, content, ttl) {
+  await batch("/batch/put", {
+    entries: [{ key: { base64: toBase64(key) }, ...valueMembers(content), context: context || undefined, ttl }],
+  });
 }
 
-/** @param {string} method @param {string} url @param {Entry} entry @param {Json} json */
-const send = (method, url, entry, json) =>
-  request(url, { method, headers: { ...JSON_TYPE, ...contextOf(entry) }, body: JSON.stringify(json), timeoutMs: TIMEOUT_MS });
+/** @param {Bytes} key @param {object[]} operations @returns {Promise<{etag?: string}[]>} */
+async function transact(key, operations) {
+  const named = operations.map((operation) => ({ key: { base64: toBase64(key) }, ...operation }));
+  return (await (await post("/transact", { operations: named })).json()).results;
+}
 
 /**
- * Replaces one member of a document.
- * @param {Entry} entry @param {string[]} names @param {Json} json @param {number | null} expiresAt
+ * Reads a key before an edit. Also returns a condition for each path, which holds while the value there is the one that was read.
+ * Each path has its own ETag, so a busy counter elsewhere in the document does not fail the edit.
+ * @param {Bytes} key @param {string[]} paths
  */
-export const putMember = (entry, names, json, expiresAt) =>
-  send("PUT", urlOf("/doc", entry.key, names) + ttlQuery(expiresAt), entry, json);
+export async function readWithConditions(key, paths) {
+  // The tags come first, so that a write between the two requests fails a condition instead of going unseen.
+  const results = await transact(
+    key,
+    paths.map((path) => ({ path })),
+  );
+  const conditions = results.map(({ etag }, index) => ({
+    path: paths[index],
+    ...(etag ? { if_match: etag } : { if_absent: true }),
+  }));
+  return { current: await read(key, "?strict"), conditions };
+}
 
-/**
- * Writes only the changed members, so that the others keep their counters, sets, expiries and concurrent updates.
- * @param {Entry} entry @param {{patch: JsonObject, nulls: string[][]}} changes @param {Expiry} expiry
- */
-export async function putChanges(entry, { patch, nulls }, expiry) {
-  // Building the URLs first fails before anything is written.
-  const [root, ...members] = [[], ...nulls].map((names) => urlOf("/doc", entry.key, names) + ttlQuery(expiry));
-  if (Object.keys(patch).length > 0) await send("PATCH", root, entry, patch);
-  for (const url of members) await send("PUT", url, entry, null);
+/** Applies all of these operations of /transact, or none. @param {Bytes} key @param {object[]} operations */
+export async function commit(key, operations) {
+  try {
+    await transact(key, operations);
+  } catch (error) {
+    if (!(error instanceof Problem && error.status === 412)) throw error;
+    throw new Error("Another client has just changed this key, so nothing was written. Try again.", { cause: error });
+  }
 }
 
 /** @param {Entry} entry @param {boolean} keepsLaterWrites */

@@ -7,7 +7,7 @@ import { confirm, field, input, openForm } from "./dialog.js";
 import { html, toast } from "./dom.js";
 import { expiryField } from "./editor.js";
 import { size } from "./format.js";
-import { contextOf, exists, read, ttlQuery, urlOf } from "./store.js";
+import { contextOf, exists, read, urlOf } from "./store.js";
 import { authorization, token } from "./token.js";
 
 const OPAQUE = "application/octet-stream";
@@ -22,14 +22,14 @@ const objectUrl = (key, value) => `${urlOf("/kv", key)}?object=${encodeURICompon
 /**
  * Stores a blob. Unlike `fetch`, XMLHttpRequest reports the progress of an upload.
  * @param {Entry} entry @param {Blob} blob
- * @param {{type: string, expiresAt: number | null, progress: HTMLProgressElement, signal: AbortSignal}} options
+ * @param {{type: string, ttl: Ttl, progress: HTMLProgressElement, signal: AbortSignal}} options
  * @returns {Promise<void>}
  */
-function send(entry, blob, { type, expiresAt, progress, signal }) {
+function send(entry, blob, { type, ttl, progress, signal }) {
   return new Promise((resolve, reject) => {
     signal.throwIfAborted();
     const upload = new XMLHttpRequest();
-    upload.open("PUT", urlOf("/kv", entry.key) + ttlQuery(expiresAt));
+    upload.open("PUT", `${urlOf("/kv", entry.key)}?ttl=${ttl}`);
     const headers = { "Content-Type": type || OPAQUE, ...contextOf(entry), ...authorization() };
     for (const [name, value] of Object.entries(headers)) upload.setRequestHeader(name, value);
     progress.hidden = false;
@@ -63,7 +63,7 @@ export async function uploadFile(database, prefix) {
     const [file, entry] = [picker.files?.[0], await read(keyIn(database, name.value))];
     if (!file || (exists(entry) && !(await confirm("Replace the value?", [`${name.value} already exists.`], "Replace"))))
       return false;
-    await send(entry, file, { type: type.value.trim(), expiresAt: expiry.read(), progress, signal });
+    await send(entry, file, { type: type.value.trim(), ttl: expiry.read(), progress, signal });
     return true;
   };
   const body = [
@@ -76,15 +76,12 @@ export async function uploadFile(database, prefix) {
   return (await openForm({ title: "Upload a file", body, submit: "Upload", action })) ? keyIn(database, name.value) : null;
 }
 
-/**
- * Writes a large sibling again. Returns true unless the user cancels.
- * @param {Entry} entry @param {LargeValue} value @param {number | null} expiresAt
- */
-export function rewriteObject(entry, value, expiresAt) {
+/** Writes a large sibling again. Returns true unless the user cancels. @param {Entry} entry @param {LargeValue} value */
+export function rewriteObject(entry, value) {
   const progress = progressBar();
   const action = async (/** @type {AbortSignal} */ signal) => {
     const blob = await (await request(objectUrl(entry.key, value))).blob();
-    await send(entry, blob, { type: value.type, expiresAt, progress, signal });
+    await send(entry, blob, { type: value.type, ttl: "keep", progress, signal });
   };
   const body = [html("p", {}, `Keeping this value downloads its ${size(value.length)} and uploads them again.`), progress];
   return openForm({ title: "Keep a large value", body, submit: "Keep", action });
