@@ -111,7 +111,7 @@ def page(tab: Page, faults: list[str], pytestconfig: pytest.Config) -> Iterator[
     if pytestconfig.getoption("--assets-from-disk"):
         tab.route("**/console/*", lambda route: route.fulfill(path=ASSETS / route.request.url.rsplit("/", 1)[1]))
         # The peer's response has the content security policy.
-        tab.route(re.compile(r":\d+/$"), lambda route: route.fulfill(response=route.fetch(), path=ASSETS / "index.html"))
+        tab.route(re.compile(r":\d+/(\?.*)?$"), lambda route: route.fulfill(response=route.fetch(), path=ASSETS / "index.html"))
     yield tab
     tab.unroute_all(behavior="ignoreErrors")
     tab.evaluate("() => { localStorage.clear(); sessionStorage.clear(); }")
