@@ -200,6 +200,12 @@ interface Entry {
   expiresAt: number | null;
 }
 
+/** What a token allows. Without prefixes, it covers all keys. */
+interface Grant {
+  mayWrite: boolean;
+  prefixes: Bytes[];
+}
+
 /** A peer's place and appearance on the ring. */
 interface PeerNode {
   peer: Peer;

@@ -15,6 +15,12 @@ export function textOf(bytes) {
   }
 }
 
+/** @param {Bytes} a @param {Bytes} b */
+export function compareBytes(a, b) {
+  const index = a.findIndex((byte, position) => byte !== b[position]);
+  return index < 0 || index >= b.length ? a.length - b.length : a[index] - b[index];
+}
+
 /** @param {number} byte */
 const hex = (byte) => byte.toString(16).padStart(2, "0");
 

@@ -1,11 +1,12 @@
 // The list of keys, searched by prefix and loaded a page at a time.
 
 import { getJson } from "./api.js";
-import { fromJson, keyLink, keyToUrl } from "./bytes.js";
+import { compareBytes, fromJson, keyLink, keyToUrl } from "./bytes.js";
 import { DATABASES, databaseOf, keyIn, keyName } from "./database.js";
 import { byId, html, messageOf, toast } from "./dom.js";
 import { createKey } from "./editor.js";
 import { plural } from "./format.js";
+import { grant } from "./store.js";
 import { uploadFile } from "./transfer.js";
 
 const PAGE_KEYS = 100;
@@ -18,24 +19,37 @@ const [list, status, more] = ["key-list", "key-status", "more"].map(byId);
 
 /** Counts requests, so that a late response to an earlier one is ignored. */
 let latest = 0;
-/** @type {string | null} */
-let nextUrl = null;
+/** The URL of the next page of each prefix that has more keys, in their order. @type {string[]} */
+let nextUrls = [];
 let typing = 0;
 
-/** @param {string} url @param {boolean} isFirst */
-async function load(url, isFirst) {
+/** Reads about a page of keys, from as many of these URLs as that takes. @param {string[]} urls */
+async function readPage(urls) {
+  const keys = [];
+  const rest = [...urls];
+  while (rest.length > 0 && keys.length < PAGE_KEYS) {
+    /** @type {{keys: BytesJson[], next: string | null}} */
+    const page = await getJson(rest[0]);
+    keys.push(...page.keys.map(fromJson));
+    if (page.next) return { keys, rest: [page.next, ...rest.slice(1)] };
+    rest.shift();
+  }
+  return { keys, rest };
+}
+
+/** @param {string[]} urls @param {boolean} isFirst */
+async function load(urls, isFirst) {
   const number = ++latest;
   more.hidden ||= isFirst;
   try {
-    /** @type {{keys: BytesJson[], next: string | null}} */
-    const page = await getJson(url);
+    const { keys, rest } = await readPage(urls);
     if (number !== latest) return;
-    const links = page.keys.map(fromJson).map((key) => html("a", { href: keyLink(key), class: "data" }, keyName(key)));
+    const links = keys.map((key) => html("a", { href: keyLink(key), class: "data" }, keyName(key)));
     if (isFirst) list.replaceChildren();
     list.append(...links.map((link) => html("li", {}, link)));
     if (!isFirst) links[0]?.focus();
-    nextUrl = page.next;
-    more.hidden = !nextUrl;
+    nextUrls = rest;
+    more.hidden = rest.length === 0;
     showCount();
     markCurrent();
   } catch (error) {
@@ -48,7 +62,7 @@ async function load(url, isFirst) {
 
 function showCount() {
   status.className = "dim";
-  status.textContent = `${plural(list.children.length, "key")}${nextUrl ? " so far" : ""}`;
+  status.textContent = `${plural(list.children.length, "key")}${nextUrls.length > 0 ? " so far" : ""}`;
 }
 
 /** Keeps the other keys, so that the user stays on the same page. @param {Bytes} key */
@@ -59,9 +73,42 @@ export function removeFromList(key) {
   showCount();
 }
 
-function search() {
+/** @param {Bytes} start @param {Bytes} key */
+const covers = (start, key) => databaseOf(start) === databaseOf(key) && start.every((byte, index) => key[index] === byte);
+
+/**
+ * The prefixes of the keys that start with `wanted` and that a token may list, in order.
+ * @param {Bytes} wanted @param {Grant} allowed
+ */
+function allowedPrefixes(wanted, { prefixes }) {
+  if (prefixes.length === 0 || prefixes.some((start) => covers(start, wanted))) return [wanted];
+  const inside = prefixes.filter((start) => covers(wanted, start)).sort(compareBytes);
+  return inside.filter((start, index) => !inside.slice(0, index).some((other) => covers(other, start)));
+}
+
+/** Offers only what the token allows. @param {Grant} allowed */
+function showGrant({ mayWrite, prefixes }) {
+  for (const option of database.options)
+    option.disabled = prefixes.length > 0 && !prefixes.some((start) => databaseOf(start) === option.index);
+  if (database.selectedOptions[0].disabled) database.selectedIndex = databaseOf(prefixes[0]);
+
+  const names = prefixes.filter((start) => databaseOf(start) === database.selectedIndex).map((start) => `“${keyName(start)}”`);
+  const limit = names.length > 0 && !names.includes("“”") ? ` the keys that start with ${names.join(" or ")}` : "";
+  byId("grant").textContent = mayWrite ? limit && `This token is limited to${limit}.` : `This token may only read${limit}.`;
+  byId("grant").hidden = mayWrite && !limit;
+  byId("key-actions").hidden = !mayWrite;
+}
+
+async function search() {
   clearTimeout(typing);
-  return load(`/keys?prefix=${keyToUrl(keyIn(database.selectedIndex, prefix.value))}&limit=${PAGE_KEYS}`, true);
+  const allowed = await grant();
+  showGrant(allowed);
+
+  const starts = allowedPrefixes(keyIn(database.selectedIndex, prefix.value), allowed);
+  await load(
+    starts.map((start) => `/keys?prefix=${keyToUrl(start)}&limit=${PAGE_KEYS}`),
+    true,
+  );
 }
 
 function markCurrent() {
@@ -96,6 +143,11 @@ prefix.addEventListener("input", () => {
   typing = setTimeout(search, TYPING_PAUSE_MS);
 });
 prefix.addEventListener("keydown", (event) => event.key === "Enter" && search());
-more.addEventListener("click", () => nextUrl && load(nextUrl, false));
-byId("create").addEventListener("click", async () => showNew(await createKey(database.selectedIndex, prefix.value)));
-byId("upload").addEventListener("click", async () => showNew(await uploadFile(database.selectedIndex, prefix.value)));
+more.addEventListener("click", () => load(nextUrls, false));
+
+for (const [id, ask] of Object.entries({ create: createKey, upload: uploadFile })) {
+  byId(id).addEventListener("click", async () => {
+    const [start] = allowedPrefixes(keyIn(database.selectedIndex, prefix.value), await grant());
+    showNew(await ask(database.selectedIndex, start ? keyName(start) : prefix.value));
+  });
+}

@@ -10,7 +10,7 @@ import { removeFromList } from "./key-list.js";
 import { hideReplicas, showReplicas } from "./replicas.js";
 import { renderConflicts } from "./siblings.js";
 import { isSortedSet } from "./sorted-set.js";
-import { exists, explain, read, remove } from "./store.js";
+import { exists, explain, grant, read, remove } from "./store.js";
 import { download } from "./transfer.js";
 import { describe, renderValue } from "./value.js";
 
@@ -43,10 +43,10 @@ export async function openKey(key) {
     (error) => number === latest && showReplicas(messageOf(error)),
   );
   try {
-    const entry = await read(key);
+    const [entry, { mayWrite }] = await Promise.all([read(key), grant()]);
     if (number !== latest) return null;
     const why = explained.catch(() => null);
-    show(entry, why, title, reload);
+    show(entry, why, { title, reload, mayWrite });
     return entry;
   } catch (error) {
     if (number === latest) fill(panel, html("header", {}, title, reload), html("p", { class: "notice bad" }, messageOf(error)));
@@ -67,8 +67,11 @@ async function reportWrite(key, outcome) {
   else toast(outcome);
 }
 
-/** @param {Entry} entry @param {Promise<Why | null>} why @param {HTMLElement} title @param {HTMLElement} reload */
-function show(entry, why, title, reload) {
+/**
+ * @param {Entry} entry @param {Promise<Why | null>} why
+ * @param {{title: HTMLElement, reload: HTMLElement, mayWrite: boolean}} view
+ */
+function show(entry, why, { title, reload, mayWrite }) {
   const { key, value, conflicts } = entry;
   const edit = async () => (await editValue(entry, await why)) && reportWrite(key, "Saved");
   const erase = async () => {
@@ -86,10 +89,10 @@ function show(entry, why, title, reload) {
   const actions = html(
     "div",
     { class: "actions" },
-    (whole?.kind === "json" || whole?.kind === "bytes") && button("Edit", edit, { class: "primary" }),
+    mayWrite && (whole?.kind === "json" || whole?.kind === "bytes") && button("Edit", edit, { class: "primary" }),
     whole && button("Download", () => download(key, whole)),
     reload,
-    exists(entry) && button("Delete", erase, { class: "risky" }),
+    mayWrite && exists(entry) && button("Delete", erase, { class: "risky" }),
   );
   const facts = html(
     "p",
@@ -105,7 +108,7 @@ function show(entry, why, title, reload) {
     panel,
     html("header", {}, title, actions),
     exists(entry) ? facts : remark("This key does not exist."),
-    ...renderConflicts(entry, why, () => reportWrite(key, "Resolved")),
+    ...renderConflicts(entry, why, mayWrite ? () => reportWrite(key, "Resolved") : null),
     value && conflicts.length > 0 && html("h3", {}, `${isSorted ? "Members" : "Fields"} without conflicts`),
     value && renderValue(value),
     value?.kind === "counter" && remark("Change a counter with henge incr, or INCR over the Redis protocol."),

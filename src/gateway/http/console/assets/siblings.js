@@ -42,13 +42,13 @@ async function keep(entry, why, path, value, signal) {
   return true;
 }
 
-/** @param {Entry} entry @param {Promise<Why | null>} why @param {() => void} onResolved */
+/** @param {Entry} entry @param {Promise<Why | null>} why @param {(() => void) | null} onResolved Null if read-only. */
 export function renderConflicts(entry, why, onResolved) {
   return entry.conflicts.map(({ path, values }) => {
     // An object's JSON omits the conflicts inside it, so writing it back would delete them.
     const hasInner = entry.conflicts.some((other) => other.path !== path && isWithin(other.path, path));
     const cards = values.map((value, index) => {
-      const resolve = async () => (await keep(entry, await why, path, value)) && onResolved();
+      const resolve = async () => (await keep(entry, await why, path, value)) && onResolved?.();
       const isPartial = hasInner && value.kind === "json" && isObject(value.json);
       return html(
         "article",
@@ -58,9 +58,10 @@ export function renderConflicts(entry, why, onResolved) {
         html(
           "div",
           { class: "actions" },
-          isPartial
-            ? html("span", { class: "dim" }, "To keep this one, resolve the conflicts inside it.")
-            : button("Keep this", resolve, { class: "primary" }),
+          onResolved &&
+            (isPartial
+              ? html("span", { class: "dim" }, "To keep this one, resolve the conflicts inside it.")
+              : button("Keep this", resolve, { class: "primary" })),
           !path && button("Download", () => download(entry.key, value)),
         ),
       );
@@ -73,8 +74,8 @@ export function renderConflicts(entry, why, onResolved) {
       path && html("code", { class: "data" }, path),
     );
     const merge = async () =>
-      (await composeValue(values[0], async (value, signal) => keep(entry, await why, path, value, signal))) && onResolved();
-    const actions = !hasInner && html("div", { class: "actions" }, button("Type a merged value", merge));
+      (await composeValue(values[0], async (value, signal) => keep(entry, await why, path, value, signal))) && onResolved?.();
+    const actions = onResolved && !hasInner && html("div", { class: "actions" }, button("Type a merged value", merge));
     return html("section", { class: "conflict" }, heading, html("div", { class: "siblings" }, ...cards), actions);
   });
 }

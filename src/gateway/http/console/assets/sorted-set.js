@@ -1,6 +1,6 @@
 // Sorted sets. A peer returns one as a JSON object whose numbers have a special spelling (docs/reference/redis.md).
 
-import { elementBytes } from "./bytes.js";
+import { compareBytes, elementBytes } from "./bytes.js";
 import { isObject } from "./json.js";
 
 /** @param {Json} json */
@@ -22,12 +22,6 @@ export const scoreText = (json) => String(scoreOf(json)).replace("Infinity", "in
 export function ranked(set) {
   const members = Object.entries(set).map(([name, json]) => ({ member: elementBytes(name), json, score: scoreOf(json) }));
   return members.sort((a, b) => (a.score === b.score ? compareBytes(a.member, b.member) : a.score - b.score));
-}
-
-/** @param {Bytes} a @param {Bytes} b */
-function compareBytes(a, b) {
-  const index = a.findIndex((byte, position) => byte !== b[position]);
-  return index < 0 || index >= b.length ? a.length - b.length : a[index] - b[index];
 }
 
 /** Spells the numbers of an edited sorted set as scores, so that it remains one. @param {JsonObject} set */

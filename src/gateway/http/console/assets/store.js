@@ -5,9 +5,26 @@
 
 import { Problem, TIMEOUT_MS, getJson, request } from "./api.js";
 import { fromJson, keyText, keyToUrl, toBase64 } from "./bytes.js";
+import { keyIn } from "./database.js";
 import { parseJson } from "./json.js";
+import { token } from "./token.js";
 
 const JSON_TYPE = { "Content-Type": "application/json" };
+
+/** @type {{token: string, grant: Promise<Grant>} | null} */
+let known = null;
+
+/** What the token allows. If the peer does not say, the console offers everything, and shows the refusals. */
+export function grant() {
+  /** @param {{rights: string, prefixes: {db: number, prefix: BytesJson}[]}} body */
+  const parse = ({ rights, prefixes }) => ({
+    mayWrite: rights !== "read",
+    prefixes: prefixes.map(({ db, prefix }) => keyIn(db, keyText(fromJson(prefix)))),
+  });
+  if (known?.token !== token())
+    known = { token: token(), grant: getJson("/grant").then(parse, () => ({ mayWrite: true, prefixes: [] })) };
+  return known.grant;
+}
 
 /** @param {string} route @param {Bytes} key */
 export function urlOf(route, key) {
