@@ -671,6 +671,8 @@ rules! {
     PartOutlivesKey("part_outlives_key", "peer", Gate),
     /// A patch gives a field that has a TTL of its own the later expiry of the key.
     FieldTakesKeyExpiry("field_takes_key_expiry", "coordinator", Gate),
+    /// A put that keeps its key's expiry turns an unchanged counter into a plain number.
+    RevisionFlattens("revision_flattens", "coordinator", Gate),
     /// A patch replaces bytes.
     PatchDiscardsBytes("patch_discards_bytes", "coordinator", Gate),
     /// A delete without a context is not ordered with transactions.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The patch that turns what was read into `new`. `None` if only a put can do that, as for siblings or a new `null`.
-pub(crate) fn difference(found: &Found, new: &Body) -> Option<Bytes> {
+pub(super) fn difference(found: &Found, new: &Body) -> Option<Bytes> {
     let (Some(Value::Json(old)), Body::Json(new)) = (&found.value, new) else { return None };
     if !found.conflicts.is_empty() || found.hidden > 0 {
         return None;

@@ -10,7 +10,7 @@
 mod attempts;
 mod backend;
 pub(crate) mod buckets;
-pub(crate) mod difference;
+mod difference;
 pub(crate) mod element;
 mod filter;
 mod follower;

@@ -31,8 +31,8 @@ impl Swap {
     }
 
     /// Calls `change` with the current value, and writes the body that it returns. Bytes keep the old content type, and of a
-    /// document only the difference is written. Returns the last
-    /// attempt's verdict with the other result of `change`, or `None` if `change` declined to write.
+    /// document only the difference is written. Returns the last attempt's verdict with the other result of `change`, or `None` if
+    /// `change` declined to write.
     pub async fn run<T, E: From<Failure>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
         &self,
         backend: &impl Backend,

@@ -4,7 +4,7 @@ use super::increment::Increment;
 use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
 use crate::message::operation::Edit;
 use crate::message::{
-    Change, Condition, ETag, Expiry, Failure, KeyRead, KeyStep, PlainWrite, Quorum, Receipt, Reply, Request, StepWrite,
+    Change, Condition, ETag, Expiry, Failure, Found, KeyRead, KeyStep, PlainWrite, Quorum, Receipt, Reply, Request, StepWrite,
     TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
 };
 use bytes::Bytes;
@@ -135,18 +135,30 @@ impl Write {
         }
     }
 
+    /// Sends a put that revises what a read has found: its fields keep their expiries, and unchanged counters
+    /// and sets stay what they are. Requires: the write has the context of that read, and no guard.
+    pub(crate) async fn revise(self, found: &Found, backend: &impl Backend) -> Result<Written, Failure> {
+        // That read has given the expiry of the first field to end, and new fields need that of the last.
+        let mut expires_at = found.expires_at();
+        if !expires_at.is_never() {
+            let summary = Read { r: self.options.w, ..self.summary_read() }.send(backend).await?.into_found();
+            expires_at = summary.map_or(expires_at, |summary| summary.expires_at());
+        }
+
+        let expiry = WriteExpiry::AsRead(KeyRead { expires_at: Some(expires_at), is_majority: false });
+        Written::of(backend.call(self.with_expiry(expiry)).await)
+    }
+
     /// Reads the expiry that the write is to keep, from a majority of owners. A transaction would ignore W, and a patch's context.
     async fn read_expiry(&self, backend: &impl Backend) -> Result<WriteExpiry, Failure> {
-        let read = Read {
-            part: Part::SUMMARY,
-            // A stale replica may have an expiry that has been extended since.
-            consistency: Consistency::Strict,
-            last_writer_wins: true,
-            deadline_ms: self.options.deadline_ms,
-            ..Read::of(self.key.clone())
-        };
+        // A stale replica may have an expiry that has been extended since.
+        let read = Read { consistency: Consistency::Strict, ..self.summary_read() };
         let expires_at = read.send(backend).await?.into_found().map(|found| found.expires_at());
         Ok(WriteExpiry::AsRead(KeyRead { expires_at, is_majority: true }))
+    }
+
+    fn summary_read(&self) -> Read {
+        Read { part: Part::SUMMARY, last_writer_wins: true, deadline_ms: self.options.deadline_ms, ..Read::of(self.key.clone()) }
     }
 
     #[inline]

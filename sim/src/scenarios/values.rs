@@ -191,3 +191,19 @@ pub(super) fn delete_meets_a_renewal(seed: u64, print_trace: bool) -> Vec<Violat
     expect_values(&mut world, &[]);
     finish(world)
 }
+
+/// A client puts back a document whose counter it has not changed, and another has incremented meanwhile.
+pub(super) fn revision_meets_an_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    let count_visit =
+        |world: &mut World| write(world, Change::Increment { path: "visits".into(), amount: 1 }, WriteOptions::default());
+    put(&mut world, r#"{"user":1}"#, Expiry::Never);
+    count_visit(&mut world);
+    let Some(Reply::Found(read)) = world.read_siblings(KEY, "") else { return world.violations };
+    count_visit(&mut world);
+
+    let options = WriteOptions { expiry: Some(Expiry::Keep), context: read.context, ..WriteOptions::default() };
+    write(&mut world, Change::Put(Body::Json(r#"{"user":2,"visits":1}"#.into())), options);
+    expect_values(&mut world, &[Value::Json(r#"{"user":2,"visits":2}"#.into())]);
+    finish(world)
+}

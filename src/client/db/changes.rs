@@ -113,7 +113,7 @@ impl Changes {
         self
     }
 
-    /// Reports only the newest of conflicting values, field by field. The others are kept in the store.
+    /// Reports only the newest of conflicting values. The others are kept in the store.
     pub fn last_writer_wins(mut self) -> Self {
         self.follower.request.last_writer_wins = true;
         self

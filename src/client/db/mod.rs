@@ -52,7 +52,8 @@ pub struct Db {
 impl Db {
     /// Reads a key; `None` if it does not exist. Documents, counters and sets are returned as JSON text.
     ///
-    /// Fails with [`Error::Conflict`] if concurrent writes left siblings. A value above 1 MiB needs [`get_stream`](Db::get_stream).
+    /// Needs a majority of the key's owners, unless it is [`sloppy`](GetBuilder::sloppy). Fails with [`Error::Conflict`] if
+    /// concurrent writes left siblings. A value above 1 MiB needs [`get_stream`](Db::get_stream).
     pub fn get(&self, key: impl AsRef<[u8]>) -> GetBuilder<Bytes> {
         GetBuilder::new(self, copy(key), Ok)
     }
@@ -123,7 +124,7 @@ impl Db {
     /// Reads a key's siblings, calls `resolve` once, then writes and returns its result. A missing key has no siblings.
     ///
     /// This is not [`compare_and_swap`](Db::compare_and_swap). The write supersedes only the versions read; a concurrent write
-    /// survives as a sibling for the next update to resolve. Like [`put`](Db::put), it replaces the key's expiry.
+    /// survives as a sibling for the next update to resolve. The value keeps its expiry.
     ///
     /// ```no_run
     /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
@@ -140,8 +141,8 @@ impl Db {
 
     /// Like [`update`](Db::update), for documents. [`Siblings::values`] describes the input of `resolve`.
     ///
-    /// The whole document is rewritten: fields that `T` ignores are dropped, and counters and sets become plain JSON. If a sibling
-    /// is not a `T`, the call fails with [`Error::Json`] and writes nothing.
+    /// Fields that `T` ignores are dropped. The others keep their expiries, and unchanged counters and sets stay what they are. If
+    /// a sibling is not a `T`, the call fails with [`Error::Json`] and writes nothing.
     ///
     /// ```no_run
     /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {

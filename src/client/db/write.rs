@@ -4,7 +4,6 @@ use super::builder::ConditionalBuilder;
 use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum, Receipt};
-use crate::ops::difference::difference;
 use crate::ops::{Change, Guard, Write, WriteOptions, Written, invalid};
 use bytes::Bytes;
 use std::time::Duration;
@@ -243,13 +242,11 @@ impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
             let value = resolve(values);
             let body = encode(&value)?;
 
-            let (change, expiry) = match found.filter(|_| options.expiry.is_none()) {
-                Some(found) if let Some(patch) = difference(&found, &body) => (Change::Merge(patch), None),
-                // Keeping an expiry takes a majority, so it is asked for only if there is one.
-                Some(found) if !found.expires_at().is_never() => (Change::Put(body), Some(Expiry::Keep)),
-                _ => (Change::Put(body), options.expiry),
+            let write = Write { key, change: Change::Put(body), options: WriteOptions { context: context.0, ..options } };
+            match found.filter(|_| write.options.expiry.is_none()) {
+                Some(found) => write.revise(&found, &db.client).await?.into_receipt()?,
+                None => write.send(&db.client).await?.into_receipt()?,
             };
-            send(db, key, change, WriteOptions { context: context.0, expiry, ..options }).await?;
             Ok(value)
         })
     }

@@ -1,10 +1,13 @@
-//! A *revision* is a put on the condition that the value is still as its client has read it.
+//! A *revision* is the put of a value that its client has read and changed. It has the ETag of that read, or else its context and
+//! expiry.
 //!
 //! That client has got counters and sets as JSON numbers and arrays. Where it sends one back unchanged, the stored versions stay.
 //! Otherwise an edit of another field would turn them into plain values, which no longer take concurrent changes.
 
 use super::{Draft, Intent, View};
-use crate::vclock::{DocumentEdit, DotSet, Kind, Leaf, Path, Value, copies, render, subtree};
+use crate::broken::mutant;
+use crate::vclock::version::Version;
+use crate::vclock::{DocumentEdit, DotSet, Entry, Kind, Leaf, Path, SignedContext, Value, copies, render, subtree};
 
 impl Intent {
     /// The sorted paths of the counters and sets to which the write gives the value that they have.
@@ -16,7 +19,7 @@ impl Intent {
         };
 
         let is_unchanged = |leaf: &&Leaf| {
-            let is_crdt = subtree(view.entry.live(), &leaf.path).iter().any(|old| matches!(old.kind, Kind::Amount | Kind::Element));
+            let is_crdt = subtree(view.entry.live(), &leaf.path).iter().any(is_crdt_part);
             let stored = || render(view.entry, &leaf.path, view.wall_ms, false)?.value;
             let is_equal =
                 |value: Value| matches!(value, Value::Counter(_) | Value::Set(_)) && copies::to_bytes(&value) == leaf.value;
@@ -27,6 +30,18 @@ impl Intent {
 }
 
 impl Draft {
+    /// Spares the counters and sets to which a put gives the value that its client has read, whatever was added to them since.
+    pub(crate) fn revise(&mut self, intent: &Intent, view: View<'_>, signed: &SignedContext) {
+        mutant!(RevisionFlattens, return);
+        if !view.entry.live().iter().any(is_crdt_part) {
+            return;
+        }
+
+        let seen = view.entry.live().iter().filter(|version| signed.live.contains(version.dot)).cloned();
+        let as_read = Entry::new(Vec::from_iter(seen), DotSet::new());
+        self.spare(&intent.unchanged_crdts(View { entry: &as_read, ..view }), view);
+    }
+
     /// Neither writes nor supersedes anything at these sorted paths.
     pub(crate) fn spare(&mut self, paths: &[Path], view: View<'_>) {
         let spared: DotSet = paths.iter().flat_map(|path| subtree(view.entry.live(), path)).map(|version| version.dot).collect();
@@ -38,4 +53,8 @@ impl Draft {
         self.kept = self.kept.iter().zip(&self.leaves).filter(|(_, leaf)| is_written(leaf)).map(|(kept, _)| *kept).collect();
         self.leaves.retain(|leaf| is_written(leaf));
     }
+}
+
+fn is_crdt_part(version: &Version) -> bool {
+    matches!(version.kind, Kind::Amount | Kind::Element)
 }

@@ -8,7 +8,7 @@ use super::operation::PendingWrite;
 use super::prepare::{NotPrepared, as_view};
 use super::prior_read::{Extent, PriorRead, live_majority};
 use crate::broken::mutant;
-use crate::coordinator::View;
+use crate::coordinator::{Intent, View};
 use crate::message::{KeyRead, PlainWrite, WriteExpiry};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -75,6 +75,12 @@ impl PendingWrite {
             self.expires_at = expires_at.unwrap_or(ExpiresAt::NEVER);
             self.kept = Some(KeyRead { expires_at, is_majority: self.has_read_majority(Extent::OwnPaths) });
         }
+    }
+
+    /// True for a put that keeps the expiry of what it replaces, other than Redis's KEEPTTL.
+    #[inline]
+    pub(super) fn is_revision(&self) -> bool {
+        self.kept.is_some() && !self.is_type_checked && matches!(self.intent, Intent::Whole(_))
     }
 
     /// True if the write needs a sample of a collection, which shows the expiry of all of it.

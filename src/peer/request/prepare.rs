@@ -341,6 +341,9 @@ impl Requests {
             Ok(draft) => draft,
             Err(error) => return Err(not_prepared(error)),
         };
+        if let Some(signed) = signed.filter(|_| pending.is_revision()) {
+            draft.revise(intent, view, signed);
+        }
         // The size limits apply to the whole collection, including the part that was not read.
         draft.count_omitted(view, signed, omitted).map_err(|error| not_prepared(error.into()))?;
         if let Some(superseded) = pending.repeated_delete() {

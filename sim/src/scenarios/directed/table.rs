@@ -1400,6 +1400,11 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "a stale owner patches bytes", run: values::stale_owner_patches_bytes, detects: &[Rule::PatchDiscardsBytes] },
     Directed { name: "two whole puts have one context", run: values::whole_puts_race, detects: &[Rule::WholeValuesBlend] },
+    Directed {
+        name: "a revision meets an increment",
+        run: values::revision_meets_an_increment,
+        detects: &[Rule::RevisionFlattens],
+    },
     Directed { name: "a delete meets a renewal", run: values::delete_meets_a_renewal, detects: &[Rule::DeleteUnordered] },
     Directed { name: "an increment loses its lock", run: lost_locks::increment_loses_its_lock, detects: &[Rule::IncrementPlain] },
     Directed {
