@@ -46,7 +46,7 @@ pub(super) struct EntryResult {
     ttl: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hidden: Option<u32>,
-    /// Fallback nodes among the responders. If there were any, the value may be stale.
+    /// Fallback nodes among the responders. If there were any, the value may be stale, or a read may miss the write.
     #[serde(skip_serializing_if = "Option::is_none")]
     stood_in: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,7 +86,11 @@ impl EntryResult {
 
     fn written(key: &[u8], status: StatusCode, result: Result<Written, Failure>) -> EntryResult {
         match result.and_then(Written::into_receipt) {
-            Ok(receipt) => EntryResult { context: Some(SignedContext::to_text(&receipt.context)), ..EntryResult::new(key, status) },
+            Ok(receipt) => EntryResult {
+                stood_in: Some(receipt.stood_in.len() as u8).filter(|count| *count > 0),
+                context: Some(SignedContext::to_text(&receipt.context)),
+                ..EntryResult::new(key, status)
+            },
             Err(failure) => EntryResult::failed(key, &failure.into()),
         }
     }

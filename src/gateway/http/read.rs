@@ -31,7 +31,7 @@ use std::ops::Range;
 /// Number of siblings hidden by last-writer-wins.
 const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
 /// Number of fallback nodes among the responders. If present, newer versions may exist.
-const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-stood-in");
+pub(super) const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-stood-in");
 /// Seconds until the first part of the value expires.
 const TTL: HeaderName = HeaderName::from_static("henge-ttl");
 

@@ -6,7 +6,7 @@ use super::diagnostics::fetch_ring;
 use super::key_path::KeyPath;
 use super::problem::{Kind, Problem};
 use super::query::Query;
-use super::read::json_response;
+use super::read::{FALLBACK_COUNT, json_response};
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
@@ -99,6 +99,9 @@ impl WriteRequest {
 
         if let Some(receipt) = receipt {
             set_context_header(response.headers_mut(), &receipt.context);
+            if !receipt.stood_in.is_empty() {
+                response.headers_mut().insert(FALLBACK_COUNT, receipt.stood_in.len().into());
+            }
             if matches!(self.options.expiry, Some(Expiry::After(_))) && receipt.dots.is_empty() {
                 response.headers_mut().insert(NOTE, HeaderValue::from_static(UNUSED_TTL));
             }
