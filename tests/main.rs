@@ -26,6 +26,7 @@ mod format5;
 mod format6;
 mod format7;
 mod format8;
+mod format9;
 mod gitea;
 mod gossip;
 mod guide;

@@ -40,8 +40,8 @@ async fn online_and_offline_backups_have_the_bucket_of_their_prefix() {
     s3.call("PUT /kept-not").ok();
 
     let [online, offline, plain] = ["online", "offline", "plain"].map(|name| path(&source, name));
-    assert_contains(&run(&source, &["backup", &online, "--prefix", "kept/", "--json"]).await, &[r#""format":6"#, r#""keys":4"#]);
-    assert_contains(&run(&source, &["backup", &plain, "--prefix", "other/", "--json"]).await, &[r#""format":2"#]);
+    assert_contains(&run(&source, &["backup", &online, "--prefix", "kept/", "--json"]).await, &[r#""format":7"#, r#""keys":4"#]);
+    assert!(!run(&source, &["backup", &plain, "--prefix", "other/"]).await.contains("S3 bucket"));
     source.peers[0].stop().await;
     run(&source, &["backup", &offline, "--prefix", "kept/", "--from-dir", &source.peers[0].dir.display().to_string()]).await;
 
