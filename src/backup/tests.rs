@@ -108,8 +108,8 @@ fn a_missing_or_repeated_block_and_trailing_data_are_damage() {
 
 #[test]
 fn a_later_format_is_not_taken_for_damage() {
-    let fields = b"HENGEBAK\x07\0\0\0";
-    assert!(matches!(read_all(&[&fields[..], &crc32c::crc32c(fields).to_le_bytes()].concat()), Err(ReadError::Newer(7))));
+    let fields = b"HENGEBAK\x08\0\0\0";
+    assert!(matches!(read_all(&[&fields[..], &crc32c::crc32c(fields).to_le_bytes()].concat()), Err(ReadError::Newer(8))));
 }
 
 #[test]

@@ -111,7 +111,7 @@ pub(super) async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bo
 }
 
 /// The read of a check that precedes a command.
-fn lookup_of(key: &[u8], path: &str) -> Read {
+pub(super) fn lookup_of(key: &[u8], path: &str) -> Read {
     Read { part: Part::Path(path.to_owned()), deadline_ms: LOOKUP_DEADLINE_MS, ..Read::of(key.to_vec().into()) }
 }
 

@@ -125,7 +125,7 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_R", value_name = "R", value_parser = parse_quorum, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
     pub resp_r: Option<Quorum>,
-    /// Replicas that a plain Redis write waits for; below a majority, writes are not ordered [default: quorum]
+    /// Replicas that a plain Redis write waits for; with any but a majority, INCR may repeat a number [default: quorum]
     #[arg(long, env = "HENGE_RESP_W", value_name = "W", value_parser = parse_quorum, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
     pub resp_w: Option<Quorum>,

@@ -7,7 +7,8 @@ use super::key_path::{Database, KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
-use crate::ops::{Change, Write};
+use crate::message::{Failure, Found, Value};
+use crate::ops::{Change, Lookup, Part, Read, Write};
 use crate::vclock::Path;
 use bytes::Bytes;
 
@@ -66,6 +67,7 @@ async fn write(update: Write, args: &Args, client: &Client, json: bool) -> Resul
         _ => {}
     }
 
+    check_not_bytes(&update.key, client).await?;
     let receipt = args.condition.write("patched", update, &args.flags, client, json).await?;
     if args.ttl.is_some() && receipt.is_some_and(|receipt| receipt.dots.is_empty()) {
         output::eprint_line(
@@ -74,6 +76,17 @@ async fn write(update: Write, args: &Args, client: &Client, json: bool) -> Resul
         );
     }
     Ok(())
+}
+
+/// The coordinator checks this too, unless it has protocol 9. Then it would discard the bytes.
+async fn check_not_bytes(key: &Bytes, client: &Client) -> Result<(), Failure> {
+    let summary = Read { part: Part::SUMMARY, ..dotted_key::lookup_of(key, "") }.send(client).await;
+    match summary {
+        Ok(Lookup::Found(Found { value: Some(Value::Bytes(_) | Value::Typed(_)), stood_in: 0, .. })) => {
+            Err(Failure::not_a_document("bytes"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn request(args: &Args) -> Result<Write, Exit> {

@@ -31,10 +31,7 @@ pub(crate) enum PrepareError {
     InsideSet(Path),
     #[error("{} holds {found}, not {expected}; nothing was written. To change its type, replace or delete it", subject(path))]
     WrongType { path: Path, found: &'static str, expected: &'static str },
-    #[error(
-        "the key holds {0}, not a document, and a patch would discard that; nothing was written. To store JSON as a document, put \
-         it whole with the type application/json, or with Redis's JSON.SET"
-    )]
+    #[error("{}", Failure::not_a_document(.0).message)]
     NotADocument(&'static str),
     #[error("{} has siblings; nothing was written. Read it, and write one value with the context of that read", subject(.0))]
     HasSiblings(Path),
@@ -67,7 +64,7 @@ impl From<PrepareError> for Failure {
                 return Failure::new(FailureKind::Unavailable, message);
             }
             PrepareError::PlainInteger(_) => return Failure::plain_integer(error),
-            PrepareError::NotADocument(_) => return Failure::not_a_document(error),
+            PrepareError::NotADocument(found) => return Failure::not_a_document(found),
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
             | PrepareError::HasSiblings(_)
             | PrepareError::ArrayConflict(_)

@@ -148,7 +148,7 @@ fn a_patch_of_an_array_element_tells_its_own_condition_from_the_clients() {
             run(Patch { key: KEY, path: Path::parse("a.0").unwrap(), json: r#"{"y":2}"#.into(), options, key_expiry: None }
                 .send(&backend));
         let mutation = backend.transactions.take().remove(1).to_client_form().unwrap().operations.remove(0).mutation;
-        assert_eq!(mutation, Some(Mutation::Set("a.0".into(), r#"{"x":1,"y":2}"#.into(), Expiry::Never)));
+        assert_eq!(mutation, Some(Mutation::Set("a.0".into(), r#"{"x":1,"y":2}"#.into(), Expiry::Keep)));
         result
     };
     assert!(matches!(patch(None), Ok(Verdict::Applied { .. })));

@@ -484,6 +484,12 @@ pub(super) fn bytes(text: &str) -> Bytes {
 
 pub(super) const NONE: Bytes = Bytes::new();
 
+/// A write with another quorum. At W = 1 a patch does not read first, and only at the default is a delete a transaction.
+pub(super) fn with_w(w: Quorum, request: Request) -> Request {
+    let Request::Write(write) = request else { panic!("{request:?} is not a write") };
+    Request::Write(PlainWrite { w, ..write })
+}
+
 /// Submits requests to a peer as one batch and returns their ids.
 pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, node: usize, requests: [Request; N]) -> [u64; N] {
     let ids = std::array::from_fn(|n| cluster.requests + 1 + n as u64);

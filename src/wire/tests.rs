@@ -267,10 +267,13 @@ fn a_hello_without_a_common_version_is_rejected() {
     assert_eq!(ours.negotiate(Versions { min: 5, max: 9 }), None);
     assert_eq!(ours.negotiate(Versions { min: 0, max: 1 }), None);
     // A hello from a later version, of which only the first three fields are understood.
-    let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x0a\x0b\x80", b"and more");
+    let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x0b\x0c\x80", b"and more");
     let error = decode_hello(&later).unwrap_err();
     assert_eq!(Refused::hello(&error).code, RefusalCode::Version);
-    assert_eq!(error.to_string(), "the remote side supports protocol versions 10 to 11 and this side 9 to 9; update the older one");
+    assert_eq!(
+        error.to_string(),
+        "the remote side supports protocol versions 11 to 12 and this side 9 to 10; update the older one"
+    );
     assert!(!Refused::hello(&error).is_from_too_old_peer());
     let foreign = raw_frame(Kind::Hello as u8, 0, b"\x93\xa4HNGX\x01\x01", b"");
     assert_eq!(Refused::hello(&decode_hello(&foreign).unwrap_err()).code, RefusalCode::NoHello);

@@ -43,10 +43,12 @@ fn a_put_keeps_its_absolute_time() {
 }
 
 #[test]
-fn a_string_is_incremented_in_a_transaction_and_only_under_the_lock() {
-    let mut locked = start(Operation::Add(1), Isolation::Locked, Quorum::Default);
+fn an_increment_is_a_transaction_unless_its_w_is_not_a_majority() {
+    assert!(matches!(start(Operation::Add(1), Isolation::Locked, Quorum::Default).step(), Step::Transact(_)));
+
+    let mut locked = start(Operation::Add(1), Isolation::LockedBeyondMajority, Quorum::All);
     assert_eq!(locked.advance(found(Contents::Leaf, 0), NOW_MS), None);
-    assert!(matches!(locked.step(), Step::Transact(_)));
+    assert!(matches!(locked.step(), Step::Transact(_)), "a string needs one all the same");
 
     let mut unordered = start(Operation::Add(1), Isolation::Unordered, Quorum::Exactly(1));
     assert_eq!(unordered.advance(found(Contents::Leaf, 0), NOW_MS).unwrap().result, Err(OperationError::NeedsTransaction));

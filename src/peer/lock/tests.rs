@@ -57,20 +57,20 @@ fn begin_put(cluster: &mut TestCluster, node: usize, json: &str) -> u64 {
     begin(cluster, node, put(KEY, json, &Bytes::new()))
 }
 
-fn begin_increment(cluster: &mut TestCluster, node: usize) -> u64 {
+fn begin_addition(cluster: &mut TestCluster, node: usize, member: &str) -> u64 {
     cluster.requests += 1;
-    let updates = vec![KeyUpdate { key: bytes(KEY), operation: Operation::Add(1) }];
+    let updates = vec![KeyUpdate { key: bytes(KEY), operation: Operation::AddMembers([bytes(member)].into()) }];
     let call = Call::Updates(UpdateCall { updates, ..UpdateCall::default() });
     cluster.step(node, Event::Call { from: Origin { client: 1, request: cluster.requests }, call });
     cluster.run();
     cluster.requests
 }
 
-/// Asserts the new count. Returns true if the read has asked another replica.
-fn increment_to(cluster: &mut TestCluster, node: usize, count: i128) -> bool {
+/// Adds a member that must be new. Returns true if the read has asked another replica.
+fn add(cluster: &mut TestCluster, node: usize, member: &str) -> bool {
     cluster.take_sent();
-    let id = begin_increment(cluster, node);
-    assert_eq!(cluster.update_replies[&id][0].result, Ok(Outcome::Number(count)));
+    let id = begin_addition(cluster, node, member);
+    assert_eq!(cluster.update_replies[&id][0].result, Ok(Outcome::Changed([bytes(member)].into())));
     cluster.take_sent().iter().any(|(_, message)| matches!(message, PeerMessage::Fetch(_) | PeerMessage::Confirm(_)))
 }
 
@@ -111,11 +111,11 @@ fn long_queue_keeps_its_order_while_it_moves() {
 #[test]
 fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
     let (mut cluster, [a, b, ..]) = cluster();
-    for (is_stale, count) in [(false, 1), (true, 3)] {
+    for (is_stale, [first, second]) in [(false, ["a", "b"]), (true, ["c", "d"])] {
         cluster.filter = Box::new(move |to, message| !is_stale || to != b || !message.is_write());
-        increment_to(&mut cluster, a, count);
+        add(&mut cluster, a, first);
         cluster.filter = Box::new(|_, _| true);
-        assert_eq!(increment_to(&mut cluster, b, count + 1), is_stale);
+        assert_eq!(add(&mut cluster, b, second), is_stale);
     }
 }
 
@@ -124,7 +124,7 @@ fn holder_without_a_replica_delegates_to_a_nearer_owner() {
     let (mut cluster, [a, b, c, x]) = cluster();
     let move_away = |cluster: &mut TestCluster| [a, b].map(|far| cluster.set_round_trip(x, far, 60));
     move_away(&mut cluster);
-    assert!(!increment_to(&mut cluster, x, 1), "the grant is the second response");
+    assert!(!add(&mut cluster, x, "a"), "the grant is the second response");
 
     move_away(&mut cluster);
     let write = begin_put(&mut cluster, x, "1");
@@ -221,7 +221,7 @@ fn cohort_waits_briefly_for_a_silent_server() {
 fn call_that_waited_through_a_very_long_pause_writes_nothing() {
     let (mut cluster, [a, b, c, _]) = cluster();
     begin_put(&mut cluster, c, "1");
-    let late = begin_increment(&mut cluster, b);
+    let late = begin_addition(&mut cluster, b, "a");
     cluster.now.monotonic_ms += 2 * STALE_MS;
     cluster.step(b, Event::Wake);
     cluster.step(b, Event::LinkDown { member: cluster.id(a) });

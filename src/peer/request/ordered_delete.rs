@@ -43,6 +43,10 @@ impl PendingWrite {
         if !self.needs_order || !cx.cluster.is_holder(self.partition) || self.deleted_amounts(entry).next().is_some() {
             return Ok(());
         }
+        // The removal of an element writes the rest of its array, which a concurrent change meets as a sibling.
+        if self.intent.target().is_some_and(|path| entry.live().iter().any(|version| version.is_array_above(path))) {
+            return Ok(());
+        }
         if entry.live().iter().any(|version| self.intent.deletes(&version.path)) || self.has_read_majority(Extent::OwnPaths) {
             return Err(NotPrepared::NeedsOrder);
         }

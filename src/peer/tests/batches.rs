@@ -157,7 +157,7 @@ fn patch_that_names_many_paths_has_a_message_of_its_own() {
     let mut cluster = TestCluster::new(3);
     let removal = |paths: usize| {
         let members = Vec::from_iter((0..paths).map(|number| format!(r#""absent {number}":null"#)));
-        let Request::Write(base) = set("k", "a", "1", &NONE) else { unreachable!() };
+        let Request::Write(base) = with_w(Quorum::Exactly(1), set("k", "a", "1", &NONE)) else { unreachable!() };
         Request::Write(PlainWrite { change: crate::message::Change::Merge(format!("{{{}}}", members.join(",")).into()), ..base })
     };
 
@@ -177,6 +177,10 @@ fn patch_that_names_many_paths_has_a_message_of_its_own() {
 fn batching_does_not_move_a_put_ahead_of_a_delete_of_its_key() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "0", &NONE);
-    submit_batch(&mut cluster, 0, [put("other", "1", &NONE), remove("k", "", &NONE), put("k", "2", &NONE)]);
+    submit_batch(
+        &mut cluster,
+        0,
+        [put("other", "1", &NONE), with_w(Quorum::Exactly(2), remove("k", "", &NONE)), put("k", "2", &NONE)],
+    );
     assert_eq!(cluster.found(1, "k").value, json("2"));
 }

@@ -141,7 +141,7 @@ pub(in crate::server) fn render(
     slowness(&mut scrape, peer);
 
     transactions(&mut scrape, peer.transaction_stats());
-    let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
+    let help = "Redis writes that could not get the lock of their key's first owner, and so ran as transactions";
     scrape.counter("resp_unordered_commands", help, peer.unordered_commands());
     scrape.counter("evicted_keys", "Keys that this peer has evicted to make room", peer.evicted_keys().unwrap_or(0));
     scrape.counter("pubsub_messages", "Messages that this peer's clients have published", peer.channel_stats().published);

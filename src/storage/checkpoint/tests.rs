@@ -233,7 +233,7 @@ fn newer_format_version_is_rejected_with_the_file_name() {
         let disk = copy(&harness.disk);
         let mut newer = bytes.clone();
         for (begin, end) in headers {
-            newer[begin + 8] = 9;
+            newer[begin + 8] = 10;
             recompute_checksum(&mut newer[*begin..*end]);
         }
         disk.put(&path, newer);
@@ -241,7 +241,7 @@ fn newer_format_version_is_rejected_with_the_file_name() {
         let log = OpenOptions::new(WALL_MS, 900);
         let refused = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }).expect_err("refused");
         let message = refused.to_string();
-        assert!(message.contains(&path) && message.contains("format version 9") && message.contains("newer henge"), "{message}");
+        assert!(message.contains(&path) && message.contains("format version 10") && message.contains("newer henge"), "{message}");
         // Only the generation number and temporary files may change.
         let may_change = |path: &str| path.starts_with("NODE") || path.starts_with("tmp/");
         let is_kept = |(path, bytes): (&String, &Vec<u8>)| may_change(path) || disk.clone_files().get(path) == Some(bytes);

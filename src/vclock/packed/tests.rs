@@ -114,6 +114,7 @@ fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
 #[test]
 fn plain_header_matches_the_entry() {
     check("plain entries", 4_000, (version(Just(Path::ROOT)), entry()), |(version, other)| {
+        let version = Version { whole: Whole::NONE, ..version };
         let packed = pack(&Entry::new(vec![version.clone()], DotSet::new()));
         let with_context = pack(&Entry::new(vec![version.clone()], other.context().clone()));
         let mut context = DotSet::new();
@@ -135,7 +136,8 @@ fn plain_header_matches_the_entry() {
             },
             version
         );
-        let is_plain = matches!(other.live(), [version] if version.path.is_root()) && other.context().is_empty();
+        let is_plain = matches!(other.live(), [version] if version.path.is_root() && version.whole == Whole::NONE)
+            && other.context().is_empty();
         prop_assert_eq!(plain(&pack(&other)).is_some(), is_plain);
         Ok(())
     });

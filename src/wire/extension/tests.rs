@@ -56,6 +56,7 @@ pub(super) fn assert_golden<T: PartialEq + Debug>(
         include_str!("../../../tests/golden/frames-7.txt"),
         include_str!("../../../tests/golden/frames-8.txt"),
         include_str!("../../../tests/golden/frames-9.txt"),
+        include_str!("../../../tests/golden/frames-10.txt"),
     ];
     let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());

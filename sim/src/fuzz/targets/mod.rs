@@ -106,6 +106,7 @@ fn sample_frames() -> &'static [Vec<u8>] {
             include_str!("../../../../tests/golden/frames-7.txt"),
             include_str!("../../../../tests/golden/frames-8.txt"),
             include_str!("../../../../tests/golden/frames-9.txt"),
+            include_str!("../../../../tests/golden/frames-10.txt"),
         ];
         let golden = files.into_iter().flat_map(str::lines).filter(|line| !line.starts_with('#'));
         let golden = golden.filter_map(|line| line.split_whitespace().nth(2));

@@ -1,4 +1,4 @@
-//! Redis oracle: Redis commands keep the promises of `docs/use/guarantees.md`.
+//! Redis oracle: Redis commands keep the promises of `docs/reference/consistency.md`.
 
 pub mod additions;
 pub mod atomic;

@@ -1,6 +1,9 @@
 //! Commands that wait together, on a scripted backend.
 
-use crate::message::{Attempt, Change, Failure, FailureKind, Found, Members, Missing, Receipt, Reply, Request, Value};
+use crate::message::operation::{Operation, Outcome};
+use crate::message::{
+    Attempt, Failure, FailureKind, Found, KeyResult, Members, Missing, Receipt, Reply, TransactionOutcome, Value,
+};
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::table::command::{Command, Handler};
@@ -56,11 +59,14 @@ fn replies(mut commands: Vec<CommandFuture>) -> Vec<Response> {
 }
 
 #[test]
-fn increments_are_one_write_with_a_reply_for_each_step() {
-    let backend = backend([holding(Value::Counter("10".into())), written()], []);
+fn increments_are_one_transaction_with_a_reply_for_each_step() {
+    let outcome = Some(Ok(Outcome::Number(17)));
+    let sum =
+        KeyResult { previous_etag: None, previous: None, etag: None, receipt: None, number: None, outcome, previous_digest: None };
+    let backend =
+        backend([], [Ok(TransactionOutcome { results: vec![sum], failed_condition: None, fencing_token: 1, is_abridged: false })]);
     assert_eq!(replies(group(&backend, &["INCR k", "INCRBY k 5", "INCR k"])), [11, 16, 17].map(Response::Integer));
-    let Request::Write(update) = &backend.requests.borrow()[1] else { panic!("no update") };
-    assert!(matches!(update.change, Change::Increment { amount: 7, .. }));
+    assert_eq!(backend.transactions.take()[0].steps[0].write, Some(Operation::Add(7).into()));
     assert_eq!(backend.unlocks.take(), [3]);
 }
 

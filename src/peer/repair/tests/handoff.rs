@@ -151,13 +151,13 @@ fn fallback_and_its_hint_target_count_once() {
 }
 
 #[test]
-fn strict_write_uses_no_fallbacks() {
+fn strict_write_leaves_hints_but_does_not_count_them() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
     let receipt = written(cluster.request(owners[0], strict(put("k", "1", &NONE))));
     assert_eq!((receipt.acks.len(), receipt.stood_in.len()), (2, 0));
-    assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![], vec![]));
+    assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![(owners[1], 1)], vec![]));
     cluster.kill(owners[2]);
     let failure = failed(cluster.request(owners[0], strict(put("k", "2", &NONE))));
     assert_eq!(failure.kind, FailureKind::Unavailable);

@@ -36,7 +36,7 @@ fn an_absolute_expiry_is_exact_and_bounded() {
         cluster.wait(10);
     }
     let increment = Request::from(Update { ttl_ms: TTL_ABSOLUTE | time, ..Update::increment(bytes("n"), "", 1) });
-    for request in [put_with_ttl("k", "1", TTL_ABSOLUTE), put_with_ttl("k", "1", u64::MAX), increment] {
+    for request in [put_with_ttl("k", "1", TTL_ABSOLUTE), put_with_ttl("k", "1", u64::MAX - 1), increment] {
         assert!(matches!(cluster.request(0, request), Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
     }
 }
@@ -167,7 +167,7 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
 #[test]
 fn excessive_ttl_is_rejected() {
     let mut cluster = TestCluster::new(3);
-    assert_eq!(failed(cluster.request(0, put_with_ttl("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, put_with_ttl("key", "1", u64::MAX - 1))).kind, FailureKind::BadRequest);
 }
 
 /// Wakes each peer exactly when it asks, as the server does.

@@ -113,7 +113,8 @@ fn a_member_written_by_a_coordinator_that_lacks_the_array_does_not_destroy_it() 
     let mut cluster = TestCluster::new(3);
     written(request_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
     cluster.now.wall_ms += 10;
-    written(cluster.request(2, set("k", "tags.x", "1", &NONE)));
+    // With W = 1 it asks no other owner first.
+    written(cluster.request(2, with_w(Quorum::Exactly(1), set("k", "tags.x", "1", &NONE))));
     assert_siblings(&mut cluster, "tags", [r#"["a","b","c"]"#, r#"{"x":1}"#]);
 }
 

@@ -55,7 +55,7 @@ fn replicas_that_differ_are_merged_and_repaired_before_they_are_counted() {
 fn a_collection_is_deleted_replaced_and_reclaimed_without_decoding_its_members() {
     // The deadline is one more version.
     let removals: [fn(&mut TestCluster); 3] = [
-        |cluster| assert_eq!(written(cluster.request(1, remove("set", "", &NONE))).covered.len(), 2_002),
+        |cluster| assert_eq!(written(cluster.request(1, with_w(Quorum::All, remove("set", "", &NONE)))).covered.len(), 2_002),
         |cluster| assert_eq!(cluster.put(1, "set", "1", &NONE).covered.len(), 2_002),
         |cluster| cluster.wait(EXPIRY_GRACE_MS + 20_000),
     ];

@@ -98,7 +98,7 @@ fn the_cost_of_one_member_does_not_depend_on_the_size_of_its_collection() {
     for ((name, _), (small, large)) in operations.iter().zip(small.iter().zip(&large)) {
         println!("{name}: {small:?} with 200 members, {large:?} with 20,000");
         // A transaction also logs its batch and its receipt at each owner.
-        let log_bytes_max = if name.starts_with("transact") { 2_500 } else { 1_500 };
+        let log_bytes_max = if name.starts_with("transact") || *name == "remove" { 2_500 } else { 1_500 };
         assert!(
             small.iter().zip(large).all(|(small, large)| *large <= 2 * small)
                 && large.iter().zip([log_bytes_max, 12_000, 600]).all(|(cost, max)| *cost < max),

@@ -12,7 +12,8 @@ fn increment(key: &str, path: &str, amount: i64) -> Request {
 /// An increment as Redis commands send it after their majority read, which compacts at once.
 fn compacting(key: &str, path: &str, amount: i64) -> Request {
     let ttl_ms = KeyRead { expires_at: Some(ExpiresAt::NEVER), is_majority: true }.encode();
-    Request::from(Update { ttl_ms, ..Update::increment(bytes(key), path, amount) })
+    let Request::Write(write) = Update { ttl_ms, ..Update::increment(bytes(key), path, amount) }.into() else { unreachable!() };
+    Request::Write(PlainWrite { is_type_checked: true, ..write })
 }
 
 fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request {

@@ -79,7 +79,7 @@ fn expired_members_leave_room_for_new_ones() {
     for permanent in [0..0, 90_000..90_001] {
         let mut cluster = settled_cluster();
         written(cluster.request(0, change_members(0..40_000, 0..0, 1_000)));
-        written(cluster.request(0, change_members(permanent.clone(), 0..1, 0)));
+        written(cluster.request(0, change_members(permanent.clone(), 0..1, crate::message::TTL_NEVER)));
 
         cluster.wait(1_000);
         written(cluster.request(1, change_members(40_000..80_000, 0..0, 0)));

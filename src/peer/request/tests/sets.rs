@@ -107,7 +107,8 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
             .iter()
             .all(|version| receipt.dots.contains(&version.dot) || version.time.wall_ms() + 1_000 <= cluster.now.wall_ms)
     );
-    written(cluster.request(0, set("k", "a", "2", &NONE)));
+    let Request::Write(patch) = set("k", "a", "2", &NONE) else { unreachable!() };
+    written(cluster.request(0, Request::Write(PlainWrite { expiry: crate::message::WriteExpiry::Clear, ..patch })));
     let found = cluster.found(2, "k");
     assert_eq!(found.expiry_ms, expiry_ms, "the earliest expiry of any leaf");
     cluster.wait(10_000);

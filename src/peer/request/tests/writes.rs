@@ -222,10 +222,10 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"b":2}"#));
 }
 
-/// A delete of `k` without a context, with the given sequence number.
+/// A plain delete of `k` without a context, with the given sequence number.
 fn blind_delete(number: u64, first: Option<Attempt>) -> Request {
     let Request::Write(remove) = remove("k", "", &NONE) else { unreachable!() };
-    Request::Write(PlainWrite { retry: Some(Retry { session: 5, number, first }), ..remove })
+    Request::Write(PlainWrite { retry: Some(Retry { session: 5, number, first }), w: Quorum::Exactly(2), ..remove })
 }
 
 /// The `first` field of a retry whose first attempt went to this peer.
@@ -414,7 +414,8 @@ fn writes_without_a_probe_are_applied_locally_before_their_batch_ends() {
     let mut cluster = TestCluster::new(3);
     let context = cluster.put(0, "k", "1", &NONE).context;
     let (now, peer) = (cluster.now, cluster.peer_mut(0));
-    for request in [put("k", "2", &context), put_with_ttl("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "a", &NONE)] {
+    let patches = [set("k", "a", "3", &NONE), remove("k", "a", &NONE)].map(|patch| with_w(Quorum::Exactly(1), patch));
+    for request in [put("k", "2", &context), put_with_ttl("k", "{}", 9_000)].into_iter().chain(patches) {
         let before = peer.store().appended();
         peer.handle_event(
             now,
@@ -424,4 +425,17 @@ fn writes_without_a_probe_are_applied_locally_before_their_batch_ends() {
         );
         assert!(peer.store().appended() > before);
     }
+}
+
+#[test]
+fn retry_of_an_ordered_delete_spares_a_later_value() {
+    let mut cluster = TestCluster::new(3);
+    cluster.put(0, "k", "1", &NONE);
+    let delete = |first| with_w(Quorum::Default, blind_delete(1, first));
+    assert_eq!(written(cluster.request(1, delete(None))).covered.len(), 1);
+
+    cluster.put(2, "k", "2", &NONE);
+    let first = attempt(&cluster, 1);
+    assert_eq!(written(cluster.request(1, delete(first))).covered.len(), 1, "it gets the first receipt");
+    assert_eq!(cluster.found(0, "k").value, json("2"));
 }

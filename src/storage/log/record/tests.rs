@@ -131,7 +131,7 @@ fn decoding_a_malformed_body_never_panics() {
 
 #[test]
 fn unknown_kinds_and_flags_are_distinguished_from_malformed_bodies() {
-    for kind in [0, 7, 23, 255] {
+    for kind in [0, 7, 24, 255] {
         assert_eq!(Record::decode(kind, &[]), Err(Malformed::Unknown { kind, flags: 0 }));
     }
     assert_eq!(Record::decode(kind::ENTRY, &[0x84]), Err(Malformed::Unknown { kind: kind::ENTRY, flags: 0x84 }));

@@ -4,6 +4,7 @@ mod arrays;
 mod parsing;
 mod patches;
 mod rendering;
+mod wholes;
 
 use super::testing::Doc::{Array, Object, Scalar};
 use super::testing::*;

@@ -26,7 +26,7 @@ fn write(change: Change, expiry: WriteExpiry) -> Request {
         retry: None,
         wants_context: true,
         last_writer_wins: false,
-        is_type_checked: false,
+        is_type_checked: expiry.kept().is_some(),
     })
 }
 
@@ -102,7 +102,10 @@ fn samples() -> Vec<ForwardMessage> {
         let request = write(Change::Members(vec![(Path::parse("a").unwrap(), "1".into())]), WriteExpiry::Unset);
         ForwardMessage { clock: Some(Timestamp(8)), ..message(ForwardBody::Request(request, Some(lock))) }
     });
-    unlocked().into_iter().chain(locked).collect()
+
+    let Request::Write(kept) = write(Change::Merge("{}".into()), WriteExpiry::Inherited(5)) else { unreachable!() };
+    let unchecked = message(ForwardBody::Request(Request::Write(PlainWrite { is_type_checked: false, ..kept }), None));
+    unlocked().into_iter().chain(locked).chain([unchecked]).collect()
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The commands of [sorted sets](crate::vclock::sorted).
 //!
-//! ZADD without options and ZREM are plain updates, which merge under faults like those of a hash. Every write that depends on a
-//! score is a conditional one.
+//! ZADD without options and ZREM are plain updates, like those of a hash. Every write that depends on a score is a conditional one.
 
 mod add;
 mod arguments;
