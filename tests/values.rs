@@ -3,8 +3,16 @@
 mod changes;
 mod cross;
 mod increments;
+mod minority;
+mod model;
+mod observe;
+mod parts;
+mod races;
+mod requests;
 mod sessions;
 mod sources;
+mod tables;
+mod wholes;
 
 use crate::harness::http::Endpoint;
 use crate::harness::process::CommandOutput;
@@ -24,7 +32,8 @@ struct Store {
 
 impl Store {
     async fn start(name: &str) -> Store {
-        let cluster = Cluster::new(name, 3).serving(&[Frontend::Resp, Frontend::Http]).flags(&["--sync", "never"]).form().await;
+        let frontends = [Frontend::Resp, Frontend::Http, Frontend::S3];
+        let cluster = Cluster::new(name, 3).serving(&frontends).flags(&["--sync", "never"]).form().await;
         let db = Db::from(cluster.client().await);
         let http = cluster.peers[1].http();
         let redis = Redis::connect(cluster.peers[2].resp()).await;
@@ -40,6 +49,13 @@ impl Store {
         let output = self.cli(arguments).await;
         assert_eq!(output.code, Some(0), "{arguments:?}: {output:?}");
         output.stdout
+    }
+
+    /// Writes a file, and returns its path.
+    fn file(&self, name: &str, contents: &str) -> String {
+        let path = self.cluster.folder.path().join(name);
+        std::fs::write(&path, contents).expect("a file can be written");
+        path.display().to_string()
     }
 
     /// Reads all replicas of a key that must exist.

@@ -97,16 +97,16 @@ async fn the_ttl_of_a_patch_is_for_its_fields_and_an_unused_one_is_pointed_out()
 }
 
 #[tokio::test]
-async fn last_writer_wins_picks_each_field_of_a_document() {
-    let store = Store::start("values-lww-fields").await;
+async fn last_writer_wins_picks_a_whole_value_whatever_its_content_type() {
+    let store = Store::start("values-lww-whole").await;
 
-    for (content_type, expected) in [("application/json", r#"{"a":1,"b":2,"c":2}"#), ("text/json", r#"{"b":2,"c":2}"#)] {
+    for content_type in ["application/json", "text/json"] {
         let first = store.http.put("/kv/k", "old").await;
         for document in [r#"{"a":1,"b":1}"#, r#"{"b":2,"c":2}"#] {
             let headers = [("Content-Type", content_type), ("Henge-Context", first.context())];
             store.http.request("PUT", "/kv/k", &headers, Some(document.as_bytes())).await.ok();
         }
-        assert_eq!(store.http.get("/kv/k?lww").await.text(), expected);
+        assert_eq!(store.http.get("/kv/k?lww").await.text(), r#"{"b":2,"c":2}"#);
     }
     store.cluster.check_events();
 }
