@@ -7,6 +7,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from http_peer import HttpPeer
+from peers import wait_until
 from playwright.sync_api import Page, expect
 from redis import Redis
 
@@ -503,20 +504,40 @@ def test_a_token_is_asked_for_and_stays_out_of_urls(page: Page, cluster: list[Ht
     assert not any(token in url for url in urls)
 
 
-def test_a_refusal_is_shown_and_the_rest_keeps_working(page: Page, cluster: list[HttpPeer], peer: HttpPeer) -> None:
-    limited = peer.henge("token", "create", "viewer", "--rights", "read", "--prefix", "app/", "--prefix", "<b>").strip()
-    peer.put("/kv/app/a", "text", "text/plain")
-    page.goto(f"{cluster[2].url}/#keys")
+def sign_in(page: Page, peer: HttpPeer, token: str) -> None:
+    headers = {"Authorization": f"Bearer {token}"}
+    wait_until("the token to reach the peer", lambda: peer.request("GET", "/status", headers=headers).ok)
+    page.goto(f"{peer.url}/#keys")
     expect(page.get_by_role("dialog")).to_contain_text("requires a token")
-    page.keyboard.type(f"{limited}\n")
-    expect(page.locator("#key-status")).to_contain_text('"app/" or "<b>" and may not list all keys')
-    page.get_by_label("Key prefix").fill("app/")
+    page.keyboard.type(f"{token}\n")
+
+
+def test_a_read_only_token_gets_its_keys_and_no_buttons_that_write(page: Page, cluster: list[HttpPeer], peer: HttpPeer) -> None:
+    prefixes = ["--prefix", "app/", "--prefix", "<b>", "--prefix", "app/a"]
+    peer.put_all(*({"key": key, "text": "text"} for key in ["app/a", "app/b", "<b>old", "apple"]))
+    sign_in(page, cluster[2], peer.henge("token", "create", "viewer", "--rights", "read", *prefixes).strip())
+    expect(page.locator("#key-list a")).to_have_text(["<b>old", "app/a", "app/b"])
+    expect(page.locator("#grant")).to_contain_text("may only read the keys that start with")
+
+    page.get_by_label("Key prefix").fill("ap")
+    expect(page.locator("#key-list a")).to_have_text(["app/a", "app/b"])
     page.get_by_role("link", name="app/a").click()
-    edit(page, "text", "typed")
-    click(page, "Save")
+    expect(page.locator("#keys").get_by_role("button")).to_have_text(["Download", "Reload"])
+
+
+def test_a_new_key_starts_with_the_prefix_of_the_token(page: Page, cluster: list[HttpPeer], peer: HttpPeer) -> None:
+    sign_in(page, cluster[2], peer.henge("token", "create", "shop", "--rights", "write", "--prefix", "shop/").strip())
+    click(page, "New key")
+    name = page.get_by_label("Key", exact=True)
+    expect(name).to_have_value("shop/")
+
+    name.fill("elsewhere")
+    page.locator("textarea").fill("1")
+    click(page, "Create")
     expect(page.get_by_role("alert")).to_contain_text("Not allowed")
-    expect(page.locator("textarea")).to_have_value("typed")
-    expect(page.locator("#served-by")).to_contain_text("peer-3")
+    name.fill("shop/a")
+    submit(page, "Create")
+    expect(page.locator("#key-list a")).to_have_text(["shop/a"])
 
 
 def test_each_database_has_its_own_keys(page: Page, peer: HttpPeer, redis: Redis, resp_port: int) -> None:

@@ -44,6 +44,7 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
     (Need::Nothing, "GET /", "/", ""),
     (Need::Nothing, "GET /console/{file}", "/console/main.js", ""),
     (Need::AnyToken, "GET /overview", "/overview", ""),
+    (Need::AnyToken, "GET /grant", "/grant", ""),
     (Need::Admin, "GET /activity", "/activity", ""),
     (Need::Nothing, "GET /healthz", "/healthz", ""),
     (Need::Nothing, "GET /readyz", "/readyz", ""),

@@ -127,7 +127,7 @@ impl Kind {
                 title: "Unknown route",
                 next: "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /batch/delete, /transact, /changes, \
                        /status, /overview, /cluster, /ring, /why/KEY, /serial/keys, /serial/queues, /serial/value, /metrics, \
-                       /healthz, /readyz, /readyz/PORT and /openapi.json",
+                       /grant, /healthz, /readyz, /readyz/PORT and /openapi.json",
             },
             NotFound => Metadata {
                 status: StatusCode::NOT_FOUND,

@@ -73,6 +73,7 @@ impl App {
             .route("/", get(console::page))
             .route("/console/{file}", get(console::asset))
             .route("/overview", get(console::overview))
+            .route("/grant", get(console::grant))
             .fallback(unknown_route)
             .method_not_allowed_fallback(method_not_allowed);
         let state = AppState::new(authenticator.unrestricted().clone(), connections_max);

@@ -79,6 +79,11 @@ impl Principal {
         self.0.may(action)
     }
 
+    /// The rights of its token. `None` if it has none, as where no token is required.
+    pub(crate) fn grant(&self) -> Option<&Grant> {
+        if let Authority::Granted(grant) = &self.0.authority { Some(grant) } else { None }
+    }
+
     /// True if it may write at least some keys with this prefix.
     pub(crate) fn may_write_under(&self, prefix: &[u8]) -> bool {
         let is_read_only = matches!(&self.0.authority, Authority::Granted(grant) if grant.rights < Rights::Write);

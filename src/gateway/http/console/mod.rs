@@ -4,12 +4,17 @@
 
 use super::problem::{Kind, Problem};
 use super::query::Query;
+use super::read::json_response;
 use super::routes::HandlerResult;
 use super::state::AppState;
-use crate::gateway::json::overview_json;
+use crate::auth::Rights;
+use crate::gateway::json::{KeyJson, overview_json};
+use crate::message::DatabaseId;
 use axum::extract::{Extension, Request};
+use axum::http::StatusCode;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
 use axum::response::IntoResponse;
+use serde_json::json;
 
 /// The directory of the page's files. They hold no data and need no token.
 pub(super) const ASSET_PREFIX: &str = "/console/";
@@ -57,6 +62,18 @@ pub(super) async fn overview(Extension(state): Extension<AppState>, request: Req
     let body = survey.rendered[usize::from(viewer.may_see_alarms())]
         .get_or_init(|| format!("{}\n", overview_json(&survey, viewer)).into());
     Ok(([(CONTENT_TYPE, "application/json")], body.clone()).into_response())
+}
+
+/// What the request's token allows, so that the console offers nothing else.
+pub(super) async fn grant(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
+    Query::parse(request.uri().query(), &[])?;
+    let grant = state.principal().grant();
+    let rights = grant.map_or(Rights::Admin, |grant| grant.rights);
+    let prefixes = grant.iter().flat_map(|grant| &grant.prefixes).map(|prefix| {
+        let (database, name) = DatabaseId::split(prefix);
+        json!({ "db": database.index(), "prefix": KeyJson::new(name) })
+    });
+    Ok(json_response(StatusCode::OK, &json!({ "rights": rights.to_string(), "prefixes": Vec::from_iter(prefixes) })))
 }
 
 /// Ignores any query, which proxies with a login and chat programs add to links.
