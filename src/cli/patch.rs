@@ -7,7 +7,7 @@ use super::key_path::{Database, KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
-use crate::message::{Failure, Found, Value};
+use crate::message::{Failure, Found, Manifest, Value};
 use crate::ops::{Change, Lookup, Part, Read, Write};
 use crate::vclock::Path;
 use bytes::Bytes;
@@ -82,8 +82,8 @@ async fn write(update: Write, args: &Args, client: &Client, json: bool) -> Resul
 async fn check_not_bytes(key: &Bytes, client: &Client) -> Result<(), Failure> {
     let summary = Read { part: Part::SUMMARY, ..dotted_key::lookup_of(key, "") }.send(client).await;
     match summary {
-        Ok(Lookup::Found(Found { value: Some(Value::Bytes(_) | Value::Typed(_)), stood_in: 0, .. })) => {
-            Err(Failure::not_a_document("bytes"))
+        Ok(Lookup::Found(Found { value: Some(value @ (Value::Bytes(_) | Value::Typed(_))), stood_in: 0, .. })) => {
+            Err(Failure::not_a_document(if Manifest::of(&value).is_some() { "a large object" } else { "bytes" }))
         }
         _ => Ok(()),
     }

@@ -14,7 +14,7 @@ use crate::vclock::version::Version;
 use crate::vclock::{DocumentEdit, Kind, Path, Value, render};
 use std::collections::BTreeSet;
 
-/// The counter or set to which a write adds.
+/// The counter or set that a write changes.
 pub(crate) struct Crdt {
     pub path: Path,
     /// The kind of its versions.
@@ -22,19 +22,18 @@ pub(crate) struct Crdt {
 }
 
 impl Intent {
-    /// The counter that the write increments, or the set to which it adds members.
+    /// The counter that the write increments, or the set whose members it changes.
     pub(crate) fn crdt(&self) -> Option<Crdt> {
         match self {
             Intent::Increment { path, .. } => Some(Crdt { path: path.clone(), kind: Kind::Amount }),
-            // Additions follow the removals.
-            Intent::Changes(edits) if let Some(DocumentEdit::Add { path }) = edits.last() => {
+            Intent::Changes(edits) if let Some(DocumentEdit::Add { path } | DocumentEdit::Discard { path }) = edits.last() => {
                 Some(Crdt { path: path.parent()?, kind: Kind::Element })
             }
             _ => None,
         }
     }
 
-    /// Fails if the write would make siblings of a value that has none, or discard bytes.
+    /// Fails if the write would make siblings of a value that has none, discard bytes, or take a field for a member.
     pub(crate) fn check_type(&self, view: View<'_>) -> Result<(), PrepareError> {
         match (self.crdt(), self) {
             // A counter or set that a concurrent write has given a sibling stays available.

@@ -75,10 +75,7 @@ pub(super) fn append(current: &Current<'_>, suffix: &[u8]) -> Result<Evaluation,
 }
 
 fn with_content_type(current: &Current<'_>, bytes: Bytes) -> Body {
-    match current.value() {
-        Some(Value::Typed(typed)) => Body::Typed(typed.with_bytes(&bytes)),
-        _ => Body::Bytes(bytes),
-    }
+    Body::Bytes(bytes).with_content_type_of(current.value())
 }
 
 /// An integer in the only spelling that Redis accepts: no plus, no leading zeros, no `-0`.

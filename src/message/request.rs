@@ -4,7 +4,7 @@ use super::folders::Direction;
 use super::why::Why;
 use super::{PlainRead, PlainWrite};
 use crate::ring::{Change, MemberId};
-use crate::vclock::{Generation, Typed, TypedError};
+use crate::vclock::{Generation, Typed, TypedError, Value};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -160,6 +160,14 @@ impl Body {
             opaque if opaque.eq_ignore_ascii_case("application/octet-stream") => Ok(Body::Bytes(bytes)),
             _ if essence.eq_ignore_ascii_case("application/json") => Ok(Body::Json(bytes)),
             typed => Ok(Body::Typed(Typed::new(typed, &bytes)?)),
+        }
+    }
+
+    /// Gives opaque bytes the content type of the value that they replace.
+    pub(crate) fn with_content_type_of(self, old: Option<&Value>) -> Body {
+        match (self, old) {
+            (Body::Bytes(bytes), Some(Value::Typed(old))) => Body::Typed(old.with_bytes(&bytes)),
+            (body, _) => body,
         }
     }
 

@@ -47,9 +47,7 @@ impl Swap {
 
             let Some((result, body)) = change(found.clone()).await? else { return Ok(None) };
             let change = match (found, body) {
-                (Some(Found { value: Some(Value::Typed(old)), .. }), Body::Bytes(bytes)) => {
-                    Change::Put(Body::Typed(old.with_bytes(&bytes)))
-                }
+                (Some(old), body @ Body::Bytes(_)) => Change::Put(body.with_content_type_of(old.value.as_ref())),
                 // An empty patch would write nothing, and so get no fencing token.
                 (Some(old), body) if self.expiry == Expiry::Keep => {
                     difference(&old, &body).filter(|patch| patch != "{}").map_or(Change::Put(body), Change::Merge)

@@ -124,7 +124,7 @@ impl Db {
     /// Reads a key's siblings, calls `resolve` once, then writes and returns its result. A missing key has no siblings.
     ///
     /// This is not [`compare_and_swap`](Db::compare_and_swap). The write supersedes only the versions read; a concurrent write
-    /// survives as a sibling for the next update to resolve. The value keeps its expiry.
+    /// survives as a sibling for the next update to resolve. The value keeps its content type and its expiry.
     ///
     /// ```no_run
     /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {

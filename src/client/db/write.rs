@@ -240,7 +240,7 @@ impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
         Box::pin(async move {
             let (Siblings { values, context }, found) = read.siblings_and_result().await?;
             let value = resolve(values);
-            let body = encode(&value)?;
+            let body = encode(&value)?.with_content_type_of(found.as_ref().and_then(|found| found.value.as_ref()));
 
             let write = Write { key, change: Change::Put(body), options: WriteOptions { context: context.0, ..options } };
             match found.filter(|_| write.options.expiry.is_none()) {

@@ -7,7 +7,7 @@ use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
 use crate::limits::TTL_MS_MAX;
-use crate::message::operation::{Edit, OperationError, Outcome};
+use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
     Acks, Change, Condition, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply,
     RestoreMode, Restored, StepWrite, WriteExpiry,
@@ -34,6 +34,8 @@ struct Write {
     last_writer_wins: bool,
     /// False if its client sees only the winners of conflicts. A Redis command has checked their type.
     needs_type_check: bool,
+    /// See [`Lifetime::keeps_fields`].
+    keeps_fields: bool,
     /// The counters and sets that a [revision](Intent::unchanged_crdts) leaves as they are.
     spared: Vec<Path>,
 }
@@ -54,7 +56,16 @@ impl Write {
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
         let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });
-        Ok(Write { intent, expires_at, kept, signed: None, last_writer_wins: false, needs_type_check: false, spared: Vec::new() })
+        Ok(Write {
+            intent,
+            expires_at,
+            kept,
+            signed: None,
+            last_writer_wins: false,
+            needs_type_check: false,
+            keeps_fields: false,
+            spared: Vec::new(),
+        })
     }
 }
 
@@ -135,7 +146,10 @@ impl Evaluator<'_> {
         // Native and HTTP clients, which get the full detail, can still read the losers.
         let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
         let write = Write::of(edit, kept, wall_ms)?;
-        let mut write = Write { signed, last_writer_wins, needs_type_check: !lww, ..write };
+        let is_field_increment =
+            matches!(step.write, Some(StepWrite::Operation(Operation::AddToField(..) | Operation::AddFloatToField(_))));
+        let keeps_fields = self.detail == Detail::Full || is_field_increment;
+        let mut write = Write { signed, last_writer_wins, needs_type_check: !lww, keeps_fields, ..write };
         if self.detail == Detail::Full && step.conditions.iter().any(|condition| matches!(condition, Condition::Matches(_))) {
             self.revise(&step.key, entry, &mut write, changes)?;
         }
@@ -223,7 +237,7 @@ impl Evaluator<'_> {
 
     /// Applies a write to the entry, and records its delta.
     fn write(&mut self, key: &Bytes, entry: &mut Entry, write: Write, changes: &mut Changes) -> Result<Written, Failure> {
-        let Write { intent, expires_at, kept, signed, last_writer_wins, needs_type_check, spared } = write;
+        let Write { intent, expires_at, kept, signed, last_writer_wins, needs_type_check, keeps_fields, spared } = write;
         let wall_ms = self.env.time.unix_ms();
         let time = self.env.clock.issue(wall_ms);
         let view = View { entry, clock: &DotSet::new(), folds: None, wall_ms, time };
@@ -234,7 +248,7 @@ impl Evaluator<'_> {
         let lifetime = Lifetime {
             expires_at,
             kept,
-            keeps_fields: self.detail == Detail::Full,
+            keeps_fields,
             folding: self.fold_scope(key, entry),
             is_cut_off: false,
             collection: None,

@@ -159,7 +159,7 @@ fn decode_read(body: &mut BodyReader<'_>) -> Result<PlainRead, WireError> {
 
 fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
     // The last field is left out while it has the value that a receiver would assume.
-    let names_type_check = write.is_type_checked != was_type_checked(write.expiry);
+    let names_type_check = write.is_type_checked != was_type_checked(&write.change, write.expiry);
     out.array(if names_type_check { 11 } else { 10 });
     out.bytes(&write.key);
     match &write.change {
@@ -183,9 +183,9 @@ fn encode_write(write: &PlainWrite, out: &mut BodyWriter<'_>) {
     }
 }
 
-/// Protocol 9 has no field for that, and takes every write that has read its key for a Redis command.
-fn was_type_checked(expiry: WriteExpiry) -> bool {
-    expiry.kept().is_some()
+/// Protocol 9 has no field for that. It takes for a Redis command every write that has read its key, or only removes members.
+fn was_type_checked(change: &Change, expiry: WriteExpiry) -> bool {
+    expiry.kept().is_some() || matches!(change, Change::Elements { add, .. } if add.is_empty())
 }
 
 fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_, ExtensionKind>) -> Result<PlainWrite, WireError> {
@@ -193,6 +193,7 @@ fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_, ExtensionKind
     let key = body.bytes("key")?;
     let change = body.option(|body| read_field(body, "change"))?.unwrap_or_else(|| Change::Put(Body::Bytes(contents.payload())));
     let expiry = body.option(|body| read_field(body, "expiry"))?.unwrap_or(WriteExpiry::Unset);
+    let is_assumed_checked = was_type_checked(&change, expiry);
 
     let write = PlainWrite {
         key,
@@ -205,7 +206,7 @@ fn decode_write(body: &mut BodyReader<'_>, contents: &Contents<'_, ExtensionKind
         retry: body.retry("retry")?,
         wants_context: body.flag("wants_context")?,
         last_writer_wins: body.flag("last_writer_wins")?,
-        is_type_checked: if appended > 0 { body.flag("is_type_checked")? } else { was_type_checked(expiry) },
+        is_type_checked: if appended > 0 { body.flag("is_type_checked")? } else { is_assumed_checked },
     };
     body.skip(appended.saturating_sub(1))?;
     Ok(write)
