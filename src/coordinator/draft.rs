@@ -370,6 +370,16 @@ impl Draft {
         self.context.union_with(dots);
     }
 
+    /// Supersedes exactly these dots.
+    pub(crate) fn removal_of(dots: &DotSet) -> Draft {
+        Draft::with_context(Leaves::new(), dots.dots().collect(), dots.clone())
+    }
+
+    /// Deletes a key as far as this replica has seen it.
+    pub(crate) fn removal_of_seen(view: View<'_>) -> Draft {
+        Draft { scope: None, ..draft_whole(&[], view, None) }
+    }
+
     /// Also supersedes these dots, such as those of an earlier attempt, and reports them as replaced.
     pub fn supersede(&mut self, superseded: &DotSet) {
         self.extend_context(superseded);

@@ -15,7 +15,8 @@ pub struct UpdateCall {
     pub r: Quorum,
     /// The quorum of their writes.
     pub w: Quorum,
-    /// For the simulator: delays each write that follows a read, to widen races.
+    /// For the simulator: delays each write that follows a read, to widen races. An increment then stays such a write, so that its
+    /// reply shows whether a lock has held.
     pub stall_ms: u64,
 }
 

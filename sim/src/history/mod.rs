@@ -156,6 +156,11 @@ impl History {
         self.opaque.contains(&value)
     }
 
+    /// True if some client has tried to put bytes at a key.
+    pub fn has_had_bytes(&self, key: KeyId) -> bool {
+        self.opaque.iter().any(|value| self.write_of(*value).is_some_and(|(write, _)| write.key == key))
+    }
+
     /// Records a completed read.
     pub fn record_read(&mut self, read: Read) {
         self.reads.push(read);

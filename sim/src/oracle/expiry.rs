@@ -53,14 +53,15 @@ pub fn check_no_early_purge(history: &History, key: KeyId, held: &Values, wall_m
 }
 
 /// Whether a later write may have superseded this expired value. A causal context includes stored values that were hidden from
-/// the client because they had expired.
+/// the client because they had expired. A delete without one may be a transaction, which removes those at every path.
 fn may_be_superseded_while_hidden(history: &History, expired: &Write, path: &str, clocks_jumped: bool) -> bool {
-    let latest_wall_ms = |later: &Write| if clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
-    history.of_key(expired.key).any(|later| {
-        later.context.is_some()
-            && later.outcome != Outcome::Refused
-            && later.invoked > expired.invoked
-            && later.scope.may_replace(path)
-            && expired.may_have_expired(latest_wall_ms(later))
+    let has_expired_by = |time: u64| expired.may_have_expired(if clocks_jumped { u64::MAX } else { EPOCH_MS + time / 1_000 + 1 });
+    history.of_key(expired.key).any(|later| match later.outcome {
+        Outcome::Refused => false,
+        _ if later.context.is_some() => {
+            later.invoked > expired.invoked && later.scope.may_replace(path) && has_expired_by(later.invoked)
+        }
+        Outcome::Acked { at, .. } => later.is_removal() && at > expired.invoked && has_expired_by(at),
+        Outcome::Unknown => later.is_removal() && later.until > expired.invoked && has_expired_by(later.until),
     })
 }

@@ -180,21 +180,6 @@ pub(super) fn only_owner_is_frozen(seed: u64, print_trace: bool) -> Vec<Violatio
     check_forwarded_sets(world, next, send_to_frozen)
 }
 
-/// An owner with a wrong clock forwards the write to another, which has just frozen.
-pub(super) fn owner_forwards_to_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [a, b, c]) = start_owners(seed, print_trace, 3);
-    world.set_clock_offset(c, -600_000);
-    let send_to_frozen = |world: &mut World, write| {
-        wait(world, 10 * SECOND);
-        let sent = send(world, c, write);
-        world.run_until(MOMENT, |world| world.nodes[c].peer.as_ref().is_some_and(|peer| peer.load().operations > 0));
-        freeze(world, a);
-        sent
-    };
-
-    check_forwarded_sets(world, b, send_to_frozen)
-}
-
 /// The owner to which a SET was handed over freezes while it waits for the distant lock server.
 pub(super) fn handover_is_held_up(seed: u64, print_trace: bool) -> Vec<Violation> {
     let world = start(sites::plan(seed, RedisPlan::default()), print_trace);

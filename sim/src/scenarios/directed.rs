@@ -364,13 +364,14 @@ fn forgotten_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violation> 
     wait(&mut world, SECOND);
 
     world.intercept(|_, _, message| if exchange_partition(message).is_some() { Action::Drop } else { Action::Send });
-    world.submit(during, a, |_| compacting_increment(PLAIN, 1, Quorum::All));
+    // With a larger W, the increments would first read the other owners.
+    world.submit(during, a, |_| compacting_increment(PLAIN, 1, Quorum::Exactly(1)));
     cut_power_before_sync(&mut world, a);
     world.stop_client(during);
 
     world.wait_until("all peers reconnect", World::is_fully_connected);
     wait(&mut world, SECOND);
-    request(&mut world, after, a, |_| compacting_increment(PLAIN, 2, Quorum::All));
+    request(&mut world, after, a, |_| compacting_increment(PLAIN, 2, Quorum::Exactly(1)));
 
     world.stop_intercepting();
     world.heal_and_check();

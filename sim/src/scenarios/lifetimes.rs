@@ -13,7 +13,7 @@ use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::LOCAL;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use henge::message::{Expire, PatchBody, Quorum, Update};
+use henge::message::{Expire, PatchBody, Quorum, TTL_NEVER, Update};
 use henge::unstable::limits::EXPIRY_GRACE_MS;
 use henge::unstable::message::{FetchMode, Reply};
 use henge::unstable::peer_message::PeerMessage;
@@ -118,7 +118,7 @@ pub(super) fn count_is_deleted_in_a_split(seed: u64, print_trace: bool) -> Vec<V
     run_at(&mut world, owners[0], "INCRBY k 100");
     cut_off(&mut world, &[owners[0], fallback]);
     run_at(&mut world, owners[1], "DEL k -> 1");
-    run_at(&mut world, owners[0], "INCR k -> 101");
+    call(&mut world, owners[0], NativeRequest::Update(Update::increment(KEY, "", 1)));
     heal(&mut world);
     run_at(&mut world, owners[1], "GET k -> 1");
     finish(world)
@@ -160,7 +160,8 @@ pub(super) fn later_life_arrives_during_an_addition(seed: u64, print_trace: bool
 
     let extension = Expire::of(KEY, world.true_wall_ms() + 9_000_000);
     call(&mut world, 0, NativeRequest::Expire(extension));
-    call(&mut world, 0, NativeRequest::Update(Update::of(KEY, PatchBody::Merge { json: r#"{"y":"1"}"#.into() })));
+    let field = Update::of(KEY, PatchBody::Merge { json: r#"{"y":"1"}"#.into() });
+    call(&mut world, 0, NativeRequest::Update(Update { ttl_ms: TTL_NEVER, ..field }));
     world.join(addition);
 
     wait(&mut world, 3 * SECOND);

@@ -26,15 +26,15 @@ fn send(world: &mut World, peer: usize, command: &'static str) -> Option<Respons
     world.run_task(peer, async move |task| Connection::new(&Frontend::new(task)).send(command.to_string()).await)
 }
 
-/// One command waits for a second between its read and its write. After `meanwhile`, the same command runs at another peer.
-fn race(world: &mut World, [slow, other]: [usize; 2], command: &'static str, meanwhile: impl FnOnce(&mut World)) {
-    let stalled =
-        world.spawn(slow, async move |task| Connection::new(&Frontend::new(task).stalling(SECOND)).send(command.to_string()).await);
-    wait(world, MOMENT / 2);
-    meanwhile(world);
+/// Holds back the writes that a peer replicates.
+fn hold_writes(world: &mut World, peer: usize) {
+    world.intercept(move |from, _, message| if from == peer && !applies(message).is_empty() { Action::Hold } else { Action::Send });
+}
 
-    let replies = [send(world, other, command), world.join(stalled)];
-    expect_one_first(world, command, replies);
+fn release_writes(world: &mut World) {
+    world.stop_intercepting();
+    let held = world.take_held_messages();
+    world.deliver_held(held);
 }
 
 fn expect_one_first(world: &mut World, command: &str, replies: [Option<Response>; 2]) {
@@ -45,7 +45,15 @@ fn expect_one_first(world: &mut World, command: &str, replies: [Option<Response>
 /// The holder of the lock loses its link to the server, which passes the lock on.
 pub(super) fn increment_loses_its_lock(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [server, holder, third]) = start_owners(seed, print_trace);
-    race(&mut world, [holder, third], "INCR k", |world| sever(world, holder, server));
+    hold_writes(&mut world, holder);
+    let held = world.spawn(holder, async |task| Connection::new(&Frontend::new(task)).send("INCR k".to_string()).await);
+    wait(&mut world, MOMENT / 2);
+    sever(&mut world, holder, server);
+
+    let other = send(&mut world, third, "INCR k");
+    release_writes(&mut world);
+    let replies = [other, world.join(held)];
+    expect_one_first(&mut world, "INCR", replies);
     world.violations
 }
 
@@ -54,24 +62,25 @@ pub(super) fn additions_race_without_their_server(seed: u64, print_trace: bool) 
     let (mut world, [server, second, third]) = start_owners(seed, print_trace);
     world.go_down_for(server, Down::Kill, 10 * SECOND);
     wait(&mut world, 2 * SECOND);
-    race(&mut world, [second, third], "SADD k x", |_| {});
+    let stalled =
+        world.spawn(second, async |task| Connection::new(&Frontend::new(task).stalling(SECOND)).send("SADD k x".to_string()).await);
+    wait(&mut world, MOMENT / 2);
+
+    let replies = [send(&mut world, third, "SADD k x"), world.join(stalled)];
+    expect_one_first(&mut world, "SADD", replies);
     world.violations
 }
 
 /// The holder of the lock freezes while its write is on the way to the other owners.
 pub(super) fn holder_freezes_during_its_write(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [server, holder, _]) = start_owners(seed, print_trace);
-    world.intercept(
-        move |from, _, message| if from == holder && !applies(message).is_empty() { Action::Hold } else { Action::Send },
-    );
+    hold_writes(&mut world, holder);
     let frozen = world.spawn(holder, async |task| Connection::new(&Frontend::new(task)).send("SADD k x".to_string()).await);
     wait(&mut world, MOMENT / 2);
     world.nodes[holder].paused_until = world.time + SECOND;
 
     let other = send(&mut world, server, "SADD k x");
-    world.stop_intercepting();
-    let held = world.take_held_messages();
-    world.deliver_held(held);
+    release_writes(&mut world);
 
     let replies = [other, world.join(frozen)];
     expect_one_first(&mut world, "SADD", replies);

@@ -19,6 +19,7 @@ use crate::workload::redis::races::Group;
 use crate::workload::redis::scripts::{FAIL, MIRROR, TRESPASS};
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
+use crate::world::sites::LOCAL;
 use crate::world::tasks::Promise;
 use henge::unstable::limits::VALUE_BYTES_MAX;
 use henge::unstable::object::Settings;
@@ -33,6 +34,8 @@ const LINEARIZABLE: Group = Group { is_linearizable: true, ..PLAIN };
 const FAILOVER: u64 = 320_000;
 /// Some round trips (microseconds).
 const NO_WAIT: u64 = 20_000;
+/// The shortest stall. With any, an increment is a plain write.
+pub(super) const PLAIN_INCREMENTS: u64 = 1;
 /// A SET that is not handed over, because of its absolute expiry. That is 100 days after the start of a run.
 const DELEGATED_SET: &str = "SET $ 3 EXAT 1808640000";
 
@@ -51,9 +54,11 @@ fn request(group: Group, text: &str) -> Request {
     if text.contains(';') { Request::Block(text.split(';').map(String::from).collect()) } else { text.into() }
 }
 
+/// An increment runs as a plain write, since a transaction would be right even without its lock.
 pub(super) fn begin(world: &mut World, group: Group, peer: usize, text: &str) -> Promise<Response> {
     let (recording, request) = (world.record_racing_connection(group), request(group, text));
-    world.spawn(peer, async move |task| recording.connect(&task).send(request).await)
+    let stall = if text.starts_with("INCR") && !text.contains(';') { PLAIN_INCREMENTS } else { 0 };
+    world.spawn(peer, async move |task| recording.connect_stalling(&task, stall).send(request).await)
 }
 
 /// Lets an increment read, and delays its plain write by `stall` microseconds.
@@ -160,15 +165,16 @@ pub(super) fn pipeline_at_stale_server(seed: u64, print_trace: bool) -> Vec<Viol
     let beside = groups().find(|group| [second, third].contains(&owners(&world, *group)[0])).expect("another owner serves a lock");
     block_writes(&mut world, [second, third, server]);
 
-    for (stall, count) in [(2 * MOMENT, 2), (0, 4)] {
+    for (stall, count) in [(2 * MOMENT, 2), (PLAIN_INCREMENTS, 4)] {
         let earlier = world.spawn(second, async move |task| {
             Connection::new(&Frontend::new(task).stalling(stall)).send(request(PLAIN, "INCR $")).await
         });
         wait(&mut world, MOMENT);
 
         let pipeline = [PLAIN, beside].map(|group| request(group, "INCR $"));
-        let replies =
-            world.run_task(server, async move |task| Connection::new(&Frontend::new(task)).send_requests(&pipeline).await);
+        let replies = world.run_task(server, async move |task| {
+            Connection::new(&Frontend::new(task).stalling(PLAIN_INCREMENTS)).send_requests(&pipeline).await
+        });
         world.join(earlier);
 
         let is_next = replies.as_ref().is_some_and(|replies| replies[0] == Response::Integer(count));
@@ -324,7 +330,7 @@ pub(super) fn mset_waits_for_one_key(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
-/// An owner that has missed a write of a linearizable key is cut off from the others, and has a fallback node.
+/// An owner that has missed a write of a linearizable key is cut off from the others. Its client has R = 1 and W = 1.
 pub(super) fn linearizable_key_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, false), print_trace);
     let owners @ [first, _, stale] = owners(&world, LINEARIZABLE);
@@ -334,7 +340,8 @@ pub(super) fn linearizable_key_at_a_stale_owner(seed: u64, print_trace: bool) ->
     race(&mut world, LINEARIZABLE, &[(first, "SADD $ y")]);
     cut_off(&mut world, owners);
     for command in ["SMEMBERS $", "SADD $ y"] {
-        race(&mut world, LINEARIZABLE, &[(stale, command)]);
+        let (recording, request) = (world.record_racing_connection(LINEARIZABLE), request(LINEARIZABLE, command));
+        world.run_task(stale, async move |task| recording.with_quorums(LOCAL).connect(&task).send(request).await);
     }
     finish(world)
 }

@@ -14,6 +14,7 @@ use crate::workload::redis::Request;
 use crate::workload::redis::atomic::{Watched, tag};
 use crate::workload::redis::expiry::{KeyType, Step};
 use crate::world::redis::{Connection, Form, Frontend};
+use crate::world::sites::LOCAL;
 use crate::world::{Action, World};
 use henge::message::Update;
 use henge::unstable::limits::VALUE_BYTES_MAX;
@@ -61,9 +62,9 @@ fn commit(world: &mut World, peer: usize, command: String) {
     wait(world, MOMENT);
 }
 
-/// Starts a WATCH, a read two seconds later, and a block after two more.
+/// Starts a WATCH, a read two seconds later, and a block after two more. A plain read would ask only one replica.
 fn begin_watch(world: &mut World, peer: usize, key: String, read: String) {
-    let recording = world.record_redis_connection(GROUP);
+    let recording = world.record_redis_connection(GROUP).with_quorums(LOCAL);
     let block = vec![format!("INCRBY {} 1", self::key("number"))];
     let watched = Watched { key, reads: vec![read], is_pipelined: false, pause: 2 * SECOND, increments: false, block };
     world.spawn(peer, async |task| recording.connect(&task).run_watched(&task, watched).await);
@@ -260,7 +261,7 @@ fn send_all(world: &mut World, peer: usize, script: &str) -> Vec<Response> {
     world.run_task(peer, async |task| Connection::new(&Frontend::new(task)).send_all(commands).await).unwrap_or_default()
 }
 
-/// Both sides of a cut add members, and one pops.
+/// Both sides of a cut add members, the smaller with W = 1, and one pops.
 pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
     send_all(&mut world, first, "ZADD $ 1 popped 2 moved");
@@ -270,7 +271,8 @@ pub(super) fn sorted_set_is_split(seed: u64, print_trace: bool) -> Vec<Violation
 
     send_all(&mut world, first, "ZADD $ 3 left 9 moved; ZPOPMIN $");
     wait(&mut world, SECOND);
-    send_all(&mut world, stale, "ZADD $ 5 right 4 moved");
+    let addition = format!("ZADD {} 5 right 4 moved", key("sorted"));
+    world.run_task(stale, async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(addition).await);
     world.heal_and_check();
 
     let merged = send_all(&mut world, stale, "ZRANGE $ 0 -1");

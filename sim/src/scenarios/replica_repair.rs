@@ -132,11 +132,12 @@ pub(super) fn patch_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violatio
     block(&mut world, move |_, to, message| (to == c && is_apply_of(message, key)) || exchange_partition(message).is_some());
     request(&mut world, writer, a, |workload| workload.set_path(key, "a", Quorum::Default));
     let reader = add_reader(&mut world, a, key);
-    request(&mut world, reader, c, |workload| workload.set_path(key, "a", Quorum::Default));
+    // With a larger W, it would read a majority anyway.
+    request(&mut world, reader, c, |workload| workload.set_path(key, "a", Quorum::Exactly(1)));
     finish(world)
 }
 
-/// Peer c has missed an overwrite, and coordinates a delete without a context. Its probe must collect the newer version.
+/// Peer c has missed an overwrite, and coordinates a plain delete without a context. Its probe must collect the newer version.
 pub(super) fn delete_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_small(seed, print_trace, 3);
     let (a, c, key) = (0, 2, KeyId(0));
@@ -145,6 +146,6 @@ pub(super) fn delete_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violati
     block(&mut world, move |_, to, message| (to == c && is_apply_of(message, key)) || exchange_partition(message).is_some());
     request(&mut world, writer, a, |workload| workload.put_plain(key, Quorum::Default));
     wait(&mut world, SECOND / 10);
-    request(&mut world, remover, c, |_| remove(key, "", Quorum::Default));
+    request(&mut world, remover, c, |_| remove(key, "", Quorum::Exactly(2)));
     finish(world)
 }

@@ -7,10 +7,10 @@ use super::ring_changes::{expect, finish};
 use super::transactions::{MOMENT, block_applies, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
-use crate::oracle::redis::OK;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
-use henge::unstable::ops::Runtime;
+use henge::message::Body;
+use henge::unstable::ops::{Change, Runtime, Write, WriteOptions};
 use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -199,7 +199,8 @@ fn read_at_returning_owner(mut world: World, take_down: fn(&mut World, usize)) -
     let is_acknowledged = Rc::new(Cell::new(false));
     let outcome = is_acknowledged.clone();
     let write = world.spawn(second, async move |task| {
-        outcome.set(Connection::new(&Frontend::new(task)).send("SET cart milk".to_string()).await == OK);
+        let put = Write { key: "cart".into(), change: Change::Put(Body::Bytes("milk".into())), options: WriteOptions::default() };
+        outcome.set(put.send(&Frontend::new(task)).await.is_ok());
     });
     wait(&mut world, MOMENT);
 

@@ -332,7 +332,7 @@ pub(super) fn slow_unlock(seed: u64, print_trace: bool) -> Vec<Violation> {
         key: X.into(),
         path: String::new(),
         context: Bytes::new(),
-        w: Quorum::Default,
+        w: Quorum::Exactly(2),
         deadline_ms: DEADLINE_MS,
         retry: None,
         strict: false,

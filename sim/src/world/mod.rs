@@ -185,6 +185,8 @@ pub struct World {
     pub(crate) violations: Vec<Violation>,
     pub(crate) ring: Ring,
     linked: old_level::Linked,
+    /// True if the cluster was formed with an older protocol, under which whole puts merge by field.
+    began_with_old_protocol: bool,
     /// The placement that serves reads in the newest epoch.
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,
@@ -280,6 +282,7 @@ impl World {
             violations: Vec::new(),
             ring: Ring::default(),
             linked: old_level::Linked::default(),
+            began_with_old_protocol: !plan.old_peers.is_empty() || plan.old_level.is_some(),
             placement: None,
             clients: Vec::new(),
             calls: Calls::default(),

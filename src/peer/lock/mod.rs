@@ -492,9 +492,11 @@ impl Locks {
                 PendingCall::Transaction => self.transaction_grants.push(id),
                 PendingCall::Update(update, _) => self.update_grants.push(UpdateGrant { update, partition, digest, is_ordered }),
                 PendingCall::Handover(to, request) => {
+                    let mut must_return = !is_ordered;
+                    mutant!(HeldUpHandoverRuns, must_return = false);
                     if let Some(kind) = self.handovers.end_wait(cx, id) {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
-                    } else if !is_ordered {
+                    } else if must_return {
                         // Its sender then asks for the lock itself, and can run a transaction.
                         let failure =
                             Failure::new(FailureKind::Unavailable, "the key's lock is not available; nothing was written");

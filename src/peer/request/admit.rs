@@ -4,7 +4,7 @@ use super::Requests;
 use super::local_read::reply_from_local;
 use super::locked::Locked;
 use super::operation::{Caller, PendingWrite, ReadParams, ReplyTo, send_reply};
-use super::ordered_delete::needs_order;
+use super::ordered_delete::Order;
 use super::partial_write::Inquiry;
 use super::prior_read::{Extent, PriorRead};
 use super::quorum::{read_quorum, write_quorum};
@@ -112,7 +112,7 @@ impl Requests {
         count_write(cx, &write.change);
         let id = write.retry.map(|retry| WriteId::new(retry, write.digest()));
         let inquiry = Inquiry::of(&write);
-        let needs_order = needs_order(&write);
+        let order = Order::of(&write);
         let has_context = !write.context.is_empty();
         let intent = Intent::of(write.change, write.expiry).map_err(PrepareError::from)?;
 
@@ -152,7 +152,7 @@ impl Requests {
             last_writer_wins: write.last_writer_wins && !has_context,
             inquiry,
             is_type_checked: write.is_type_checked,
-            needs_order,
+            order,
             id,
             caught_up: has_read.then_some((Extent::WholeKey, PriorRead::Majority)),
             reported: None,

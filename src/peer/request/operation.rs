@@ -3,6 +3,7 @@
 
 use super::forward::Forwarding;
 use super::large_read::leave_out;
+use super::ordered_delete::Order;
 use super::partial_write::Inquiry;
 use super::prior_read::{Extent, PriorRead};
 use super::read::read_failure;
@@ -127,8 +128,7 @@ pub(in crate::peer) struct PendingWrite {
     pub inquiry: Inquiry,
     /// True for the edit of a Redis command.
     pub is_type_checked: bool,
-    /// True for a delete that has yet to be [ordered with transactions](super::ordered_delete).
-    pub needs_order: bool,
+    pub order: Order,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
     /// The last read from other owners that was to bring the local replica up to date.

@@ -9,7 +9,7 @@ use super::prepare::NotPrepared;
 use super::prior_read::{Extent, PriorRead};
 use super::{Diverted, Requests};
 use crate::broken::mutant;
-use crate::coordinator::{Acknowledged, RecordedWrite};
+use crate::coordinator::{Acknowledged, Draft, Intent, RecordedWrite, View};
 use crate::message::operation::Edit;
 use crate::message::{
     Change, Expiry, FailureKind, KeyStep, Lsn, OperationId, Part, PlainWrite, Quorum, Reply, TransactionRequest, is_internal_key,
@@ -17,7 +17,7 @@ use crate::message::{
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::storage::LookupHint;
-use crate::vclock::{Dot, DotSet, Entry, Path};
+use crate::vclock::{Dot, DotSet, Path};
 
 /// A delete whose transaction is running.
 #[derive(Debug)]
@@ -28,34 +28,56 @@ pub(super) struct OrderedDelete {
     plain_until_ms: u64,
 }
 
-/// False for Redis's DEL, which its lock orders.
-#[inline]
-pub(super) fn needs_order(write: &PlainWrite) -> bool {
-    mutant!(DeleteUnordered, return false);
-    let is_blind_delete = matches!(write.change, Change::Delete { .. }) && write.context.is_empty();
-    is_blind_delete && write.w == Quorum::Default && !write.is_type_checked && !is_internal_key(&write.key)
+/// How far a write is ordered with transactions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum Order {
+    /// It runs as a plain write.
+    Unordered,
+    /// It is a delete whose transaction has yet to run.
+    Needed,
+    /// That has ended without acks, since it had nothing to remove or another proposer committed it. A round collects those.
+    Settled,
+}
+
+impl Order {
+    /// Redis's DEL needs none, since its lock orders it.
+    #[inline]
+    pub fn of(write: &PlainWrite) -> Order {
+        mutant!(DeleteUnordered, return Order::Unordered);
+        let is_blind_delete = matches!(write.change, Change::Delete { .. }) && write.context.is_empty();
+        let is_needed = is_blind_delete && write.w == Quorum::Default && !write.is_type_checked && !is_internal_key(&write.key);
+        if is_needed { Order::Needed } else { Order::Unordered }
+    }
 }
 
 impl PendingWrite {
-    /// Fails if the write is a delete that must not run as a plain one.
+    /// Fails if the write is a delete that must not run as a plain one. Returns its draft if that is to remove nothing more, not
+    /// even what the owners report, which a transaction may have read by now.
     #[inline]
-    pub(super) fn check_order(&self, cx: &Cx<'_>, entry: &Entry) -> Result<(), NotPrepared> {
-        if !self.needs_order || !cx.cluster.is_holder(self.partition) || self.deleted_amounts(entry).next().is_some() {
-            return Ok(());
+    pub(super) fn check_order(&self, cx: &Cx<'_>, view: View<'_>) -> Result<Option<Draft>, NotPrepared> {
+        let entry = view.entry;
+        match self.order {
+            Order::Needed if cx.cluster.is_holder(self.partition) && self.deleted_amounts(entry).next().is_none() => {}
+            Order::Settled => return Ok(Some(Draft::removal_of(self.reported.as_deref().unwrap_or(&DotSet::new())))),
+            _ => return Ok(None),
         }
+
         // The removal of an element writes the rest of its array, which a concurrent change meets as a sibling.
         if self.intent.target().is_some_and(|path| entry.live().iter().any(|version| version.is_array_above(path))) {
-            return Ok(());
+            return Ok(None);
         }
-        if entry.live().iter().any(|version| self.intent.deletes(&version.path)) || self.has_read_majority(Extent::OwnPaths) {
+        if entry.live().iter().any(|version| self.intent.deletes(&version.path)) {
             return Err(NotPrepared::NeedsOrder);
         }
 
-        // A value that this replica has yet to receive may be a counter.
-        if self.may_read_majority(cx, Extent::OwnPaths) {
-            return Err(NotPrepared::ReadFirst(Extent::OwnPaths, PriorRead::Optional));
+        match self.intent {
+            // A value that this replica has yet to receive may be a counter.
+            _ if self.may_read_majority(cx, Extent::OwnPaths) => Err(NotPrepared::ReadFirst(Extent::OwnPaths, PriorRead::Optional)),
+            _ if !self.has_read_majority(Extent::OwnPaths) => Ok(None),
+            // The key is missing. Other owners may still lack the delete that has removed it.
+            Intent::Whole(_) => Ok(Some(Draft::removal_of_seen(view))),
+            _ => Err(NotPrepared::NeedsOrder),
         }
-        Ok(())
     }
 }
 
@@ -91,6 +113,13 @@ impl Requests {
         let Some(OrderedDelete { caller, pending, plain_until_ms }) = self.ordered_deletes.remove(&id) else { return };
         let is_refused = matches!(&reply, Reply::Failed(failure) if failure.kind != FailureKind::Unknown);
 
+        if let Reply::Written(receipt) = &reply
+            && receipt.acks.is_empty()
+        {
+            let reported = Some(Box::new(receipt.covered.iter().copied().collect()));
+            return self.run_as_plain(cx, replica, caller, PendingWrite { order: Order::Settled, reported, ..pending });
+        }
+
         match (&reply, pending.id) {
             (Reply::Written(receipt), Some(id)) => {
                 self.dedup.acknowledge(id.session, id.number, Acknowledged { demand: pending.concern, receipt: receipt.clone() });
@@ -101,10 +130,17 @@ impl Requests {
 
         // A key may be too large for a transaction, or its owners unable to vote. It must still be possible to delete it.
         if is_refused && cx.now.monotonic_ms < plain_until_ms && !caller.to.is_abandoned(cx) {
-            let pending = PendingWrite { needs_order: false, ..pending };
-            self.start_write(cx, replica, Caller { resumed: None, ..caller }, pending, LookupHint::default());
+            self.run_as_plain(cx, replica, caller, PendingWrite { order: Order::Unordered, ..pending });
         } else {
             send_reply(cx, caller.to, reply, Lsn(0));
         }
+    }
+
+    fn run_as_plain(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, caller: Caller, pending: PendingWrite) {
+        if let Some(id) = pending.id {
+            // Otherwise it would wait for itself, like a retry.
+            self.dedup.forget(id.session, id.number);
+        }
+        self.start_write(cx, replica, Caller { resumed: None, ..caller }, pending, LookupHint::default());
     }
 }

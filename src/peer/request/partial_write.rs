@@ -1,4 +1,4 @@
-//! Writes into the current value of a key: patches, increments and new members of sets.
+//! Writes into the current value of a key: patches, increments and changes of a set's members.
 //!
 //! Such a write must fit the key's type, and unless it names an expiry, it takes the key's. The local replica may have missed a put
 //! that has changed both, so the write first reads a majority. It does without that if its W is smaller or, unless it is strict, no
@@ -38,13 +38,14 @@ impl PendingWrite {
     /// Fails if the write must read other owners first, or does not fit the type of its key.
     #[inline]
     pub(super) fn check_partial(&self, cx: &Cx<'_>, view: View<'_>) -> Result<(), NotPrepared> {
-        let needs_check = self.inquiry != Inquiry::Nothing && !self.intent.only_removes();
+        let needs_check = self.inquiry != Inquiry::Nothing;
         let checked = if needs_check { self.intent.check_type(view) } else { Ok(()) };
         mutant!(TypeUnchecked, return Ok(()));
 
         // A refusal is worth a read whatever W is, since this replica may have missed the delete of what is in the way.
         let mut is_worth_reading = needs_check && self.waits_for_majority(cx);
         mutant!(PartialWriteUnread, is_worth_reading = false);
+        mutant!(StaleArrayEdit, is_worth_reading &= !self.intent.may_index());
         mutant!(StaleTypeRefuses, self.intent.check_type(view)?);
         if is_worth_reading
             && self.concern.strict

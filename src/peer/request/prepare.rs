@@ -12,6 +12,7 @@ use super::counter_delete::await_all_owners;
 use super::folding::folding;
 use super::local_entry::LocalEntry;
 use super::operation::{Caller, Machine, PendingWrite, ReplyTo, send_reply};
+use super::ordered_delete::Order;
 use super::prior_read::{Extent, PriorRead, live_majority};
 use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
@@ -187,7 +188,7 @@ impl Requests {
                 if pending.concern.strict && (matches!(pending.intent, Intent::Expire { .. }) || is_internal_key(&pending.key)) {
                     write.omit_hints();
                 }
-                if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
+                if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) && pending.order != Order::Settled {
                     // The delete learns all its dots before it has any effect. Otherwise its second round could remove a value that
                     // was written because the first had freed the key.
                     write.probe_first();
@@ -293,7 +294,9 @@ impl Requests {
         let view = as_view(cx, replica, entry, *partition);
         // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
         if !is_repeated {
-            pending.check_order(cx, entry)?;
+            if let Some(draft) = pending.check_order(cx, view)? {
+                return Ok(draft);
+            }
             pending.check_partial(cx, view)?;
         }
 

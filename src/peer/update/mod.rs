@@ -81,6 +81,8 @@ impl Updates {
             // The protocol hands over only this kind of SET.
             let may_hand_over =
                 w == Quorum::Default && matches!(update.operation, Operation::Put(_, Expiry::Never | Expiry::After(_)));
+            let stays_plain = stall_ms > 0 && isolation == Isolation::Locked && matches!(update.operation, Operation::Add(_));
+            let isolation = if stays_plain { Isolation::LockedBeyondMajority } else { isolation };
             let machine = UpdateMachine::new(update, isolation, r, w, cx.now.wall_ms);
             let id = self.running.insert(Running { machine, to, lock: Lock::Nobody, locked_ms, logged_as, stall_ms });
             cx.outgoing.requesters.add_update(id, from);

@@ -94,15 +94,11 @@ pub const DIRECTED: &[Directed] = &[
         run: restarts::successor_has_slow_clock,
         detects: &[Rule::StageWithoutClock],
     },
-    Directed {
-        name: "a hint overtakes an owner in a restart",
-        run: restarts::hint_overtakes_an_owner,
-        detects: &[Rule::RestartCountsHints],
-    },
+    Directed { name: "a hint overtakes an owner in a restart", run: restarts::hint_overtakes_an_owner, detects: &[] },
     Directed {
         name: "a killed owner returns before its hint",
         run: restarts::killed_owner_returns,
-        detects: &[Rule::UnannouncedStopCountsHints],
+        detects: &[Rule::RestartCountsHints, Rule::UnannouncedStopCountsHints],
     },
     Directed { name: "a busy proposer restarts", run: restarts::busy_proposer_restarts, detects: &[Rule::ProposerKeepsRole] },
     Directed {
@@ -328,11 +324,6 @@ pub const DIRECTED: &[Directed] = &[
         name: "a client times out behind the only owner",
         run: abandonment::only_owner_is_frozen,
         detects: &[Rule::HeldUpForwardRuns, Rule::ReturnedForwardFails, Rule::HeldUpAttemptRuns],
-    },
-    Directed {
-        name: "a client times out at an owner that forwards",
-        run: abandonment::owner_forwards_to_frozen,
-        detects: &[Rule::HeldUpForwardRuns],
     },
     Directed {
         name: "a client times out in a handover",

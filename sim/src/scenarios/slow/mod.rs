@@ -85,7 +85,9 @@ impl Run {
             let sharded = client();
             let serial = self.world.serial_client(peer, client());
 
-            let sharded = async move |task: Task| sharded(Connection::new(&Frontend::new(task.clone())), task).await;
+            let sharded = async move |task: Task| {
+                sharded(Connection::new(&Frontend::new(task.clone()).stalling(super::ordering::PLAIN_INCREMENTS)), task).await
+            };
             self.clients.push([self.world.spawn(peer, sharded), self.world.spawn(peer, serial)]);
         }
     }

@@ -496,14 +496,17 @@ impl World {
             let origin = pending.origin;
             return self.after(delay, Event::Retry { origin });
         }
-        let (write, uncertain, overlapped_repair) = (pending.write, pending.uncertain, pending.overlapped_repair);
-        if let Some(write) = write {
-            let outcome = if uncertain { Outcome::Unknown } else { Outcome::Refused };
-            self.stats.unknown += u64::from(uncertain);
-            self.history.write_mut(write).outcome = outcome;
-        }
         // A blind delete that a repairing owner did not acknowledge in time stays unknown, which counts as a valid response.
-        self.finish(c, uncertain && overlapped_repair);
+        let is_answered = pending.uncertain && pending.overlapped_repair;
+        self.give_up(c, is_answered);
+    }
+
+    fn give_up(&mut self, c: usize, is_answered: bool) {
+        if let Some(&Pending { write: Some(write), uncertain, .. }) = self.clients[c].pending.as_ref() {
+            self.stats.unknown += u64::from(uncertain);
+            self.history.write_mut(write).outcome = if uncertain { Outcome::Unknown } else { Outcome::Refused };
+        }
+        self.finish(c, is_answered);
     }
 
     fn finish(&mut self, c: usize, is_answered: bool) {

@@ -7,7 +7,7 @@ use crate::oracle::{Violation, dots, receipts, siblings};
 use crate::request::NativeRequest;
 use crate::world::World;
 use bytes::Bytes;
-use henge::message::{FailureKind, Found, Receipt, Value};
+use henge::message::{Failure, FailureKind, Found, Receipt, Value};
 use henge::unstable::message::Reply;
 use henge::unstable::peer::Origin;
 use henge::unstable::vclock::Dot;
@@ -63,10 +63,11 @@ impl World {
                     | FailureKind::OutOfMemory => {
                         self.give_up_or_retry(c, true);
                     }
-                    FailureKind::BadRequest
-                        if is_patch(&pending.operation.request) && failure.message.contains("not a document") =>
+                    FailureKind::BadRequest | FailureKind::TooManySiblings
+                        if is_refused_patch(&pending.operation.request, &failure)
+                            && self.history.has_had_bytes(pending.operation.key) =>
                     {
-                        self.give_up_or_retry(c, false)
+                        self.give_up(c, true)
                     }
                     FailureKind::TooManySiblings => self.give_up_or_retry(c, false),
                     FailureKind::Unknown => {
@@ -142,8 +143,7 @@ impl World {
         let all_known = found.dots.iter().all(|dot| self.dots.is_known(partition, *dot));
         self.stats.conflicts += u64::from(!found.conflicts.is_empty());
         self.stats.versions_max = self.stats.versions_max.max(found.dots.len() as u64);
-        // Until a cluster has the newest protocol, whole puts merge.
-        if self.plan.old_peers.is_empty() && self.plan.old_level.is_none() {
+        if !self.began_with_old_protocol {
             let documents = found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values));
             self.violations.extend(documents.filter_map(|document| siblings::blend(&self.history, key, &values_of(document))));
         }
@@ -253,8 +253,10 @@ impl World {
     }
 }
 
-fn is_patch(request: &NativeRequest) -> bool {
+/// True for a patch that has found bytes, alone or among siblings.
+fn is_refused_patch(request: &NativeRequest, failure: &Failure) -> bool {
     matches!(request, NativeRequest::Update(_))
+        && ["not a document", "has siblings"].iter().any(|cause| failure.message.contains(cause))
 }
 
 /// The values in a response and its siblings.

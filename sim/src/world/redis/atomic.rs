@@ -10,6 +10,7 @@ use crate::workload::redis::Request;
 use crate::workload::redis::atomic::{Round, Watched, Workload, read_all, tag};
 use crate::world::World;
 use crate::world::tasks::Task;
+use henge::unstable::redis::Quorums;
 use henge::unstable::redis::Response;
 use henge::unstable::ring::{DatabaseId, PartitionId};
 use std::cell::RefCell;
@@ -35,6 +36,8 @@ pub(crate) struct Recording {
     history: Rc<RefCell<History>>,
     connection: u64,
     database: DatabaseId,
+    /// `None` for those of the peer's listener.
+    quorums: Option<Quorums>,
     disks_lost: u64,
 }
 
@@ -50,6 +53,10 @@ impl Recording {
         Recording { database, ..self }
     }
 
+    pub fn with_quorums(self, quorums: Quorums) -> Recording {
+        Recording { quorums: Some(quorums), ..self }
+    }
+
     pub fn connect(self, task: &Task) -> Client {
         self.connect_stalling(task, 0)
     }
@@ -57,7 +64,8 @@ impl Recording {
     /// A connection whose commands stall for this many microseconds between their read and their write.
     pub fn connect_stalling(self, task: &Task, stall: u64) -> Client {
         let frontend = Frontend::new(task.clone()).stalling(stall);
-        let mut connection = Connection::new(&frontend);
+        let mut connection =
+            self.quorums.map_or_else(|| Connection::new(&frontend), |quorums| Connection::with_quorums(&frontend, quorums));
         connection.select(self.database);
         Client { connection, frontend, recording: self }
     }
@@ -130,7 +138,13 @@ impl World {
         groups.connections += 1;
         let disks_lost = *groups.disks_lost.entry(prefix.clone()).or_insert(self.disks_lost);
         let history = groups.histories.entry(prefix).or_insert_with(|| Rc::new(RefCell::new(History::new(guarantee))));
-        Recording { history: history.clone(), connection: groups.connections, database: DatabaseId::DEFAULT, disks_lost }
+        Recording {
+            history: history.clone(),
+            connection: groups.connections,
+            database: DatabaseId::DEFAULT,
+            quorums: None,
+            disks_lost,
+        }
     }
 
     pub(super) fn start_atomic_round(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {

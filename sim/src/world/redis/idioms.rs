@@ -28,7 +28,8 @@ struct RoamingClient {
 impl Client for RoamingClient {
     async fn send(&mut self, request: Request) -> Result<Reply, String> {
         let peer = *self.rng.pick(&self.peers);
-        let stall = self.rng.below(STALL_MAX);
+        // Only without a stall is an increment a transaction.
+        let stall = if self.rng.chance(0.3) { 0 } else { self.rng.below(STALL_MAX) };
         let response = self.task.promise(move |world, resolver| {
             world.spawn(peer, async move |task| {
                 let frontend = Frontend { stall, ..Frontend::new(task.clone()) };
