@@ -673,6 +673,10 @@ rules! {
     FieldTakesKeyExpiry("field_takes_key_expiry", "coordinator", Gate),
     /// A put that keeps its key's expiry turns an unchanged counter into a plain number.
     RevisionFlattens("revision_flattens", "coordinator", Gate),
+    /// A patch that overwrites all fields of a whole document lets its sibling seem undisputed.
+    PatchEndsRivalry("patch_ends_rivalry", "coordinator", Gate),
+    /// A field with a TTL makes a permanent empty document expire.
+    FieldTtlEndsKey("field_ttl_ends_key", "coordinator", Gate),
     /// A patch replaces bytes.
     PatchDiscardsBytes("patch_discards_bytes", "coordinator", Gate),
     /// A delete without a context is not ordered with transactions.

@@ -4,6 +4,7 @@ mod amount;
 mod deadline;
 mod life;
 mod limits;
+mod markers;
 mod revision;
 mod scores;
 #[cfg(test)]
@@ -136,6 +137,8 @@ pub struct Draft {
     kept: Vec<Option<(ExpiresAt, Life)>>,
     /// The path of the object that the leaves make up, if it is written whole.
     whole_at: Option<Path>,
+    /// [Empty objects](markers) that are complete except for their dots, which follow those of the leaves.
+    markers: Vec<Version>,
     /// Stored versions that are replicated with the new ones.
     carried: Vec<Version>,
 }
@@ -328,6 +331,7 @@ impl Draft {
             life: Life::OWN,
             kept: Vec::new(),
             whole_at: None,
+            markers: Vec::new(),
             carried: Vec::new(),
         }
     }
@@ -354,9 +358,9 @@ impl Draft {
         }
     }
 
-    /// Number of dots needed: one per leaf.
+    /// Number of dots needed: one per leaf and marker.
     pub fn dots(&self) -> u32 {
-        self.leaves.len() as u32
+        (self.leaves.len() + self.markers.len()) as u32
     }
 
     /// The explicit context sent with the write.
@@ -470,6 +474,11 @@ impl Draft {
             let (expires_at, life) = self.kept.get(index).copied().flatten().unwrap_or((expires_at, self.life));
             dots.push(dot);
             versions.push(Version { life, whole, ..leaf.stamp(dot, time, expires_at) });
+        }
+        for marker in self.markers {
+            let dot = Dot { actor: first.actor, counter: first.counter + dots.len() as u64 };
+            dots.push(dot);
+            versions.push(Version { dot, ..marker });
         }
         for version in self.carried {
             versions.push(version);

@@ -1,7 +1,7 @@
 //! Refuses a partial write to a value of another type.
 //!
 //! An amount or a set member supersedes nothing, and a merge patch nothing below the paths that it names. Next to a value of
-//! another type, each would become its sibling. A patch of bytes would discard them, although they may be JSON text that
+//! another type, each would become its sibling. A patch would discard a counter, or bytes, which may be JSON text that
 //! a Redis or S3 client has stored. A Redis command needs none of this, since `evaluate` has checked its key's type.
 
 use super::prepare::unexpired;
@@ -75,7 +75,7 @@ impl Crdt {
 fn check_no_bytes(view: View<'_>) -> Result<(), PrepareError> {
     mutant!(PatchDiscardsBytes, return Ok(()));
     let mut at_root = unexpired(view).take_while(|version| version.path.is_root());
-    if !at_root.any(|version| matches!(version.kind, Kind::Bytes | Kind::Typed)) {
+    if !at_root.any(|version| matches!(version.kind, Kind::Bytes | Kind::Typed | Kind::Amount)) {
         return Ok(());
     }
 

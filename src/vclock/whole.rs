@@ -37,6 +37,16 @@ impl Whole {
         (1..=depth + 1).contains(&usize::from(self.end))
     }
 
+    /// Its path, given that of one of its leaves.
+    pub(crate) fn path_above(self, leaf: &Path) -> Option<Path> {
+        leaf.ancestors().chain([leaf.clone()]).find(|path| self.is_at(path))
+    }
+
+    /// True if it was written at this path, given that one of its leaves is there or below.
+    pub(crate) fn is_at(self, path: &Path) -> bool {
+        usize::from(self.end) == path.as_bytes().len() + 1
+    }
+
     #[inline]
     pub(super) fn to_stored(self) -> u64 {
         u64::from(u32::from_le_bytes(self.id)) << 16 | u64::from(self.end)

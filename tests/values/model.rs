@@ -197,9 +197,9 @@ impl Key {
         }
     }
 
-    /// By RFC 7396 a field replaces a scalar. It must not discard bytes or a set, and a sorted set takes only numbers.
+    /// By RFC 7396 a field replaces a scalar. It must not discard bytes, a counter or a set, and a sorted set takes only numbers.
     fn set_field(&mut self, (path, mut part): (String, Part)) -> Option<()> {
-        require(!self.is_bytes() && !self.is_set())?;
+        require(!self.is_bytes() && !self.is_set() && self.kind() != "counter")?;
         if self.is_sorted_set() && !part.value.ends_with(SCORE) {
             require(parent(&path).is_empty() && part.value.strip_prefix("json ")?.parse::<i32>().is_ok())?;
             part.value += SCORE;

@@ -115,7 +115,7 @@ pub(super) fn count_is_deleted_in_a_split(seed: u64, print_trace: bool) -> Vec<V
         world.run_step(&Step::parse(&format!("{} {command}", &"abcde"[peer..=peer])), Quorums::default());
     };
 
-    run_at(&mut world, owners[0], "INCRBY k 100");
+    call(&mut world, owners[0], NativeRequest::Update(Update::increment(KEY, "", 100)));
     cut_off(&mut world, &[owners[0], fallback]);
     run_at(&mut world, owners[1], "DEL k -> 1");
     call(&mut world, owners[0], NativeRequest::Update(Update::increment(KEY, "", 1)));

@@ -207,3 +207,36 @@ pub(super) fn revision_meets_an_increment(seed: u64, print_trace: bool) -> Vec<V
     expect_values(&mut world, &[Value::Json(r#"{"user":2,"visits":2}"#.into())]);
     finish(world)
 }
+
+/// Two clients put a document with the same context, and patches overwrite the only field of the later one.
+pub(super) fn later_put_is_overwritten(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    put(&mut world, r#"{"admin":true}"#, Expiry::Never);
+    let Some(Reply::Found(read)) = world.read_siblings(KEY, "") else { return world.violations };
+    for json in [r#"{"admin":true,"seen":1}"#, r#"{"seen":2}"#] {
+        write(
+            &mut world,
+            Change::Put(Body::Json(json.into())),
+            WriteOptions { context: read.context.clone(), ..WriteOptions::default() },
+        );
+    }
+
+    patch(&mut world, 1, r#"{"seen":3}"#, None);
+    patch(&mut world, 2, r#"{"seen":4}"#, None);
+    expect_values(&mut world, &[r#"{"admin":true,"seen":4}"#, r#"{"seen":4}"#].map(|json| Value::Json(json.into())));
+    finish(world)
+}
+
+/// A permanent empty document gets a field and an object that have TTLs, and then a new field beside and in those.
+pub(super) fn parts_have_their_own_ttls(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    put(&mut world, "{}", Expiry::Never);
+    patch(&mut world, 0, r#"{"ada":1}"#, Some(Expiry::After(4_000)));
+    let lease = Change::Set { path: "lease".into(), json: r#"{"owner":1}"#.into() };
+    write(&mut world, lease, WriteOptions { expiry: Some(Expiry::After(3_000)), ..WriteOptions::default() });
+    patch(&mut world, 1, r#"{"lease":{"step":2},"title":3}"#, None);
+
+    wait(&mut world, 5 * SECOND);
+    expect_values(&mut world, &[Value::Json(r#"{"title":3}"#.into())]);
+    finish(world)
+}

@@ -161,7 +161,7 @@ impl Collection {
     /// Half of the writes name no expiry. The others mostly name that of another member.
     fn set(&self, rng: &mut SimRng, count: u64) -> Step {
         let other_ms = self.members.values().next().filter(|_| rng.chance(0.8)).map_or(0, |member| member.expiry_ms);
-        let named_ms = (!self.shows_expiry() || rng.chance(0.5)).then_some(other_ms);
+        let named_ms = if self.shows_expiry() { rng.chance(0.5).then_some(other_ms) } else { Some(0) };
         let kept_ms = |name: &String| self.members.get(name).map_or(key_expiry_ms(&self.members), |old| old.expiry_ms);
         let values: BTreeMap<String, i64> = (0..count).map(|_| (name(rng), if self.is_set { 0 } else { number(rng) })).collect();
         let patch = match values.first_key_value() {

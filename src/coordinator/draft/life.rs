@@ -9,6 +9,7 @@ use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
 use crate::vclock::{Deadline, DotSet, ExpiresAt, Expiries, Kind, Newest, Path, SignedContext, Size, subtree};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// The inputs of a write besides its [`View`].
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +68,7 @@ impl Intent {
             _ => self.prepare(view, signed, !lifetime.expires_at.is_never() && lifetime.kept.is_none())?,
         };
         self.keep_scores(&mut draft, view)?;
+        self.leave_markers(&mut draft, view, lifetime);
 
         let values = view.entry.live().iter().filter(|version| version.kind != Kind::Term);
         let (longest, is_live) = match lifetime.kept {
@@ -157,7 +159,8 @@ impl Draft {
         }
     }
 
-    /// Lets each leaf end with the value that it replaces, if that is before `key_expiry`. `target` is the one path that is set.
+    /// Lets each leaf end with the value that it replaces or is added to, if that is before `key_expiry`. `target` is the one path
+    /// that is set.
     fn keep_field_expiries(&mut self, target: Option<&Path>, view: View<'_>, key_expiry: ExpiresAt) {
         mutant!(FieldTakesKeyExpiry, return);
         let expiries = view.entry.expiries();
@@ -166,9 +169,20 @@ impl Draft {
             return;
         }
 
-        let kept_at = |path: &Path| {
-            let values = subtree(view.entry.live(), path).iter().filter(|version| version.kind != Kind::Term);
-            let longest = longest_lived(values, &expiries).filter(|value| !expiries.has_expired(value, view.wall_ms));
+        let longest_at = |path: &Path, counts: &dyn Fn(&Version) -> bool| {
+            let values = subtree(view.entry.live(), path).iter().filter(|version| version.kind != Kind::Term && counts(version));
+            longest_lived(values, &expiries).filter(|value| !expiries.has_expired(value, view.wall_ms))
+        };
+        // Fields that were added one by one do not give their object an expiry.
+        let mut enclosing = BTreeMap::new();
+        let mut value_at = |path: Path| {
+            let is_its_value =
+                |version: &Version| version.whole.is_at(&path) || (version.path == path && version.kind != Kind::EmptyMap);
+            *enclosing.entry(path.clone()).or_insert_with(|| longest_at(&path, &is_its_value))
+        };
+
+        let mut kept_at = |path: &Path| {
+            let longest = longest_at(path, &|_| true).or_else(|| path.ancestors().skip(1).filter_map(&mut value_at).last());
             longest.filter(|value| ends_early(value)).map(|value| (expiries.of(value), Life(value.born())))
         };
         self.kept = match target {

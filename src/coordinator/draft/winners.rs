@@ -31,6 +31,7 @@ impl Intent {
         let still_hidden = hidden_above(&rest, path, view.wall_ms);
         if draft.leaves.is_empty() && rest.dots().any(|dot| hidden.contains(dot) && !still_hidden.contains(dot)) {
             draft.supersede(&hidden);
+            draft.markers.clear();
         }
         Ok(draft)
     }

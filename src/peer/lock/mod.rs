@@ -494,6 +494,7 @@ impl Locks {
                 PendingCall::Handover(to, request) => {
                     let mut must_return = !is_ordered;
                     mutant!(HeldUpHandoverRuns, must_return = false);
+                    mutant!(LateHandoverRuns, must_return = false);
                     if let Some(kind) = self.handovers.end_wait(cx, id) {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, kind)), Lsn(0));
                     } else if must_return {

@@ -1396,6 +1396,8 @@ pub const DIRECTED: &[Directed] = &[
         run: values::revision_meets_an_increment,
         detects: &[Rule::RevisionFlattens],
     },
+    Directed { name: "the later put is overwritten", run: values::later_put_is_overwritten, detects: &[Rule::PatchEndsRivalry] },
+    Directed { name: "parts have their own TTLs", run: values::parts_have_their_own_ttls, detects: &[Rule::FieldTtlEndsKey] },
     Directed { name: "a delete meets a renewal", run: values::delete_meets_a_renewal, detects: &[Rule::DeleteUnordered] },
     Directed { name: "an increment loses its lock", run: lost_locks::increment_loses_its_lock, detects: &[Rule::IncrementPlain] },
     Directed {
