@@ -48,6 +48,8 @@ pub(super) fn show(
             output::eprint_line(format!("  versions: {counts}"));
         }
         output::eprint_line(format!("  context {}", SignedContext::to_text(&receipt.context)));
+    } else if !receipt.stood_in.is_empty() {
+        output::eprint_line(format!("warning: {line}; reads may miss it until the owners are back"));
     } else {
         output::eprint_if_terminal(line);
     }

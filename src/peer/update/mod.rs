@@ -148,7 +148,8 @@ impl Updates {
         // It may have been cancelled.
         let Some(Running { machine, lock, locked_ms, stall_ms, .. }) = self.running.get_mut(id) else { return };
 
-        let mut may_be_wrong = machine.depends_on_lock() && cx.interruptions.has_outage_since(*locked_ms);
+        let mut may_be_wrong =
+            machine.depends_on_lock() && cx.interruptions.has_outage_since(*locked_ms) && cx.cluster.members().len() > 1;
         mutant!(PausedHolderReplies, may_be_wrong = false);
         if matches!(lock, Lock::Owner(_)) && is_returned(&answer) {
             // The grant starts the same step again.

@@ -43,6 +43,7 @@ impl<B: RedisBackend> Command<B> {
         match self.plain {
             // DEL of several keys is not one operation, but each is plain.
             Some(PlainForm::Update(parse)) => parse(args).map_or(Usage::PlainWrite, |operation| usage_of(&operation)),
+            _ if self.has(Flag::PlainWrite) && self.keys(args).len() == 1 => Usage::PlainWrite,
             _ => Usage::Transaction,
         }
     }

@@ -51,6 +51,8 @@ pub(in crate::ops::redis) enum Flag {
     OneTransaction,
     /// Takes several steps that must be atomic on any key, and so runs as a block even on its own.
     AlwaysBlock,
+    /// Is a plain write of its first key, unless it names others, although it cannot be part of a run.
+    PlainWrite,
     /// Is not limited to the selected database.
     AllDatabases,
     /// Sends a message to the channel in its first argument.

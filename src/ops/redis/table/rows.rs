@@ -11,7 +11,7 @@ use super::command::Keys::{
 use super::command::{Args, Command, Control, Local};
 use super::property::Flag::{
     self, AllDatabases, AlwaysBlock, Blocking, FormsKeys, Function, Introspection, LargeValue, NoAuth, NoBlock, NotQueued,
-    OneTransaction, Publishes, ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
+    OneTransaction, PlainWrite, Publishes, ReadOnlyScript, ScriptByDigest, SerialOnly, WhileSubscribed,
 };
 use super::property::Group::{
     self, Bitmaps, Connection, Generic, Geo, Hashes, HyperLogLogs, Json, Lists, PubSub, Scripting, Server, Sets, SortedSets,
@@ -282,6 +282,7 @@ impl<B: RedisBackend> Command<B> {
             .plain(PlainForm::Update(expiry::expire))
             .type_guard(TypeGuard::WithoutOptions),
         command("expireat", Generic, -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds.")
+            .flags(&[PlainWrite])
             .type_guard(TypeGuard::WithoutOptions),
         command(
             "expiretime",
@@ -318,7 +319,9 @@ impl<B: RedisBackend> Command<B> {
         command("function", Scripting, -2, Keys::None, Script, "Manages the libraries of functions.")
             .flags(&[SerialOnly, Function])
             .subcommands(&["delete", "dump", "flush", "kill", "list", "load", "restore", "stats"]),
-        command("geoadd", Geo, -5, First, Write(operation!(geo::geoadd)), "Adds places to a sorted set.").event("zadd"),
+        command("geoadd", Geo, -5, First, Write(operation!(geo::geoadd)), "Adds places to a sorted set.")
+            .flags(&[PlainWrite])
+            .event("zadd"),
         command("geodist", Geo, -4, First, Read(run!(geo::geodist)), "Returns the distance between two places."),
         command("geohash", Geo, -2, First, Read(run!(geo::geohash)), "Returns the geohashes of places."),
         command("geopos", Geo, -2, First, Read(run!(geo::geopos)), "Returns the coordinates of places."),
@@ -391,6 +394,7 @@ impl<B: RedisBackend> Command<B> {
         command("hmget", Hashes, -3, First, Read(run!(hashes::hmget)), "Returns the values of several fields.")
             .members(Members::All),
         command("hmset", Hashes, -4, First, Write(run!(hashes::hmset)), "Sets fields of a hash.")
+            .flags(&[PlainWrite])
             .members(Members::Pairs)
             .type_guard(TypeGuard::Always)
             .event("hset"),
@@ -492,6 +496,7 @@ impl<B: RedisBackend> Command<B> {
         local("monitor", Server, 1, Local::Monitor, "Shows the commands of all peers' clients to an admin.").flags(&[NoBlock]),
         refuse("move", unsupported::MOVE),
         command("mset", Strings, -3, Pairs, Write(run!(strings::mset)), "Sets keys that share a hash tag.")
+            .flags(&[PlainWrite])
             .type_guard(TypeGuard::Always)
             .event("set"),
         command("msetex", Strings, -4, CountedPairs, Write(run!(atomic::msetex)), "Sets several keys atomically, with an expiry.")
@@ -524,6 +529,7 @@ impl<B: RedisBackend> Command<B> {
             Write(run!(expiry::pexpireat)),
             "Sets a key's expiry as a Unix time in milliseconds.",
         )
+        .flags(&[PlainWrite])
         .type_guard(TypeGuard::WithoutOptions),
         command(
             "pexpiretime",
