@@ -112,7 +112,7 @@ async fn document_siblings_include_every_conflicting_value() -> TestResult {
     }
     assert!(matches!(db.get_json::<Value>("key").await, Err(Error::Conflict { .. })));
     assert_eq!(db.get("key").path("a").siblings().await?.values, [r#"{"x.y":1}"#, r#"{"x.y":2}"#, "3"]);
-    let mut expected = vec![r#"{"a":{"x.y":1},"b":1,"c":0}"#, r#"{"a":{"x.y":2},"b":2,"c":0}"#, r#"{"a":3,"b":2,"c":0}"#];
+    let mut expected = vec![r#"{"a":{"x.y":1},"b":1}"#, r#"{"a":{"x.y":2},"b":2}"#, r#"{"a":3,"c":0}"#];
     assert_eq!(db.get("key").siblings().await?.values, expected);
 
     db.put("key", "{opaque").context(&context).await?;

@@ -55,7 +55,9 @@ async fn assert_wrong_clock_does_no_harm(offset: &str) {
     // Some of these keys have the first peer as an owner, and some do not.
     for key in 0..30 {
         assert_eq!(right.call(&format!("SET {key} value EX 600")).await, "+OK");
-        assert_contains(&wrong.call(&format!("EXPIRE {key} 600")).await, &["-UNAVAILABLE", "Correct its clock"]);
+        // It may leave the command to the key's proposer, whose clock then counts.
+        let reply = wrong.call(&format!("EXPIRE {key} 600")).await;
+        assert!(reply == ":1" || reply.starts_with("-UNAVAILABLE") && reply.contains("Correct its clock"), "{reply}");
         for redis in [&mut wrong, &mut right] {
             assert_eq!(redis.call(&format!("GET {key}")).await, "value");
             assert_eq!(redis.call(&format!("EXISTS {key}")).await, ":1");

@@ -74,7 +74,7 @@ async fn the_newest_common_version_is_chosen() {
     cluster.peers[1].kill().await;
 
     let peer = &cluster.peers[0];
-    for (min, max, expected) in [(1, PROTOCOL_MIN, PROTOCOL_MIN), (PROTOCOL, PROTOCOL + 1, PROTOCOL)] {
+    for (min, max, expected) in [(1, PROTOCOL, PROTOCOL), (PROTOCOL, PROTOCOL + 1, PROTOCOL)] {
         let mut link = dial(peer, &Hello { versions: Versions { min, max }, ..hello.clone() }).await;
         assert_eq!(wire::decode_hello(&link.frame().await.unwrap()).unwrap().versions, Versions::OURS);
         let is_linked = async || inspect(peer).await.members.iter().all(|member| member.protocol == Some(expected)).then_some(());

@@ -195,7 +195,7 @@ async fn the_command_line_reports_errors(cluster: &Cluster) {
         ("henge put piped -f .", 2, "cannot read"),
         ("henge get piped -o .", 4, "cannot write"),
         ("henge update piped -- cat", 4, "large object"),
-        ("henge patch piped.a 1", 4, "holds bytes"),
+        ("henge patch piped.a 1", 4, "holds a large object"),
         ("echo old > kept; trap '' XFSZ; ulimit -f 100; henge get piped -o kept", 4, "cannot write"),
     ] {
         assert_contains(&sh(cluster, script, code).await.stderr, &[message]);

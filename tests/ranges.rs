@@ -166,7 +166,7 @@ async fn http_increments_changes_sets_and_returns_whole_siblings() {
     }
     let mut values = all(&[http.get("/doc/cart?siblings").await.ok().json()], "values");
     values.sort_by_key(Value::to_string);
-    assert_eq!(values, [json!({"item": "milk", "note": 1}), json!({"item": "tea", "note": 1})]);
+    assert_eq!(values, [json!({"item": "milk"}), json!({"item": "tea", "note": 1})]);
     assert_eq!(http.get("/keys?where=item=%22tea%22").await.json()["keys"], json!(["cart"]));
 }
 

@@ -24,9 +24,12 @@ async fn with_one_stale_owner() -> (Cluster, [usize; 3], Endpoint, String) {
         client.put(Put { w: Quorum::All, ..put(key, json(&json!({"old": "1"}))) }).await.unwrap();
     }
     client.update(Update { w: Quorum::All, ttl_ms: 3_600_000, ..members("{k}set", "old") }).await.unwrap();
-    cluster.peers[owners[0]].stop().await;
+    // Without fallback nodes, the writes leave no hints.
+    let absent = Vec::from_iter((0..5).filter(|peer| !owners[1..].contains(peer)));
+    for peer in &absent {
+        cluster.peers[*peer].stop().await;
+    }
     cluster.linked().await;
-    // Strict writes leave no hints.
     let client = cluster.client().await;
     for (key, body) in
         [("{k}doc", json(&json!({"tags": [{"a": 1}]}))), ("{k}hash", json(&json!({"new": "1"}))), ("{k}text", bytes(b"new"))]
@@ -38,7 +41,9 @@ async fn with_one_stale_owner() -> (Cluster, [usize; 3], Endpoint, String) {
     for owner in &owners[1..] {
         cluster.peers[*owner].stop().await;
     }
-    cluster.peers[owners[0]].start().await;
+    for peer in absent {
+        cluster.peers[peer].start().await;
+    }
     cluster.linked().await;
     // For two seconds after its start, a peer waits for the other owners instead of using fallback nodes.
     until("a stale read", async || (endpoint.get("/kv/%7Bk%7Ddoc").await.status == 200).then_some(())).await;
@@ -64,8 +69,8 @@ async fn stale_reads_are_recognizable_and_decide_no_write() {
 
     let address = cluster.peers[owners[0]].address.clone();
     let db = henge::connect(&address).await.unwrap();
-    assert!(db.get("{k}doc").await.is_ok());
-    assert!(db.get("{k}doc").strict().await.is_err() && db.get("{k}doc").quorum(Quorum::All).await.is_err());
+    assert!(db.get("{k}doc").sloppy().await.is_ok());
+    assert!(db.get("{k}doc").await.is_err() && db.get("{k}doc").quorum(Quorum::All).await.is_err());
     let warned = henge(&["--peer", &address, "get", "{k}doc"]).await;
     assert_contains(&warned.stderr, &["newer versions may exist"]);
     assert_contains(&henge(&["--peer", &address, "get", "{k}doc", "--strict"]).await.stderr, &["may be stale"]);

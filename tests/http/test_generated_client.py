@@ -109,7 +109,7 @@ def test_siblings(api):
     context = api.call("put_document", 201, "cart", body={"milk": 1}).headers["Henge-Context"]
     for count in 2, 3:
         api.call("put_document", 201, "cart", body={"milk": count}, henge_context=context)
-    assert [conflict.path for conflict in api.call("get_document", 300, "cart").parsed.conflicts] == ["milk"]
+    assert [conflict.path for conflict in api.call("get_document", 300, "cart").parsed.conflicts] == [""]
 
     whole = api.call("get_document", 200, "cart", siblings=True).parsed
     assert_conforms(whole, "WholeValues")

@@ -48,7 +48,7 @@ async fn writes_wait_for_every_member_and_the_peers_say_so() {
     cluster.peers[2].start().await;
     run(&at[0], "cluster wait", 0).await;
     assert_writable(&cluster).await;
-    assert_contains(&run(&at[0], "cluster upgrade", 0).await.stdout, &["nothing to do"]);
+    assert_contains(&run(&at[0], "cluster upgrade --yes", 0).await.stdout, &["require protocol 10"]);
 }
 
 #[tokio::test]

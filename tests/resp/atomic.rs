@@ -1,9 +1,9 @@
 //! Atomic commands under concurrency, and those that the differential test's Redis 7.0 lacks.
 
 use super::{WRONG_TYPE, assert_replies};
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, bytes, put};
 use crate::resp_client::Redis;
-use henge::message::Update;
+use henge::message::{Put, Update};
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 8;
@@ -100,10 +100,10 @@ async fn check_no_update_is_lost(redis: &mut Redis, addresses: &[String]) {
 }
 
 async fn check_counter_beside_string(redis: &mut Redis, cluster: &Cluster) {
-    assert_eq!(redis.call("SET both 100 NX").await, "+OK");
-    // This is the write of an unordered INCR that found the key missing just before (spec/client-protocol.md#expiry).
-    let increment = Update { ttl_ms: 0b111 << 61, ..Update::increment("both".into(), "", 1) };
-    cluster.client().await.update(increment).await.expect("written");
+    let client = cluster.client().await;
+    let context = client.update(Update::increment("both".into(), "", 0)).await.expect("written").context;
+    assert_eq!(redis.call("INCR both").await, ":1");
+    client.put(Put { context, ..put("both", bytes(b"100")) }).await.expect("written");
     let visible: i64 = redis.call("GET both").await.parse().expect("a number");
     let next = (visible + 1).to_string();
     assert_replies(redis, &[("INCR both", &format!(":{next}")), ("GETDEL both", &next), ("EXISTS both", ":0")]).await;

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 #[tokio::test]
 async fn only_keys_with_a_listed_prefix_need_a_majority() {
-    let mut peers = Metered::start("resp-linearizable", 5, &[]).await;
+    let mut peers = Metered::start("resp-linearizable", 5, &["--resp-r", "1", "--resp-w", "1"]).await;
     // Each of the three peers that stay up gets the option in another way.
     let config = peers.cluster.folder.path().join("henge.toml");
     std::fs::write(&config, "resp-linearizable = ['lock:', 'limit:']").expect("a file");

@@ -256,7 +256,7 @@ async fn a_field_that_a_block_adds_after_a_removal_gets_the_expiry_that_the_bloc
         let pipeline = |lines: &str| Vec::from_iter(lines.replace('#', command).split("; ").map(String::from));
         assert_eq!(redis.pipeline(&pipeline("HSET # a 1; EXPIRE # 1000")).await, [":1", ":1"]);
         let patch = PatchBody::Merge { json: r#"{"permanent":"2"}"#.into() };
-        client.update(Update { patch, ..Update::increment(command.into(), "", 0) }).await.unwrap();
+        client.update(Update { ttl_ms: henge::message::TTL_NEVER, ..Update::of(command.into(), patch) }).await.unwrap();
 
         let replies = redis.pipeline(&pipeline("MULTI; HDEL # permanent; # # c 1; EXEC; HGET # c; TTL #")).await;
         assert_eq!(replies[4..], ["1", ":-1"], "{command}");

@@ -99,7 +99,7 @@ async fn http_and_the_cli_can_keep_a_keys_expiry() {
 
     http.call("PUT /doc/new?ttl=keep", r#"{"a":"1"}"#, 201).await;
     assert_replies(&mut redis, &[("TTL new", ":-1"), ("EXPIRE new 5000", ":1")]).await;
-    http.call("PATCH /doc/new", r#"{"b":"2"}"#, 204).await;
+    http.call("PATCH /doc/new?ttl=never", r#"{"b":"2"}"#, 204).await;
     assert_replies(&mut redis, &[("TTL new", ":-1")]).await;
     cluster.check_events();
 }

@@ -211,7 +211,7 @@ async fn up_passes_the_quorums_to_its_peers() {
 }
 
 #[tokio::test]
-async fn wait_counts_no_fallback_node_however_often_it_is_repeated() {
+async fn wait_counts_owners_since_no_write_relies_on_a_fallback_node() {
     let mut cluster = Cluster::new("resp-wait", 5).serving(&[Frontend::Resp]).form().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     assert_replies(&mut redis, &[("SET key 1", "+OK"), ("WAIT 1 0", ":1")]).await;
@@ -222,6 +222,7 @@ async fn wait_counts_no_fallback_node_however_often_it_is_repeated() {
     cluster.linked().await;
 
     // Both peers own some of these keys.
-    redis.pipeline(&Vec::from_iter((0..200).map(|number| format!("SET key{number} 1")))).await;
-    assert_replies(&mut redis, &[("WAIT 1 0", ":0"), ("PING", "+PONG"), ("WAIT 1 0", ":0")]).await;
+    let replies = redis.pipeline(&Vec::from_iter((0..200).map(|number| format!("SET key{number} 1")))).await;
+    assert!(replies.iter().any(|reply| reply.starts_with("-UNAVAILABLE")), "{replies:?}");
+    assert_replies(&mut redis, &[("WAIT 1 0", ":1")]).await;
 }

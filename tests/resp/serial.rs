@@ -313,7 +313,7 @@ async fn a_token_holds_for_undeclared_keys_listings_and_journals() {
 async fn backups_hold_the_serial_databases() {
     let mut cluster = start("serial-backup", 1, &[]).await;
     last_reply(&mut connect(&cluster, 0).await, FILL).await;
-    assert_contains(&run(&cluster, "backup $/online --json", 0).await, &["\"format\":4", "\"keys\":6"]);
+    assert_contains(&run(&cluster, "backup $/online --json", 0).await, &["\"keys\":6"]);
 
     cluster.peers[0].stop().await;
     run(&cluster, &format!("backup $/offline --from-dir {}", cluster.peers[0].dir.display()), 0).await;

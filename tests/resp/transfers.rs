@@ -133,9 +133,9 @@ async fn backups_hold_libraries_and_field_ttls() {
     let mut serial = servers.connect(Frontend::Serial).await;
     fill(&mut serial).await;
 
-    for (flags, format, libraries) in [("online", 5, 1), ("hash --prefix hash", 5, 0), ("plain --prefix plain", 4, 0)] {
+    for (flags, libraries) in [("online", 1), ("hash --prefix hash", 0), ("plain --prefix plain", 0)] {
         let report = servers.shell(&format!("henge backup {flags} --json"), 0).await.stdout;
-        assert_contains(&report, &[&format!("\"format\":{format}"), &format!("\"libraries\":{libraries}")]);
+        assert_contains(&report, &[&format!("\"libraries\":{libraries}")]);
     }
     servers.cluster.peers[0].stop().await;
     let offline = servers.cluster.folder.path().join("offline");

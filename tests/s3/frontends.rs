@@ -82,7 +82,7 @@ async fn online_and_offline_backups_keep_objects_with_their_metadata() {
     let [online, offline] = ["online", "offline"].map(|name| source.folder.path().join(name).display().to_string());
     contents::write(&clients[0]);
     let listing = clients[0].call("GET /kept").body;
-    assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 2);
+    assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 7);
     source.peers[0].stop().await;
     run(&source, &["backup", &offline, "--from-dir", &source.peers[0].dir.display().to_string()]).await;
 

@@ -50,7 +50,7 @@ async fn assert_serves(release: &Release, cluster: &Cluster) {
 
     let upgrade = henge(&["--peer", &last.address, "cluster", "upgrade", "--yes"]).await;
     assert_eq!(upgrade.code, Some(0), "{upgrade:?}");
-    assert_contains(&upgrade.stdout, &["nothing to do"]);
+    assert_contains(&upgrade.stdout, &["require protocol 10"]);
 }
 
 #[tokio::test]

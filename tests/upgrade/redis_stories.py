@@ -1,6 +1,6 @@
 """Stories for redis-py.
 
-They keep to docs/use/guarantees.md under faults, which include a graceful stop: no key has both plain and atomic writes, a
+They keep to docs/reference/consistency.md under faults, which include a graceful stop: no key has both plain and atomic writes, a
 counter is not incremented after it was deleted, and the replies of writes are not checked.
 """
 

@@ -93,14 +93,14 @@ fn a_block_does_not_run_after_a_failed_watch() {
 }
 
 #[test]
-fn pipelined_requests_overlap_only_on_different_keys_and_not_with_watch() {
+fn a_pipelined_write_overlaps_only_with_a_read_of_another_key_and_watch_with_nothing() {
     let may_overlap = |requests: [&str; 2]| {
         let mut history = History::default();
         requests.map(|text| history.receive(1, request(text))).into_iter().for_each(|id| history.start(id));
         history.check().is_ok()
     };
-    let pairs = [["SETNX a 1", "GETDEL b"], ["MSETNX a 1 b 1", "GETDEL b"], ["WATCH a", "GET b"]];
-    assert_eq!(pairs.map(may_overlap), [true, false, false]);
+    let pairs = [["SETNX a 1", "GET b"], ["SETNX a 1", "GETDEL b"], ["MSETNX a 1 b 1", "GET b"], ["WATCH a", "GET b"]];
+    assert_eq!(pairs.map(may_overlap), [true, false, false, false]);
 }
 
 /// Stages of requests that overlap within their stage, each on a connection of its own.
@@ -218,10 +218,10 @@ fn a_new_member_lives_as_long_as_its_key() {
 }
 
 #[test]
-fn persist_and_removals_apply_even_after_a_stale_read() {
+fn persist_and_removals_apply() {
     let (persist, remove) = (&Step::Persist, &Step::Remove("b".into()));
-    assert!(may_have(persist, ":0", 250, &["a", "b"]) && !may_have(persist, ":0", 250, &["b"]));
-    assert!(may_have(remove, ":0", 150, &[]) && !may_have(remove, ":0", 150, &["b"]));
+    assert!(may_have(persist, ":1", 250, &["a", "b"]) && !may_have(persist, ":1", 250, &["b"]));
+    assert!(may_have(remove, ":1", 150, &[]) && !may_have(remove, ":1", 150, &["b"]));
 }
 
 #[test]

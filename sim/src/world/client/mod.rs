@@ -21,14 +21,15 @@ use crate::world::calls::connection_failure;
 use crate::world::{Event, World};
 use bytes::Bytes;
 use henge::message::{Attempt, FailureKind, Put, Quorum, Retry, TTL_ABSOLUTE};
+use henge::unstable::limits::REQUEST_DEADLINE_MS;
 use henge::unstable::message::Reply;
 use henge::unstable::peer::Origin;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum attempts per request.
 const TRIES_MAX: u32 = 6;
-/// Consecutive messages of the slowest write: a round trip to its coordinator, and two from there to the owners.
-const WRITE_HOPS: u64 = 6;
+/// Consecutive messages of the slowest write: a round trip to its coordinator, and three from there to the owners.
+const WRITE_HOPS: u64 = 8;
 /// Time for that write's syncs (microseconds).
 const WRITE_WORK: u64 = 100_000;
 /// Causal contexts kept per key. Using the older ones creates conflicts.
@@ -286,6 +287,11 @@ impl World {
         let saved = saved.filter(|_| !is_contextless);
         let own_increments = saved.as_ref().map_or(0, |saved| saved.own_increments);
         let context = saved.as_ref().map(|saved| saved.context.clone()).unwrap_or_default();
+        // A delete that is a transaction needs the deadline of one.
+        let is_transaction =
+            context.is_empty() && matches!(&operation.request, NativeRequest::Remove(remove) if remove.w == Quorum::Default);
+        let must_succeed = client.deadline_ms.is_none() && (self.is_recovered || plan.is_fault_free());
+        let deadline_ms = if is_transaction && must_succeed { REQUEST_DEADLINE_MS as u32 } else { deadline_ms };
         set_context(&mut operation.request, context, deadline_ms);
         if operation.is_opaque() {
             self.history.record_opaque(operation.values[0].1);
