@@ -77,7 +77,8 @@ impl Encoder {
         self.push(KEY, &[&(key.len() as u16).to_le_bytes(), key, packed]);
     }
 
-    /// Adds the S3 bucket of the origin's prefix, or that there is none. Requires: nothing else has been added, and the snapshot has no large object.
+    /// Adds the S3 bucket of the origin's prefix, or that there is none. Requires: nothing else has been added, and the snapshot
+    /// has no large object.
     pub(crate) fn bucket(&mut self, snapshot: Option<&KeySnapshot>) {
         self.push(BUCKET, &[&snapshot.map(KeySnapshot::encode).unwrap_or_default()]);
     }

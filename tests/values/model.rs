@@ -1,4 +1,4 @@
-//! What a key must hold after a change: the value, type and expiry of each of its parts.
+//! The expected contents of a key after a change: the value, type and expiry of each of its parts.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,7 +3,7 @@
 use crate::engine::{BytesWritten, Engine};
 use crate::{Args, BATCH, disk_bytes, fill, names, value};
 use bytes::Bytes;
-use henge::message::{SyncMode};
+use henge::message::SyncMode;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 use crate::engine::Engine;
 use crate::{Args, fill, median, names, value};
 use bytes::Bytes;
-use henge::message::{SyncMode};
+use henge::message::SyncMode;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 #[cfg(target_os = "linux")]

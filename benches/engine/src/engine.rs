@@ -1,12 +1,12 @@
 //! Drives henge's store with the same disk threads as a peer.
 
 use bytes::Bytes;
-use henge::message::{SyncMode, ClusterId, MemberInfo};
+use henge::message::{ClusterId, MemberInfo, SyncMode};
 use henge::unstable::ring::{Change, PartitionId};
-use henge::unstable::server::disk::{DiskThreads};
-use henge::unstable::server::file_disk::{FileDisk};
+use henge::unstable::server::disk::DiskThreads;
+use henge::unstable::server::file_disk::FileDisk;
 use henge::unstable::storage::{DiskDone, DiskEvent, DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
-use henge::unstable::vclock::{ExpiresAt, DotSet, Kind, Path, Timestamp, Version};
+use henge::unstable::vclock::{DotSet, ExpiresAt, Kind, Path, Timestamp, Version};
 use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -109,7 +109,16 @@ impl Engine {
         let partition = partition_of(key);
         let dot = self.store.issue_dots(partition, 1);
         let time = Timestamp(dot.counter);
-        let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expires_at: ExpiresAt::NEVER, life: Default::default(), whole: Default::default() };
+        let version = Version {
+            dot,
+            path: Path::default(),
+            kind: Kind::Bytes,
+            value: value.clone(),
+            time,
+            expires_at: ExpiresAt::NEVER,
+            life: Default::default(),
+            whole: Default::default(),
+        };
         // Act as a coordinator whose client has seen all current versions.
         let context = match self.store.read_dots(partition, key) {
             Ok((entry, _)) => entry.dots().collect(),

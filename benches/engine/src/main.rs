@@ -21,7 +21,7 @@ use bytes::Bytes;
 use clap::Parser;
 use engine::Engine;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
-use henge::message::{SyncMode};
+use henge::message::SyncMode;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::path::{Path, PathBuf};

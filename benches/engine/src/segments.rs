@@ -3,7 +3,7 @@
 use crate::engine::{Engine, wall_ms};
 use crate::{Args, fill, median};
 use bytes::Bytes;
-use henge::message::{SyncMode};
+use henge::message::SyncMode;
 use henge::unstable::storage::{OpenOptions, StoreOptions};
 use std::path::Path;
 

@@ -340,7 +340,8 @@ pub(super) fn linearizable_key_at_a_stale_owner(seed: u64, print_trace: bool) ->
     race(&mut world, LINEARIZABLE, &[(first, "SADD $ y")]);
     cut_off(&mut world, owners);
     for command in ["SMEMBERS $", "SADD $ y"] {
-        let (recording, request) = (world.record_racing_connection(LINEARIZABLE), request(LINEARIZABLE, command));
+        let recording = world.record_racing_connection(LINEARIZABLE);
+        let request = request(LINEARIZABLE, command);
         world.run_task(stale, async move |task| recording.with_quorums(LOCAL).connect(&task).send(request).await);
     }
     finish(world)

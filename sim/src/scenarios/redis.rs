@@ -1,6 +1,7 @@
 //! Directed runs for Redis commands on keys with one hash tag. The Redis oracle judges them.
 //!
-//! Of five peers, the keys' third owner takes the commands. Cut off from the other owners, it could complete reads with a fallback node.
+//! Of five peers, the keys' third owner takes the commands. Cut off from the other owners, it could complete reads with a fallback
+//! node.
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};

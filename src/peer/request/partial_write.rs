@@ -14,7 +14,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::vclock::{Entry, ExpiresAt};
 
-/// What the coordinator has to learn from the key's current value.
+/// The facts that the coordinator has to learn from the key's current value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) enum Inquiry {
     /// The write replaces or removes a value, or is the edit of a Redis command.

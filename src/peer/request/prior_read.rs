@@ -42,7 +42,7 @@ impl PendingWrite {
         matches!(self.caught_up, Some((read, PriorRead::Majority | PriorRead::Optional)) if read >= extent)
     }
 
-    /// What has been read is not read again, so a write cannot loop. A fallback node has no replica to update.
+    /// An extent is not read twice, so a write cannot loop. A fallback node has no replica to update.
     pub fn may_read(&self, cx: &Cx<'_>, extent: Extent) -> bool {
         cx.cluster.is_holder(self.partition) && self.caught_up.is_none_or(|(read, kind)| read < extent || kind == PriorRead::Failed)
     }

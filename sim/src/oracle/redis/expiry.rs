@@ -1,8 +1,8 @@
 //! A key with one client has exactly the members and expiries that were acknowledged. In particular, a member that keeps the key's
 //! expiry lives as long as the key, and PERSIST keeps everything. Clocks must be correct, and times are Unix milliseconds.
 //!
-//! Later commands may miss a write that is unknown, or a native one that a fallback node took, so such a write is the key's last. The read after
-//! healing still checks its effect.
+//! Later commands may miss a write that is unknown, or a native one that a fallback node took, so such a write is the key's last.
+//! The read after healing still checks its effect.
 
 use super::{OK, Outcome, members};
 use crate::workload::redis::expiry::{KeyType, Step};

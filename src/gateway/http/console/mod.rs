@@ -64,7 +64,7 @@ pub(super) async fn overview(Extension(state): Extension<AppState>, request: Req
     Ok(([(CONTENT_TYPE, "application/json")], body.clone()).into_response())
 }
 
-/// What the request's token allows, so that the console offers nothing else.
+/// Reports the rights and prefixes of the request's token, so that the console offers nothing else.
 pub(super) async fn grant(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     Query::parse(request.uri().query(), &[])?;
     let grant = state.principal().grant();

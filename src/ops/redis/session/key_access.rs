@@ -37,7 +37,7 @@ pub enum KeyAccess {
     },
 }
 
-/// What a command does with its keys.
+/// The way in which a command accesses its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Usage {
     Read,
