@@ -474,7 +474,9 @@ fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, 
     let write = history.write(id);
     let mut values = write.values.clone();
     values.sort_by_key(|(path, _)| Path::parse(path).ok());
-    if values.len() != issued.len() {
+    // Those of a patch may be followed by the dots of the empty objects that keep whole siblings apart.
+    let has_markers = write.scope != Scope::Whole && issued.len() > values.len();
+    if values.len() != issued.len() && !has_markers {
         let message = format!("a write of {} leaves of key {} issued {} dots", values.len(), write.key.0, issued.len());
         return vec![Violation::new("dot", message)];
     }
