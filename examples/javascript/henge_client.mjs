@@ -1,4 +1,4 @@
-// A client for henge's documents over HTTP, to be copied into an application. It needs only Node.js 18.18.
+// A client for henge's documents over HTTP, to be copied into an application. It needs only Node.js 26.
 //
 // It fails over between peers, and follows the retry rules at the end of "Errors" in docs/use/http.md. Each request opens its own
 // connection: a kept one may have been closed by the peer, which would leave the outcome of an increment unknown. That rules out
@@ -8,7 +8,6 @@ import { Buffer } from "node:buffer";
 import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
-import { urlToHttpOptions } from "node:url";
 
 /** @typedef {string | Uint8Array} Key */
 
@@ -224,9 +223,7 @@ export class Client {
 async function send(peer, options, body) {
   const name = `${options.method} ${peer.origin}${options.path}`;
   const isTls = peer.protocol === "https:";
-  // Given a URL, the `https` of Node.js 18 would ignore `options.path`.
-  const { hostname, port } = urlToHttpOptions(peer);
-  const request = (isTls ? https : http).request({ ...options, hostname, port, agent: false });
+  const request = (isTls ? https : http).request(peer, { ...options, agent: false });
 
   // This tells a request that was never sent from one whose response was lost.
   let isConnected = false;
