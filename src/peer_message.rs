@@ -17,7 +17,7 @@ use crate::message::{
     ActorAsk, ActorDenial, Agreed, Applied, Apply, Confirm, Confirmed, ExchangeMessage, FenceAsk, FencePromise, Fetch, Fetched,
     Gossip, OperationId, OperationOwner, PartialFetch, ScanAsk, ScanPage,
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// A message from one member to another. Rare kinds are boxed, so that they do not enlarge the others.
 #[derive(Clone, PartialEq, Debug)]
@@ -100,7 +100,7 @@ impl PeerMessage {
     }
 
     /// The name and the operations of a message between a coordinator and a replica; `None` for all others.
-    pub fn client_operations(&self) -> Option<(&'static str, OperationOwner, SmallVec<[OperationId; 1]>)> {
+    pub fn client_operations(&self) -> Option<(&'static str, OperationOwner, SmallVec<OperationId, 1>)> {
         use OperationOwner::{Recipient, Sender};
         let (name, owner, operation) = match self {
             PeerMessage::Apply(apply) => ("apply", Sender, apply.operation),
@@ -119,7 +119,7 @@ impl PeerMessage {
             PeerMessage::ScanPage(page) => ("scanned", Recipient, page.operation),
             _ => return None,
         };
-        Some((name, owner, smallvec![operation]))
+        Some((name, owner, [operation].into()))
     }
 }
 

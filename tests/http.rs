@@ -557,8 +557,8 @@ async fn pipelining_and_expect_continue_work() {
     let mut rest = received.as_slice();
     let responses: Vec<Response> = std::iter::from_fn(|| Response::take(&mut rest)).collect();
     assert_eq!(responses.len(), 41);
-    for (n, pair) in responses.chunks_exact(2).enumerate() {
-        assert_eq!((pair[0].status, pair[1].body.as_slice()), (201, format!("{n:02}").as_bytes()));
+    for (n, [put, get]) in responses.as_chunks().0.iter().enumerate() {
+        assert_eq!((put.status, get.body.as_slice()), (201, format!("{n:02}").as_bytes()));
     }
 
     let announce = |line: &str, length: u64| Request::new(line).header("Content-Length", length).header("Expect", "100-continue");

@@ -43,7 +43,7 @@ jobs:
           - { arch: aarch64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     # Linked against the runner's own glibc, the binary would not start on older systems. .ci/release checks the floor.
-    container: docker.io/library/rust:1.95.0-bookworm
+    container: docker.io/library/rust:1.100.1-bookworm
     timeout-minutes: 60
     permissions:
       contents: read
@@ -62,7 +62,7 @@ jobs:
   crate:
     needs: version
     runs-on: ubuntu-24.04
-    container: docker.io/library/rust:1.95.0-bookworm
+    container: docker.io/library/rust:1.100.1-bookworm
     timeout-minutes: 60
     permissions:
       contents: read

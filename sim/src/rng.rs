@@ -48,6 +48,12 @@ impl SimRng {
         self.unit() < probability
     }
 
+    /// A value with this probability. It is drawn in either case, so that later draws do not depend on the outcome.
+    pub fn sometimes<T>(&mut self, probability: f64, draw: impl FnOnce(&mut SimRng) -> T) -> Option<T> {
+        let value = draw(self);
+        self.chance(probability).then_some(value)
+    }
+
     /// A random element. Panics if `from` is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         assert!(!from.is_empty(), "cannot pick from an empty slice");

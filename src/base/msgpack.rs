@@ -96,9 +96,9 @@ mod tests {
 
     #[test]
     fn a_length_beyond_the_input_is_refused_before_it_is_reserved() {
-        assert_eq!(decode::<SmallVec<[u64; 1]>>(&[0x92, 1, 2]).unwrap()[..], [1, 2]);
+        assert_eq!(decode::<SmallVec<u64, 1>>(&[0x92, 1, 2]).unwrap()[..], [1, 2]);
 
-        let error = decode::<SmallVec<[u64; 1]>>(&[0xdd, 0x7f, 0xff, 0xff, 0xff, 1, 2]).unwrap_err();
+        let error = decode::<SmallVec<u64, 1>>(&[0xdd, 0x7f, 0xff, 0xff, 0xff, 1, 2]).unwrap_err();
         assert_eq!(error.to_string(), "invalid or truncated MessagePack");
     }
 }

@@ -67,7 +67,7 @@ fn show(effective: &EffectiveOptions, file: Option<&Path>, json: bool) -> Result
     }
 
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(["option", "value", "source"]);
+    table.load_style(UTF8_FULL_CONDENSED).set_header(["option", "value", "source"]);
     for (name, value, source) in rows {
         let from = from(&name, source);
         table.add_row([name, value.unwrap_or_else(|| "-".to_string()), from]);

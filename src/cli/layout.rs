@@ -10,7 +10,7 @@ pub(super) const WIDTH: usize = 100;
 /// An empty table that wraps its cells to fit [`WIDTH`].
 pub(super) fn table() -> Table {
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH as u16);
+    table.load_style(UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH as u16);
     table
 }
 
@@ -18,7 +18,7 @@ pub(super) fn table() -> Table {
 pub(super) fn wrap(text: &str, indent: usize) -> String {
     // A borderless cell handles double-width characters and words longer than a line.
     let mut cell = Table::new();
-    cell.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_width((WIDTH - indent) as u16);
+    cell.load_style(NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_width((WIDTH - indent) as u16);
     cell.add_row([text]);
     for column in cell.column_iter_mut() {
         column.set_padding((0, 0));

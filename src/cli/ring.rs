@@ -80,7 +80,7 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
     ))?;
 
     let mut rendered = Table::new();
-    rendered.load_preset(UTF8_FULL_CONDENSED).set_header([
+    rendered.load_style(UTF8_FULL_CONDENSED).set_header([
         "peer",
         "address",
         "member",

@@ -46,7 +46,7 @@ pub(super) struct RingView {
 }
 
 /// The owners of each partition, as indexes of members. They are stored inline, because every request looks them up.
-pub(super) struct Owners(Vec<SmallVec<[u16; 4]>>);
+pub(super) struct Owners(Vec<SmallVec<u16, 4>>);
 
 impl Owners {
     /// The owners of a key; none if the table is malformed.
@@ -151,7 +151,7 @@ impl Client {
         };
         let endpoints: Vec<_> = table.members.iter().map(endpoint).collect();
 
-        let owners = Owners(table.owners.iter().map(|owners| SmallVec::from_slice(owners)).collect());
+        let owners = Owners(table.owners.iter().map(|owners| SmallVec::from(&owners[..])).collect());
         let mut nearest_owners = Owners(owners.0.clone());
         let distances = self.distances(&table, &endpoints);
         for owners in &mut nearest_owners.0 {

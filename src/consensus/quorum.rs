@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 /// The members that have responded, and whether each is a *voter*: a replica that has lost neither data nor votes.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
-pub struct Votes(SmallVec<[(MemberId, bool); 3]>);
+pub struct Votes(SmallVec<(MemberId, bool), 3>);
 
 impl Votes {
     /// Records a response.

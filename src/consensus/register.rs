@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 /// The number of distinct proposers that a batch remembers.
 const HISTORY_MAX: usize = 4;
 
-type History = SmallVec<[Ballot; 2]>;
+type History = SmallVec<Ballot, 2>;
 
 /// A write to one key. Applying it again has no effect, because its dots are then known.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

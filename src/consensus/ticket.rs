@@ -27,7 +27,7 @@ pub(crate) struct Sender {
 /// The numbers of the transactions that a sender has answered, as ascending ranges. A lower bound would not do: one transaction
 /// that waits for its lock would keep the receipts of thousands.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Closed(pub SmallVec<[Range<u64>; 1]>);
+pub(crate) struct Closed(pub SmallVec<Range<u64>, 1>);
 
 impl Closed {
     /// Encodes it as serde would.

@@ -33,9 +33,9 @@ const SWEEP_INTERVAL_PER_KEY: usize = 4;
 #[derive(Debug, Default)]
 struct KeyCompactions {
     /// Folds that the local replica may not have applied.
-    unapplied: SmallVec<[Dot; 1]>,
+    unapplied: SmallVec<Dot, 1>,
     /// Unacknowledged folds, in order, each with the dots it supersedes. There is usually one.
-    unacked: SmallVec<[(Dot, DotSet); 1]>,
+    unacked: SmallVec<(Dot, DotSet), 1>,
 }
 
 impl KeyCompactions {

@@ -28,11 +28,11 @@ use crate::vclock::{
 use amount::draft_amount;
 use bytes::Bytes;
 use deadline::draft_deadline;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The usual single leaf is stored inline.
-type Leaves = SmallVec<[Leaf; 1]>;
+type Leaves = SmallVec<Leaf, 1>;
 
 /// The change that a client requests for a key.
 #[derive(Clone, Debug)]
@@ -172,11 +172,11 @@ impl Intent {
     pub fn put(body: &Body) -> Result<Intent, DraftError> {
         match body {
             Body::Bytes(bytes) if bytes.len() > VALUE_BYTES_MAX => Err(DraftError::ValueTooLarge(bytes.len())),
-            Body::Bytes(bytes) => Ok(Intent::Whole(smallvec![Leaf { path: Path::ROOT, kind: Kind::Bytes, value: bytes.clone() }])),
+            Body::Bytes(bytes) => Ok(Intent::Whole([Leaf { path: Path::ROOT, kind: Kind::Bytes, value: bytes.clone() }].into())),
             Body::Json(text) => Ok(Intent::Whole(leaves_from_json(text, &Path::ROOT)?.into())),
             Body::Typed(typed) => match typed.as_packed() {
                 value if value.len() > VALUE_BYTES_MAX => Err(DraftError::ValueTooLarge(value.len())),
-                value => Ok(Intent::Whole(smallvec![Leaf { path: Path::ROOT, kind: Kind::Typed, value: value.clone() }])),
+                value => Ok(Intent::Whole([Leaf { path: Path::ROOT, kind: Kind::Typed, value: value.clone() }].into())),
             },
         }
     }

@@ -43,7 +43,6 @@ pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 use crate::message::{Apply, PartialFetch, Recipients};
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
-use smallvec::smallvec;
 
 /// Outgoing messages of a state machine.
 #[derive(Debug, Default)]
@@ -57,7 +56,7 @@ pub struct Effects {
 impl Effects {
     /// Sends a message.
     pub fn send(&mut self, to: MemberId, message: PeerMessage) {
-        self.send_to_all(smallvec![to], message);
+        self.send_to_all([to].into(), message);
     }
 
     /// Replicates an entry.

@@ -32,7 +32,7 @@ pub struct ReadTargets {
 }
 
 /// The owners of a key, each with its responsiveness.
-pub type RankedOwners = SmallVec<[(MemberId, Responsiveness); 3]>;
+pub type RankedOwners = SmallVec<(MemberId, Responsiveness), 3>;
 
 /// An owner's responsiveness, ordered best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -9,7 +9,6 @@ use crate::vclock::{
     without_markers,
 };
 use bytes::Bytes;
-use smallvec::smallvec;
 
 /// The response to a read of a path or a sample.
 ///
@@ -140,7 +139,7 @@ pub(crate) fn plain_reply(plain: &PlainHeader, value: Bytes, answered: u8, wall_
         context: Bytes::new(),
         answered,
         agreed: answered,
-        dots: smallvec![plain.dot],
+        dots: [plain.dot].into(),
         stood_in: 0,
         expiry_ms: plain.expiry_ms,
     }))

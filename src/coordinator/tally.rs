@@ -23,7 +23,7 @@ pub fn quorum_size(quorum: Quorum, replicas: usize, name: &str) -> Result<usize,
 /// Tracks which members of a fixed group have responded. Duplicate responses count once.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    group: SmallVec<[MemberId; 3]>,
+    group: SmallVec<MemberId, 3>,
     answered: u64,
 }
 
@@ -31,7 +31,7 @@ impl Tally {
     /// Panics if the group has more than 64 members.
     pub fn new(group: &[MemberId]) -> Tally {
         assert!(group.len() <= 64, "each member has one bit");
-        Tally { group: SmallVec::from_slice(group), answered: 0 }
+        Tally { group: SmallVec::from(group), answered: 0 }
     }
 
     /// Counts a response. Returns false for a duplicate or a member outside the group.

@@ -142,10 +142,10 @@ impl Write {
     /// Also requires `w` acks from the owners of a second layout. Call this before sending.
     #[cold]
     pub(crate) fn require_joint_quorum(&mut self, owners: &[MemberId], w: usize) {
-        let first = Recipients::from_slice(self.tally.group());
+        let first = Recipients::from(self.tally.group());
         let all: Vec<MemberId> = first.iter().chain(owners.iter().filter(|owner| !first.contains(owner))).copied().collect();
         self.tally = Tally::new(&all);
-        self.slow_path.get_or_insert_default().joint = Some([(first, self.concern.w), (Recipients::from_slice(owners), w)]);
+        self.slow_path.get_or_insert_default().joint = Some([(first, self.concern.w), (Recipients::from(owners), w)]);
     }
 
     /// Drops the quorum of the second layout, if the first consists of these `owners`.

@@ -36,7 +36,7 @@ impl ClockSkew {
 
     /// The median offset (milliseconds; positive if the others are ahead). Of two middle values, takes the one closer to zero.
     fn median(&self, now: ClockReading, include: impl Fn(MemberId) -> bool) -> Option<i64> {
-        let mut offsets: SmallVec<[i64; 8]> = self
+        let mut offsets: SmallVec<i64, 8> = self
             .remote
             .iter()
             .filter(|(member, _)| include(**member))

@@ -14,13 +14,13 @@ pub struct Route {
     /// `None` if the partition is not moving.
     phase: Option<Phase>,
     /// Inline, which saves every request a cache miss.
-    old: SmallVec<[MemberId; 3]>,
-    target: SmallVec<[MemberId; 3]>,
+    old: SmallVec<MemberId, 3>,
+    target: SmallVec<MemberId, 3>,
 }
 
 impl Route {
     /// The route of no partition, which has no owners.
-    pub const EMPTY: Route = Route { phase: None, old: SmallVec::new_const(), target: SmallVec::new_const() };
+    pub const EMPTY: Route = Route { phase: None, old: SmallVec::new(), target: SmallVec::new() };
 
     /// Creates a route from the old and the target owners. Both lists are in preference order. Outside a change they are equal.
     pub fn new(phase: Option<Phase>, old: Vec<MemberId>, target: Vec<MemberId>) -> Route {

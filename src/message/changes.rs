@@ -94,7 +94,7 @@ pub struct PartitionQuestion {
     /// The partition.
     pub partition: PartitionId,
     /// The states that the consumer's copy equals. Each is the sum of the hashes of the subject's keys at a replica.
-    pub fingerprints: SmallVec<[u64; 1]>,
+    pub fingerprints: SmallVec<u64, 1>,
     /// The keys that those states describe.
     pub listed: Listed,
     /// The keys whose hashes the coordinator needs.

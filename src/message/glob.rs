@@ -1,7 +1,7 @@
 //! Glob patterns for keys and channels: `*`, `?`, `[abc]`, `[^a-c]`, and `\` as the escape character.
 
 use crate::limits::{KEY_BYTES_MAX, RESP_PATTERN_BYTES_MAX};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
 const METACHARACTERS: &[u8] = b"*?[\\";
@@ -88,8 +88,8 @@ impl Pattern {
 
     /// `None` if no state is left.
     #[inline]
-    fn states_after(&self, text: &[u8]) -> Option<SmallVec<[u64; 2]>> {
-        let mut states: SmallVec<[u64; 2]> = smallvec![0; self.words()];
+    fn states_after(&self, text: &[u8]) -> Option<SmallVec<u64, 2>> {
+        let mut states: SmallVec<u64, 2> = smallvec::from_elem(0, self.words());
         let last_word = self.elements / 64;
         states[0] = 1;
         for byte in text {

@@ -31,7 +31,7 @@ pub struct LockRequest {
     /// The mode of all of them.
     pub mode: LockMode,
     /// At least one key. They must share a partition.
-    pub keys: SmallVec<[Bytes; 1]>,
+    pub keys: SmallVec<Bytes, 1>,
     /// For how long the peer renews the locks, so that the holder keeps its turn while it computes (milliseconds). It must be 0 for
     /// a plain write, which may instead be waiting for a frozen coordinator.
     pub work_ms_max: u32,

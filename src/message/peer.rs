@@ -5,7 +5,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Dots, Entry, ExpiresAt, Path, Selection, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// A log sequence number (LSN) in the write-ahead log. 0 precedes the first record.
@@ -18,7 +18,7 @@ pub struct Lsn(pub u64);
 pub struct OperationId(pub u64);
 
 /// The recipients of a message: usually one member, or the owners of a key.
-pub type Recipients = SmallVec<[MemberId; 3]>;
+pub type Recipients = SmallVec<MemberId, 3>;
 
 /// Which side owns the operation IDs in a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,7 +111,7 @@ impl DotFilter {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Scope {
     /// Paths that are set. Replaces their subtrees and any leaves at their ancestors; the root path replaces everything.
-    pub set: SmallVec<[Path; 1]>,
+    pub set: SmallVec<Path, 1>,
     /// Paths that are deleted. Replaces their subtrees.
     pub removed: Vec<Path>,
     /// Paths that must be objects. Replaces leaves, other than empty maps, at these paths and their ancestors.
@@ -121,7 +121,7 @@ pub struct Scope {
 impl Scope {
     /// The scope of a write that replaces the whole value.
     pub fn whole() -> Scope {
-        Scope { set: smallvec![Path::ROOT], ..Scope::default() }
+        Scope { set: [Path::ROOT].into(), ..Scope::default() }
     }
 
     /// Whether this equals [`Scope::whole`].
@@ -134,7 +134,7 @@ impl Scope {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Applied {
     /// The coordinator's operations. Never empty; several share a message only if its other fields apply to all of them.
-    pub operations: SmallVec<[OperationId; 1]>,
+    pub operations: SmallVec<OperationId, 1>,
     /// The replica's sync mode.
     pub sync: SyncMode,
     /// The dots selected by the request's [`DotReport`].

@@ -98,7 +98,7 @@ pub struct Ack {
 }
 
 /// The acknowledgements of a write. The usual two are stored inline.
-pub type Acks = SmallVec<[Ack; 2]>;
+pub type Acks = SmallVec<Ack, 2>;
 
 /// The result of a successful write.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

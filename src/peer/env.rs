@@ -15,7 +15,6 @@ use crate::message::{Lsn, OperationId};
 use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::{CheckedTime, HybridClock};
-use smallvec::smallvec;
 use std::sync::Arc;
 
 /// The shared services.
@@ -103,7 +102,7 @@ impl Cx<'_> {
     /// Sends a lock message at once, ahead of the queued messages.
     #[inline]
     pub fn send_lock_message(&mut self, to: MemberId, message: LockMessage) {
-        self.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Lock(Box::new(message)), after: Lsn(0) });
+        self.outbox.push(Effect::Send { to: [to].into(), message: PeerMessage::Lock(Box::new(message)), after: Lsn(0) });
     }
 
     #[inline]

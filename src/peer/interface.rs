@@ -13,7 +13,6 @@ use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
 use bytes::Bytes;
-use smallvec::smallvec;
 
 /// The current time, supplied by the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -205,7 +204,7 @@ impl Effect {
     /// Sends a message to one member.
     #[inline]
     pub(super) fn send(to: MemberId, message: impl Into<PeerMessage>, after: Lsn) -> Effect {
-        Effect::Send { to: smallvec![to], message: message.into(), after }
+        Effect::Send { to: [to].into(), message: message.into(), after }
     }
 }
 

@@ -42,7 +42,7 @@ impl Peer {
 
         self.requests.prefetch(events.clone().flat_map(answered_operations));
 
-        let mut keys: SmallVec<[Option<Lookup<'_>>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<Option<Lookup<'_>>, INPUTS_PER_BATCH_MAX> = SmallVec::new();
         for event in events {
             let before = keys.len();
             let mut add = |key: &'a Bytes, is_read| keys.push(Some((placement.partition(key), &key[..], is_read)));

@@ -109,7 +109,7 @@ type Handshakes = Rc<RefCell<BTreeMap<u64, JoinHandle<()>>>>;
 pub(super) async fn accept_loop(driver: SharedDriver, listener: TcpListener, credentials: Credentials, connections_max: usize) {
     let open = Rc::new(Cell::new(0_usize));
     let handshakes = Handshakes::default();
-    for id in 0_u64.. {
+    for id in 0..=u64::MAX {
         match listener.accept().await {
             Ok((stream, address)) => {
                 if open.get() >= connections_max && !evict_oldest(&handshakes).await {

@@ -34,7 +34,7 @@ impl Generation {
 }
 
 /// A list of dots that does not allocate in the usual case of one.
-pub type Dots = SmallVec<[Dot; 1]>;
+pub type Dots = SmallVec<Dot, 1>;
 
 impl Dot {
     /// Sorts before every other dot.

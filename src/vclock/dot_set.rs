@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 /// and write makes does not allocate.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub struct DotSet {
-    intervals: SmallVec<[Interval; 3]>,
+    intervals: SmallVec<Interval, 3>,
 }
 
 /// An actor's counters `first..=last`.
@@ -43,8 +43,8 @@ impl Clone for DotSet {
         // A copy of a variable length is a call, which would cost more than the rest for the most common sets.
         let intervals = match self.intervals[..] {
             [] => SmallVec::new(),
-            [only] => SmallVec::from_buf_and_len([only; 3], 1),
-            ref all => SmallVec::from_slice(all),
+            [only] => SmallVec::inline_with_length([only; 3], 1),
+            ref all => SmallVec::from(all),
         };
         DotSet { intervals }
     }
@@ -53,7 +53,7 @@ impl Clone for DotSet {
 impl DotSet {
     /// The empty set.
     pub const fn new() -> DotSet {
-        DotSet { intervals: SmallVec::new_const() }
+        DotSet { intervals: SmallVec::new() }
     }
 
     /// True if there is no dot in the set.
@@ -176,7 +176,7 @@ impl DotSet {
                 self.insert_interval(*interval);
             }
         } else {
-            self.intervals.extend_from_slice(&other.intervals);
+            self.intervals.extend_from_slice_copy(&other.intervals);
             coalesce(&mut self.intervals);
         }
     }
@@ -197,7 +197,7 @@ impl DotSet {
     /// Removes the dots of `clock` from both ends of each interval. Unlike [`DotSet::subtract`] it never splits an interval, so the
     /// set stays small however many holes the clock has. Its union with the clock is unchanged.
     pub(crate) fn trim(&mut self, clock: &DotSet) {
-        self.intervals.retain(|interval| {
+        self.intervals.retain_mut(|interval| {
             let actor = interval.actor;
             let containing = |counter| clock.floor_interval(Dot { actor, counter }).filter(|seen| counter <= seen.last);
             match containing(interval.first) {
@@ -273,7 +273,7 @@ fn has_gap_between(previous: &Interval, next: &Interval) -> bool {
 }
 
 /// Sorts intervals and coalesces overlapping or adjacent ones.
-fn coalesce(intervals: &mut SmallVec<[Interval; 3]>) {
+fn coalesce(intervals: &mut SmallVec<Interval, 3>) {
     if intervals.len() < 2 {
         return;
     }
@@ -290,7 +290,7 @@ fn coalesce(intervals: &mut SmallVec<[Interval; 3]>) {
 }
 
 /// Appends `interval` minus `holes` to `remainder`. `holes` must be sorted and disjoint.
-fn subtract_from(mut interval: Interval, holes: &[Interval], remainder: &mut SmallVec<[Interval; 3]>) {
+fn subtract_from(mut interval: Interval, holes: &[Interval], remainder: &mut SmallVec<Interval, 3>) {
     let start = holes.partition_point(|hole| (hole.actor, hole.last) < (interval.actor, interval.first));
     for hole in holes[start..].iter().take_while(|hole| hole.actor == interval.actor && hole.first <= interval.last) {
         if hole.first > interval.first {

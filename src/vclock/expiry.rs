@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub struct Expiries {
     /// The deadlines of the whole key.
-    of_key: SmallVec<[Deadline; 1]>,
+    of_key: SmallVec<Deadline, 1>,
     /// `None` in the usual case that no path has a change of its own.
     of_paths: Option<Box<PathChanges>>,
 }

@@ -221,9 +221,9 @@ impl Path {
 
     /// Returns this path extended by one segment. Fails if that exceeds the depth or length limit.
     pub fn push(&self, segment: &str) -> Result<Path, PathError> {
-        let mut encoded = SmallVec::<[u8; INLINE_BYTES_MAX]>::with_capacity(self.0.len() + segment.len() + 1);
+        let mut encoded = SmallVec::<u8, INLINE_BYTES_MAX>::with_capacity(self.0.len() + segment.len() + 1);
         if !self.is_root() {
-            encoded.extend_from_slice(&self.0);
+            encoded.extend_from_slice_copy(&self.0);
         }
         escape_segment(segment, |byte| encoded.push(byte));
 

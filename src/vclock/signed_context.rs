@@ -77,7 +77,7 @@ impl SignedContext {
         let mut mac_input = mac_prefix(header, key);
         let body_start = mac_input.len();
         for set in [&self.context, &self.live] {
-            with_encoded(set, |encoded| mac_input.extend_from_slice(encoded));
+            with_encoded(set, |encoded| mac_input.extend_from_slice_copy(encoded));
         }
 
         let mac = mac(&mac_input, &keys.newest.secret);
@@ -106,7 +106,7 @@ impl SignedContext {
         let accepted = [Some(keys.newest), keys.previous].into_iter().flatten().find(|key| key.number == number);
         let secret = accepted.ok_or(ContextError::UnknownKey { number })?.secret;
         let mut mac_input = mac_prefix([version, number], key);
-        mac_input.extend_from_slice(body);
+        mac_input.extend_from_slice_copy(body);
         let is_authentic = constant_time_eq(&mac(&mac_input, &secret), mac_bytes);
 
         // Decode even after a MAC mismatch, to distinguish a truncated context from one signed for something else.
@@ -170,11 +170,11 @@ fn decode_body(body: &mut &[u8]) -> Result<SignedContext, PackError> {
 }
 
 /// Starts the MAC input; the caller appends both dot sets. One buffer avoids the hasher's per-call overhead.
-fn mac_prefix(header: [u8; HEADER_BYTES], key: &[u8]) -> SmallVec<[u8; 256]> {
+fn mac_prefix(header: [u8; HEADER_BYTES], key: &[u8]) -> SmallVec<u8, 256> {
     let mut mac_input = SmallVec::new();
-    mac_input.extend_from_slice(&header);
-    mac_input.extend_from_slice(&(key.len() as u32).to_le_bytes());
-    mac_input.extend_from_slice(key);
+    mac_input.extend_from_slice_copy(&header);
+    mac_input.extend_from_slice_copy(&(key.len() as u32).to_le_bytes());
+    mac_input.extend_from_slice_copy(key);
     mac_input
 }
 

@@ -53,7 +53,7 @@ pub enum Kind {
 }
 
 /// A list of versions that does not allocate in the usual case of one.
-pub type Versions = SmallVec<[Version; 1]>;
+pub type Versions = SmallVec<Version, 1>;
 
 impl Life {
     /// Stands for the value's own timestamp, and takes no space when encoded.

@@ -7,7 +7,7 @@ use crate::ring::MemberId;
 use crate::vclock::{Actor, Dot, Dots, Generation, Path};
 use bytes::Bytes;
 use rmp::{Marker, decode};
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 
 /// Decodes a MessagePack body. Each method takes a field name for error messages. Declared lengths are checked against the
 /// remaining input before allocating. Integers may have any width.
@@ -226,14 +226,14 @@ impl<'a> BodyReader<'a> {
 
     /// Like `list`, but stores short lists inline.
     #[inline(always)]
-    pub(super) fn small_list<A: Array>(
+    pub(super) fn small_list<T, const INLINE: usize>(
         &mut self,
         field: &str,
         item_bytes_min: usize,
-        mut read: impl FnMut(&mut Self) -> Result<A::Item, WireError>,
-    ) -> Result<SmallVec<A>, WireError> {
+        mut read: impl FnMut(&mut Self) -> Result<T, WireError>,
+    ) -> Result<SmallVec<T, INLINE>, WireError> {
         let length = self.list_length(field, item_bytes_min)?;
-        let mut small_list = if length > A::size() { SmallVec::with_capacity(length) } else { SmallVec::new() };
+        let mut small_list = if length > INLINE { SmallVec::with_capacity(length) } else { SmallVec::new() };
         for _ in 0..length {
             small_list.push(read(self)?);
         }

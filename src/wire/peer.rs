@@ -17,7 +17,6 @@ use crate::vclock::Timestamp;
 use bytes::{Bytes, BytesMut};
 use rmp::Marker;
 use serde::{Deserialize, Serialize};
-use smallvec::smallvec;
 use std::sync::Arc;
 
 /// Space reserved for the small, bounded fields of a frequent message.
@@ -319,7 +318,7 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
     if !body.consume_prefix(&[Marker::Null.to_u8()]) {
         return Err(body.malformed("retired field", "expected nil"));
     }
-    let mut applied = Applied { operations: smallvec![operation], sync, unsuperseded: uncovered, complete: body.flag("complete")? };
+    let mut applied = Applied { operations: [operation].into(), sync, unsuperseded: uncovered, complete: body.flag("complete")? };
 
     let mut last = operation.0;
     applied.operations.extend(body.list("further operations", 1, |body| {

@@ -631,7 +631,7 @@ impl ExpiryPlan {
             shortest_ms,
             longest_ms,
             waits_for_purge: rng.chance(0.3),
-            outage: Some(rng.between(70, 150) * SECOND).filter(|_| rng.chance(0.1)),
+            outage: rng.sometimes(0.1, |rng| rng.between(70, 150) * SECOND),
         };
         (is_drawn || env_bug.needs_ttls()).then_some(plan)
     }
@@ -671,7 +671,7 @@ impl ProcessPlan {
                 }
                 faults
             },
-            long_pause: Some(rng.between(30, 600) * SECOND).filter(|_| rng.chance(0.03)),
+            long_pause: rng.sometimes(0.03, |rng| rng.between(30, 600) * SECOND),
             during_bootstrap: rng.chance(0.25),
             uptime_interval: None,
         }

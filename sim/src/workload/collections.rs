@@ -201,7 +201,8 @@ impl Collection {
     }
 
     fn swap(&self, rng: &mut SimRng) -> Step {
-        let (name, member) = (name(rng), Some(Member { value: number(rng), expiry_ms: 0 }).filter(|_| rng.chance(0.7)));
+        let name = name(rng);
+        let member = rng.sometimes(0.7, |rng| Member { value: number(rng), expiry_ms: 0 });
         let kept_ms = self.members.get(&name).map_or(key_expiry_ms(&self.members), |old| old.expiry_ms);
         let member = member.map(|member| if self.is_set { Member { value: 0, expiry_ms: kept_ms } } else { member });
         let named = vec![Bytes::from(name.clone())];

@@ -80,7 +80,7 @@ pub(super) fn show(args: &Args, rows: &[Row], is_new: bool, has_s3: bool) -> Res
     let zones = zone_count(rows);
     let columns = [IDENTITY_COLUMNS, if zones > 1 { ZONE_COLUMNS } else { INCARNATION_COLUMNS }, STATE_COLUMNS].concat();
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(columns.iter().map(|(heading, _)| *heading));
+    table.load_style(UTF8_FULL_CONDENSED).set_header(columns.iter().map(|(heading, _)| *heading));
     for row in rows {
         table.add_row(columns.iter().map(|(_, cell)| cell(row)));
     }

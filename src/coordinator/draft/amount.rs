@@ -10,7 +10,6 @@ use crate::limits::AMOUNTS_KEPT_MAX;
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
 use crate::vclock::{Dot, Dots, EXPIRY_PATH, ExpiresAt, Expiries, Kind, Leaf, Newest, Path, Timestamp, at_path};
-use smallvec::smallvec;
 
 /// The amounts that an increment folds. Each has one writer that may fold it, since two would count it twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +47,7 @@ pub(super) fn draft_amount(path: &Path, amount: i64, has_ttl: bool, view: View<'
     }
 
     let is_transacted = matches!(lifetime.folding, FoldScope::Transacted(_));
-    let mut draft = Draft::new(smallvec![Leaf::amount(path, sum, is_transacted)], superseded);
+    let mut draft = Draft::new([Leaf::amount(path, sum, is_transacted)].into(), superseded);
     draft.expires_at = Some(if has_ttl { lifetime.expires_at } else { current.map_or(as_read, |current| expiries.of(current)) });
     mutant!(AmountDropsExpiry, draft.expires_at = Some(lifetime.expires_at));
 

@@ -5,7 +5,6 @@ use crate::broken::mutant;
 use crate::coordinator::Cutoff;
 use crate::vclock::version::Version;
 use crate::vclock::{Deadline, DotSet, Dots, EXPIRY_PATH, Entry, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp};
-use smallvec::smallvec;
 
 /// Requires: the view has the versions of a majority.
 pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lifetime: Lifetime) -> Result<Draft, DraftError> {
@@ -13,7 +12,7 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
 
     let expiries = view.entry.expiries();
     if view.entry.live().iter().all(|version| version.kind == Kind::Term || expiries.has_expired(version, view.wall_ms)) {
-        return Ok(Draft::new(smallvec![], Dots::new()));
+        return Ok(Draft::new(Default::default(), Dots::new()));
     }
 
     // A time in the past deletes the values, so that no concurrent extension keeps them.
@@ -32,8 +31,7 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     };
     let superseded = view.entry.live().iter().filter(|version| is_replaced(version)).map(|version| version.dot).collect();
 
-    let mut draft =
-        Draft::new(smallvec![deadline.to_leaf(EXPIRY_PATH.clone())], superseded).with_client_context(view.entry, signed);
+    let mut draft = Draft::new([deadline.to_leaf(EXPIRY_PATH.clone())].into(), superseded).with_client_context(view.entry, signed);
     draft.times.push(Some(deadline.time));
 
     // A write with the receipt's context must not remove the deadline and leave its values.

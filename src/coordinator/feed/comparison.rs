@@ -29,9 +29,9 @@ pub struct Comparison {
 #[derive(Debug)]
 pub struct Replicas {
     /// The live owners that serve reads.
-    pub owners: SmallVec<[MemberId; 3]>,
+    pub owners: SmallVec<MemberId, 3>,
     /// The live members that get its writes only because of a ring change.
-    pub others: SmallVec<[MemberId; 3]>,
+    pub others: SmallVec<MemberId, 3>,
     /// A majority of all owners that serve reads.
     pub majority: usize,
 }

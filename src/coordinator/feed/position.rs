@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Invariant: apart from the pending keys, the consumer's copy has the listed keys of the state of each fingerprint, and no others.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Position {
-    fingerprints: SmallVec<[u64; 1]>,
+    fingerprints: SmallVec<u64, 1>,
     listed: Listed,
     /// The keys that the next pages deliver, and so all that a consumer may have changed since it saved this cursor. Each has its
     /// hash in the fingerprints' states, if that is known and the same in all.
@@ -143,7 +143,7 @@ impl<'a> Views<'a> {
 
     /// Any of those that know the cursor would keep the invariant. Following a replica that refuses writes would keep every
     /// changed key pending, so a majority's state is enough.
-    fn to_follow(&self) -> SmallVec<[&'a ReplicaView; 4]> {
+    fn to_follow(&self) -> SmallVec<&'a ReplicaView, 4> {
         let agreed = self.agreed();
         self.knowing().filter(|view| agreed.is_none_or(|agreed| agreed.fingerprint == view.fingerprint)).collect()
     }
@@ -156,7 +156,7 @@ impl<'a> Views<'a> {
 /// The keys that any view names, each with its hash if all their states are known to have the same.
 fn changed_keys(views: &[&ReplicaView]) -> BTreeMap<Bytes, Option<u64>> {
     let is_one_state = common(views.iter().map(|view| view.fingerprint)).is_some();
-    let mut named: BTreeMap<&Bytes, SmallVec<[u64; 4]>> = BTreeMap::new();
+    let mut named: BTreeMap<&Bytes, SmallVec<u64, 4>> = BTreeMap::new();
     for (key, hash) in views.iter().flat_map(|view| view.keys()) {
         named.entry(key).or_default().push(*hash);
     }

@@ -120,7 +120,7 @@ impl<'a> Evaluator<'a> {
         }
         self.detail = transaction.detail;
 
-        let mut entries: SmallVec<[(&Bytes, Entry); 1]> = SmallVec::new();
+        let mut entries: SmallVec<(&Bytes, Entry), 1> = SmallVec::new();
         for key in transaction.keys() {
             if let Err(at) = entries.binary_search_by_key(&key, |(key, _)| key) {
                 entries.insert(at, (key, self.stabilize(key)?));

@@ -93,7 +93,7 @@ pub struct Framing {
     args_left: usize,
     /// The current argument's length, once its header is parsed.
     arg: Option<usize>,
-    args: SmallVec<[Range<usize>; 4]>,
+    args: SmallVec<Range<usize>, 4>,
     /// The limit that the command being skipped has exceeded.
     exceeded: Option<FramingError>,
 }

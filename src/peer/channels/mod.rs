@@ -25,7 +25,6 @@ use crate::ring::MemberId;
 use crate::vclock::Generation;
 use announcer::Announcer;
 use publish::{Census, Publisher, Reach};
-use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use stream::{Inbound, Outbound};
 use topics::Topics;
@@ -352,7 +351,7 @@ fn send(cx: &mut Cx<'_>, to: MemberId, message: Option<ChannelMessage>) {
         && let Some(link) = cx.cluster.links().get(&to)
     {
         let envelope = ChannelEnvelope { recipient: link.generation, message };
-        cx.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Channels(envelope), after: Lsn(0) });
+        cx.outbox.push(Effect::Send { to: [to].into(), message: PeerMessage::Channels(envelope), after: Lsn(0) });
     }
 }
 

@@ -22,7 +22,7 @@ const FANOUT_BYTES: usize = 32 << 10;
 /// The patterns and subscribers that one batch visits for the local publishers, for counts, and for each member's messages.
 const BATCH_WORK_MAX: usize = 1 << 16;
 
-type Audiences<'a> = SmallVec<[(&'a Topic, &'a Audience); 2]>;
+type Audiences<'a> = SmallVec<(&'a Topic, &'a Audience), 2>;
 
 /// A call that publishes messages.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub(super) struct Census {
 /// The subscriptions of one member that a message matches.
 #[derive(Default)]
 struct Recipient<'a> {
-    topics: SmallVec<[&'a Topic; 2]>,
+    topics: SmallVec<&'a Topic, 2>,
     subscribers: u64,
 }
 

@@ -15,7 +15,6 @@ use crate::message::Lsn;
 use crate::message::heartbeat::{Faults, Heartbeat, Pace};
 use crate::peer::{Effect, PeerMessage};
 use crate::ring::MemberId;
-use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A little less than the interval that members expect, so that heartbeats meet every phase of a container's CPU quota, which has
@@ -257,7 +256,7 @@ impl Heartbeats {
 }
 
 fn send_to(member: MemberId, heartbeat: Heartbeat) -> Effect {
-    Effect::Send { to: smallvec![member], message: PeerMessage::Heartbeat(Box::new(heartbeat)), after: Lsn(0) }
+    Effect::Send { to: [member].into(), message: PeerMessage::Heartbeat(Box::new(heartbeat)), after: Lsn(0) }
 }
 
 impl Cluster {

@@ -19,11 +19,11 @@ use smallvec::SmallVec;
 /// A request for locks, until it is released.
 #[derive(Debug)]
 pub(super) struct Claim {
-    pub names: SmallVec<[LockName; 1]>,
+    pub names: SmallVec<LockName, 1>,
     pub mode: LockMode,
     pub partition: PartitionId,
     /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
-    pub servers: SmallVec<[MemberId; 2]>,
+    pub servers: SmallVec<MemberId, 2>,
     /// The servers whose loss leaves the claim ordered: a bridge, and those of the future layout alone before the switch of a ring
     /// change. Until then every peer also asks the current ones, and a cancelled change may evict the future ones.
     pub optional_servers: Vec<MemberId>,
@@ -69,7 +69,7 @@ impl Claim {
     pub fn new(health: Health<'_>, keys: &[Bytes], mode: LockMode, cohort: u64, since_tick: u64) -> Claim {
         let cluster = health.cluster;
         let hasher = SipHasher13::new_with_key(cluster.placement().map_or(&[0; 16], |placement| placement.secret()));
-        let mut names = SmallVec::<[LockName; 1]>::new();
+        let mut names = SmallVec::<LockName, 1>::new();
         for key in keys {
             names.push(LockName(hasher.hash(key)));
         }
@@ -218,7 +218,7 @@ fn are_regular(cluster: &Cluster, owners: &[MemberId], servers: &[MemberId]) -> 
 /// The first responsive owner that has not handed over its locks and, unless it serves them alone, its successors. Latency must play
 /// no part, since peers would disagree about it.
 #[inline]
-pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec<[MemberId; 2]> {
+pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec<MemberId, 2> {
     let cluster = health.cluster;
     mutant!(
         LockAtNearestOwner,

@@ -22,7 +22,7 @@ struct Cohort {
     /// The ping that went with its requests.
     ping: u64,
     /// The servers that have yet to answer it.
-    pending: SmallVec<[MemberId; 2]>,
+    pending: SmallVec<MemberId, 2>,
     /// Monotonic milliseconds.
     due_ms: u64,
     /// The cohort's calls that have their locks.
@@ -31,7 +31,7 @@ struct Cohort {
 
 impl Cohorts {
     /// Holds back the calls that were requested together with this ping. Pings must ascend.
-    pub fn open(&mut self, ping: u64, pending: SmallVec<[MemberId; 2]>, now_ms: u64) {
+    pub fn open(&mut self, ping: u64, pending: SmallVec<MemberId, 2>, now_ms: u64) {
         self.open.push_back(Cohort { ping, pending, due_ms: now_ms + LOCK_COHORT_MS_MAX, granted: Vec::new() });
     }
 

@@ -147,7 +147,7 @@ impl Locks {
     /// Requests the shared locks of a transaction's keys.
     pub fn acquire_for_transaction(&mut self, cx: &Cx<'_>, transaction: &TransactionRequest, need: LockNeed) -> LockId {
         let id = self.claims.next_own_id();
-        let keys: SmallVec<[Bytes; 2]> = transaction.keys().cloned().collect();
+        let keys: SmallVec<Bytes, 2> = transaction.keys().cloned().collect();
 
         let claim = Claim::new(cx.health(), &keys, LockMode::Shared, self.unsent.current_ping(), self.ticks);
         self.add_claim(cx, id, Claim { waiting: Some(PendingCall::Transaction), is_counted: need == LockNeed::Order, ..claim });

@@ -28,7 +28,7 @@ struct Queue {
     /// The number of leading entries that hold the lock.
     holders: usize,
     progress: Progress,
-    entries: SmallVec<[Entry; 1]>,
+    entries: SmallVec<Entry, 1>,
 }
 
 /// The progress that the holders of a lock have made since its waiters were last notified, in the order of urgency.

@@ -31,7 +31,7 @@ impl Unsent {
     }
 
     /// Pings the servers from which this batch requests locks, and returns them.
-    pub fn ping_servers(&mut self) -> SmallVec<[MemberId; 2]> {
+    pub fn ping_servers(&mut self) -> SmallVec<MemberId, 2> {
         let ping = self.current_ping();
         let mut servers = SmallVec::new();
         for (to, message) in self.messages.iter_mut().filter(|(_, message)| !message.acquires.is_empty()) {

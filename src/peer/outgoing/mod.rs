@@ -27,7 +27,6 @@ use crate::message::{Lsn, OperationId, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAcks;
 use sends::Queued;
-use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// While this many votes wait for a stalled disk, further ones are dropped. Their requests will be repeated.
@@ -120,7 +119,7 @@ impl Outgoing {
             self.loopback.push_back(message);
         }
         while let Some((to, message)) = self.held_votes.pop_durable(durable) {
-            self.send_consensus(cluster, smallvec![to], message);
+            self.send_consensus(cluster, [to].into(), message);
         }
     }
 
@@ -207,7 +206,7 @@ impl Outgoing {
                 self.loopback.push_back(message);
             } else if cluster.has_link(to) {
                 latency.on_read_sent(to, now_ms);
-                outbox.push(Effect::Send { to: smallvec![to], message, after: Lsn(0) });
+                outbox.push(Effect::Send { to: [to].into(), message, after: Lsn(0) });
             }
         }
     }

@@ -25,7 +25,7 @@ impl AntiEntropy {
             }
         };
 
-        let mut times: SmallVec<[u64; 7]> = cluster.owners_of(partition).iter().map(pulled_ms).collect();
+        let mut times: SmallVec<u64, 7> = cluster.owners_of(partition).iter().map(pulled_ms).collect();
         times.sort_unstable();
         // A majority cannot fit below this index, so it includes an owner that was pulled from at this time or later.
         times.get(times.len() / 2).copied().unwrap_or(0)

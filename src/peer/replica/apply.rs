@@ -15,7 +15,6 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, StoreError};
 use crate::vclock::{Dots, Selection, Timestamp, has_one_member, unpack};
 use bytes::Bytes;
-use smallvec::smallvec;
 
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
@@ -310,7 +309,7 @@ impl Replica {
     #[inline(always)]
     fn ack(&mut self, apply: &Apply, position: Lsn, uncovered: Dots, complete: bool) -> WriteAck {
         let sync = self.store().sync_mode();
-        let applied = Applied { operations: smallvec![apply.operation], sync, unsuperseded: uncovered, complete };
+        let applied = Applied { operations: [apply.operation].into(), sync, unsuperseded: uncovered, complete };
         WriteAck { applied, after: self.ack_barrier(apply, position) }
     }
 

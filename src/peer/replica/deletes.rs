@@ -22,7 +22,7 @@ pub(in crate::peer) struct ReportedAmounts {
 #[derive(Debug, Default)]
 struct CompactionHold {
     /// The last reported amount of each actor.
-    last: SmallVec<[Dot; 1]>,
+    last: SmallVec<Dot, 1>,
     /// Monotonic milliseconds.
     until_ms: u64,
 }

@@ -17,7 +17,6 @@ use crate::peer::{Effect, PeerMessage};
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::vclock::Path;
 use bytes::Bytes;
-use smallvec::smallvec;
 use std::collections::BTreeSet;
 
 impl Requests {
@@ -182,7 +181,7 @@ pub(super) fn send_scan(cx: &mut Cx<'_>, id: OperationId, scan: &Scan) {
         } else if member == cx.cluster.me() {
             cx.outgoing.loopback.push_back(PeerMessage::Folders(Box::new(request)));
         } else {
-            cx.outbox.push(Effect::Send { to: smallvec![member], message: PeerMessage::Folders(Box::new(request)), after: Lsn(0) });
+            cx.outbox.push(Effect::Send { to: [member].into(), message: PeerMessage::Folders(Box::new(request)), after: Lsn(0) });
         }
     }
 }

@@ -13,7 +13,6 @@ use crate::storage::Store;
 use proposal::PendingCommand;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-use smallvec::smallvec;
 use std::collections::VecDeque;
 
 /// How often a peer checks whether it has finished a phase.
@@ -111,7 +110,7 @@ impl RingControl {
         let room = HELD_MAX.saturating_sub(self.held.len());
         for (to, message) in agent.take_messages().into_iter().take(room) {
             let message = PeerMessage::Control(Box::new(message));
-            self.held.push_back((self.stored_at, Effect::Send { to: smallvec![to], message, after: Lsn(0) }));
+            self.held.push_back((self.stored_at, Effect::Send { to: [to].into(), message, after: Lsn(0) }));
         }
 
         let is_removed = !agent.config().is_participant(store.member());

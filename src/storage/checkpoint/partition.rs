@@ -335,12 +335,12 @@ impl PartitionDecoder {
 fn decode_authors(reader: &mut Reader<'_>) -> Option<Vec<Author>> {
     let count = usize::try_from(reader.varint()?).ok()?;
     let encoded = reader.take(count.checked_mul(12)?)?;
-    let decode_author = |bytes: &[u8]| {
+    let decode_author = |bytes: &[u8; 12]| {
         let (actor, generation) = bytes.split_at(8);
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
         (actor, Generation(u32::from_le_bytes(generation.try_into().expect("four bytes"))))
     };
-    Some(encoded.chunks_exact(12).map(decode_author).collect())
+    Some(encoded.as_chunks().0.iter().map(decode_author).collect())
 }
 
 /// Decodes a dot set, rejecting trailing bytes.

@@ -221,8 +221,8 @@ impl Index {
     }
 
     /// Like `location` for several keys, with the lookups interleaved.
-    pub fn locations(&self, keys: &[(PartitionId, &[u8])]) -> SmallVec<[Option<Location>; LOOKUP_BATCH]> {
-        let mut descents: SmallVec<[Descent<'_>; LOOKUP_BATCH]> = SmallVec::new();
+    pub fn locations(&self, keys: &[(PartitionId, &[u8])]) -> SmallVec<Option<Location>, LOOKUP_BATCH> {
+        let mut descents: SmallVec<Descent<'_>, LOOKUP_BATCH> = SmallVec::new();
         descents.extend(keys.iter().map(|(partition, key)| self.partition(*partition).trie().begin_descent(key)));
         descend_interleaved(&mut descents);
         descents.iter().map(|descent| Some(location_of(descent.end()?.0))).collect()

@@ -112,11 +112,11 @@ impl ReplicaCompleteness {
             return ReplicaCompleteness::Complete;
         }
 
-        let one = |bytes: &[u8]| {
+        let one = |bytes: &[u8; PARTNER_BYTES]| {
             let (member, complete) = bytes.split_at(PARTNER_BYTES - 1);
             (MemberId(u128::from_le_bytes(member.try_into().expect("sixteen bytes"))), complete[0] != 0)
         };
-        ReplicaCompleteness::Incomplete { compared: partners.chunks_exact(PARTNER_BYTES).map(one).collect() }
+        ReplicaCompleteness::Incomplete { compared: partners.as_chunks().0.iter().map(one).collect() }
     }
 }
 

@@ -87,13 +87,13 @@ pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberReco
         Ok(text) => Err(BadMember::TooLong { field, bytes: text.len(), max }),
         Err(_) => Err(BadMember::NotUtf8 { field }),
     };
-    let decode_ended = |bytes: &[u8]| {
+    let decode_ended = |bytes: &[u8; ENDED_BYTES]| {
         let (actor, last) = bytes.split_at(size_of::<u64>());
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
         RetiredActor { actor, last: Generation(u32::from_le_bytes(last.try_into().expect("four bytes"))) }
     };
 
-    let ended: Vec<RetiredActor> = logged.retired_actors.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
+    let ended: Vec<RetiredActor> = logged.retired_actors.as_chunks().0.iter().map(decode_ended).collect();
     if ended.len() > ENDED_ACTORS_MAX {
         return Err(BadMember::TooManyActors(ended.len()));
     }

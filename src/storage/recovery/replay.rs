@@ -210,7 +210,7 @@ impl Replay {
     /// Applies the next chunk of records.
     fn apply(&mut self, chunk: &RecordChunk) {
         let mut records = chunk.records();
-        let mut batch: SmallVec<[_; LOOKUP_BATCH]> = SmallVec::new();
+        let mut batch: SmallVec<_, LOOKUP_BATCH> = SmallVec::new();
         loop {
             batch.clear();
             batch.extend(records.by_ref().take(LOOKUP_BATCH));
@@ -234,7 +234,7 @@ impl Replay {
             }
             _ => None,
         });
-        index.locations(&keys.collect::<SmallVec<[_; LOOKUP_BATCH]>>());
+        index.locations(&keys.collect::<SmallVec<_, LOOKUP_BATCH>>());
     }
 
     fn visit(&mut self, location: Location, position: Lsn, record: &Record<'_>) {

@@ -44,7 +44,7 @@ impl Store {
             let trie = if key.is_empty() { empty.trie } else { self.index.partition(partition).trie_for_prefetch() };
             Lookup { partition: Some(partition), trie, key, is_read }
         };
-        let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<Lookup<'a>, INPUTS_PER_BATCH_MAX> = SmallVec::new();
         keys.extend(requests.map(|key| key.map_or(empty, to_lookup)));
 
         for Lookup { trie, key, .. } in &keys {
@@ -56,11 +56,11 @@ impl Store {
         }
 
         // Fill in place; `collect` would cost an extra move.
-        let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        let mut descents: SmallVec<Descent<'a>, INPUTS_PER_BATCH_MAX> = SmallVec::new();
         descents.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.begin_descent(key)));
         descend_interleaved(&mut descents);
 
-        let mut locations: SmallVec<[(Location, bool); INPUTS_PER_BATCH_MAX]> = SmallVec::new();
+        let mut locations: SmallVec<(Location, bool), INPUTS_PER_BATCH_MAX> = SmallVec::new();
         let may_expire = self.index.earliest_expiry_ms().is_some();
         let mut hints = Vec::with_capacity(descents.len());
         for (descent, Lookup { partition, trie, is_read, .. }) in descents.iter().zip(&keys) {

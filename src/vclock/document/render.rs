@@ -15,7 +15,7 @@ use crate::vclock::{Dots, Entry, ExpiresAt, Expiries, Kind, Path, Typed, element
 use bytes::Bytes;
 use candidates::{Candidate, Candidates, Shape, candidates};
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Leaves repeat the names of their ancestors, which their JSON text has only once.
 const NAME_BYTES_RESERVED: usize = 32;
@@ -108,7 +108,7 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     {
         // Fast path for a plain value.
         let value = Some(bytes_value(version));
-        let dots = smallvec![version.dot];
+        let dots = [version.dot].into();
         let rendered = Rendered { value, conflicts: Vec::new(), hidden: 0, dots, expiry_ms: version.expires_at.to_stored() };
         return (!entry.expiries().has_expired(version, now_ms)).then_some(rendered);
     }
@@ -141,7 +141,7 @@ fn with_visible<T>(
     let arrays = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version));
     let elements = array_elements(arrays, at, last_writer_wins);
 
-    let mut visible: SmallVec<[&Version; 8]> = SmallVec::new();
+    let mut visible: SmallVec<&Version, 8> = SmallVec::new();
     elements.iter().chain(below.filter(|version| is_live(version))).for_each(|version| visible.push(version));
 
     // The context of a path read is these dots alone, so they must include the markers. A root read's context has them anyway.

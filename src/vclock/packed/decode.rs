@@ -32,7 +32,7 @@ const GENERATION_BYTES_MIN: usize = 2;
 const PATHS_BYTES_MAX: usize = 4 * DOCUMENT_PATH_BYTES_MAX;
 
 /// A list that needs no allocation for a small entry.
-type Short<T> = SmallVec<[T; 4]>;
+type Short<T> = SmallVec<T, 4>;
 type AuthorRows = Short<AuthorRow>;
 
 /// A row of the author table.

@@ -21,7 +21,7 @@ struct Row {
     min_sequence: u32,
 }
 
-type Rows = SmallVec<[Row; 3]>;
+type Rows = SmallVec<Row, 3>;
 
 /// Splits a dot into its author and sequence number.
 fn split(dot: Dot) -> (Author, u32) {

@@ -158,7 +158,6 @@ mod tests {
     use crate::vclock::{Actor, Dot};
     use crate::wire::extension::tests::{assert_golden, frame};
     use crate::wire::take_frame;
-    use smallvec::smallvec;
 
     fn samples() -> Vec<ReplicatedWrite> {
         let apply = |operation| Apply::new(OperationId(operation), "k".into(), "e".into());
@@ -168,7 +167,7 @@ mod tests {
             entry: Some("m".into()),
             first_expiry: ExpiresAt::at(3),
             hidden_at: ExpiresAt::NEVER,
-            new_dots: smallvec![Dot { actor: Actor(4), counter: 5 }],
+            new_dots: [Dot { actor: Actor(4), counter: 5 }].into(),
             newest: Timestamp(6),
         };
         vec![

@@ -103,7 +103,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     all.push(Sample::Reply(1, Reply::Found(Found { value: None, conflicts: vec![conflict], expiry_ms: 0, ..found() })));
     let receipt = Receipt {
         coordinator: attempt(),
-        acks: smallvec![],
+        acks: Default::default(),
         dots: vec![big; 70_000].into(),
         covered: Default::default(),
         context: empty.clone(),
@@ -121,7 +121,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     }
     let operation = OperationId(u64::MAX);
     all.push(Sample::Message(PeerMessage::Applied(Applied {
-        operations: smallvec![operation, OperationId(7), OperationId(6)],
+        operations: [operation, OperationId(7), OperationId(6)].into(),
         sync: SyncMode::Interval(u32::MAX),
         unsuperseded: Default::default(),
         complete: false,

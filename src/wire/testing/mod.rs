@@ -12,7 +12,6 @@ use crate::ring::{Change, ClusterId, MemberId, MemberInfo, PartitionId};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Path, Timestamp};
 use bytes::{Bytes, BytesMut};
 use peers::{exchange, fences, gossip, probe, pull, rank, record};
-use smallvec::smallvec;
 use std::sync::Arc;
 
 /// Any decoded frame.
@@ -253,10 +252,8 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         request(Request::from(expire())),
         reply(Reply::Written(Receipt {
             coordinator: attempt(),
-            acks: smallvec![
-                Ack { member: member(1), sync: SyncMode::Always },
-                Ack { member: member(2), sync: SyncMode::Interval(1_000) },
-            ],
+            acks: [Ack { member: member(1), sync: SyncMode::Always }, Ack { member: member(2), sync: SyncMode::Interval(1_000) }]
+                .into(),
             dots: vec![dot(4)].into(),
             covered: vec![dot(1), dot(3)].into(),
             context: context.clone(),
@@ -370,7 +367,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
             needs_sync: true,
         })),
         Sample::Message(PeerMessage::Applied(Applied {
-            operations: smallvec![operation],
+            operations: [operation].into(),
             sync: SyncMode::Always,
             unsuperseded: vec![dot(1)].into(),
             complete: true,

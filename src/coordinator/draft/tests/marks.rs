@@ -135,7 +135,7 @@ fn a_marker_stays_out_of_backups_and_ends_no_counter() {
     write(&mut entry, adding(0..1), 1, 100, true);
     assert_eq!(KeySnapshot::of(&entry, 2).live(), &entry.live()[..1]);
     let path = entry.live()[0].path.clone();
-    apply(&mut entry, Draft::new(smallvec![Leaf::amount(&path, 1, false)], Dots::new()), 2, 0);
+    apply(&mut entry, Draft::new([Leaf::amount(&path, 1, false)].into(), Dots::new()), 2, 0);
     let amount = &entry.live()[2];
     assert_eq!((amount.kind, entry.expiries().of(amount)), (Kind::Amount, ExpiresAt::NEVER));
 }
@@ -144,7 +144,7 @@ fn a_marker_stays_out_of_backups_and_ends_no_counter() {
 fn an_amount_ends_with_the_first_counter_ttl_that_follows_it_or_has_its_timestamp() {
     for (written_ms, expected_ms) in [(99, 100), (100, 200), (199, 200), (200, 0), (499, 0), (500, 100), (501, 0)] {
         let mut entry = Entry::default();
-        let dated = |leaf, ms| Draft { times: vec![Some(Timestamp::from_wall_ms(ms))], ..Draft::new(smallvec![leaf], Dots::new()) };
+        let dated = |leaf, ms| Draft { times: vec![Some(Timestamp::from_wall_ms(ms))], ..Draft::new([leaf].into(), Dots::new()) };
         apply(&mut entry, dated(Leaf::amount(&Path::ROOT, 1, false), written_ms), 1, 0);
         apply(&mut entry, dated(mark(&Path::ROOT), 500), 2, 100);
         apply(&mut entry, dated(mark(&Path::ROOT), 150), 3, 200);

@@ -40,7 +40,7 @@ impl Connection {
         let waits_since = *self.admission.waits_since.get_or_insert(now);
         let has_awaited_pages = now >= self.admission.contended_at.unwrap_or(waits_since) + FREE_PAGE_WAIT;
         let bytes = COPIES * buffer_bytes;
-        let admitted = shared.admitted_bytes.fetch_update(Relaxed, Relaxed, |others| {
+        let admitted = shared.admitted_bytes.try_update(Relaxed, Relaxed, |others| {
             let fits = others + bytes <= gauge.headroom();
             (fits || (others == 0 && has_awaited_pages) || now >= waits_since + TURN_WAIT).then_some(others + bytes)
         });

@@ -162,7 +162,7 @@ pub(super) fn distinct_pairs<'a>(
         db.check_key(key)?;
     }
 
-    Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
+    Ok(pairs.as_chunks().0.iter().map(|[key, value]| (key, value)).collect())
 }
 
 /// `STRLEN key`.

@@ -48,7 +48,7 @@ pub(super) struct LargeRemoval(pub Operation);
 pub(crate) struct Groups<J>(RefCell<BTreeMap<u64, Rc<Group<J>>>>);
 
 struct Group<J> {
-    keys: SmallVec<[Bytes; 1]>,
+    keys: SmallVec<Bytes, 1>,
     /// The leader's job is first.
     jobs: RefCell<Vec<J>>,
     /// The clients that wait for the followers' jobs.

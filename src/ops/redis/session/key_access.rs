@@ -25,9 +25,9 @@ pub enum KeyAccess {
     /// Specific keys.
     Keys {
         /// Hashes of the keys. A collision only makes a command wait for another of its connection.
-        hashes: SmallVec<[u64; 2]>,
+        hashes: SmallVec<u64, 2>,
         /// Hashes of the hash tags that it may write. A key without one has no entry.
-        tags: SmallVec<[u64; 1]>,
+        tags: SmallVec<u64, 1>,
         usage: Usage,
     },
     /// All keys, or more than `KEYS_MAX`.

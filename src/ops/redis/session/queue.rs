@@ -9,7 +9,7 @@ use super::turn::Turn;
 use crate::broken::mutant;
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::ops::redis::response::{CommandFuture, Response};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ enum State {
     Waiting(CommandFuture),
     Running(CommandFuture),
     /// The responses that have not been taken, last first.
-    Done(SmallVec<[Response; 1]>),
+    Done(SmallVec<Response, 1>),
 }
 
 impl<T> Slot<T> {
@@ -40,7 +40,7 @@ impl<T> Slot<T> {
     fn of_run(response: Response, tag: T, runner: &Rc<dyn Runner>) -> Slot<T> {
         let bytes = response.memory_bytes();
         let Response::Unread(key, read_as) = response else {
-            return Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None };
+            return Slot { access: KeyAccess::Nothing, state: State::Done([response].into()), tag, bytes, runner: None };
         };
 
         let access = KeyAccess::keys([&key[..]].into_iter(), Usage::Read);
@@ -157,7 +157,7 @@ impl<T: Clone> Queue<T> {
     pub fn push_response(&mut self, response: Response, tag: T) {
         let bytes = response.memory_bytes();
         self.with_objects += usize::from(response.has_object());
-        self.push_slot(Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, runner: None });
+        self.push_slot(Slot { access: KeyAccess::Nothing, state: State::Done([response].into()), tag, bytes, runner: None });
     }
 
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
@@ -288,9 +288,9 @@ impl<T: Clone> Queue<T> {
             self.turn.begin(ahead, slot.access.writes());
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
 
-            let mut responses: SmallVec<[Response; 1]> = match response {
+            let mut responses: SmallVec<Response, 1> = match response {
                 Response::Array(responses) if slot.runner.is_some() => SmallVec::from_vec(responses),
-                response => smallvec![response],
+                response => [response].into(),
             };
             responses.reverse();
 

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::OnceLock;
 
 /// A command name followed by its arguments.
-pub type Args = SmallVec<[Bytes; 4]>;
+pub type Args = SmallVec<Bytes, 4>;
 
 /// The handler of a command on keys.
 pub(in crate::ops::redis) type HandlerFn<B> = fn(Rc<Database<B>>, Args) -> CommandFuture;

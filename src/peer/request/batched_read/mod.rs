@@ -55,7 +55,7 @@ pub(super) struct BatchedReads {
 }
 
 /// Indexes into the targets of the unsent round.
-type Targets = SmallVec<[usize; 2]>;
+type Targets = SmallVec<usize, 2>;
 
 impl BatchedReads {
     pub fn len(&self) -> usize {

@@ -70,7 +70,7 @@ pub(super) enum Source {
 }
 
 impl Round {
-    pub fn members(&self) -> SmallVec<[MemberId; 8]> {
+    pub fn members(&self) -> SmallVec<MemberId, 8> {
         self.targets.iter().map(|target| target.member).collect()
     }
 

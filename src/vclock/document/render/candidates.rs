@@ -2,17 +2,17 @@
 
 use crate::vclock::version::Version;
 use crate::vclock::{Dot, DotSet, Kind, Timestamp, Whole, has_rivals};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// A candidate value for a path. Multiple candidates are siblings.
 pub(super) struct Candidate<'a> {
     pub shape: Shape,
     /// Non-empty, in (path, dot) order.
-    pub versions: SmallVec<[&'a Version; 2]>,
+    pub versions: SmallVec<&'a Version, 2>,
 }
 
-pub(super) type Candidates<'a> = SmallVec<[Candidate<'a>; 1]>;
+pub(super) type Candidates<'a> = SmallVec<Candidate<'a>, 1>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
@@ -66,7 +66,7 @@ pub(super) fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Candidat
         };
         match candidates.iter_mut().find(same) {
             Some(old) => old.versions.push(version),
-            None => candidates.push(Candidate { shape, versions: smallvec![*version] }),
+            None => candidates.push(Candidate { shape, versions: [*version].into() }),
         }
     }
 

@@ -37,7 +37,7 @@ struct Validator {
 impl Validator {
     #[inline(always)]
     fn new(header: &Header<'_>) -> Validator {
-        let min_sequence = Short::from_elem(None, header.rows.len());
+        let min_sequence = smallvec::from_elem(None, header.rows.len());
         let dots = Short::with_capacity(header.count);
         Validator {
             offset: 0,

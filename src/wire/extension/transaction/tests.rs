@@ -31,7 +31,7 @@ fn failure() -> Failure {
 }
 
 fn outcome() -> TransactionOutcome {
-    let (member, dots) = (MemberId(1), Dots::from_slice(&[Dot { actor: Actor(6), counter: 8 }]));
+    let (member, dots) = (MemberId(1), Dots::from(&[Dot { actor: Actor(6), counter: 8 }]));
     let values = vec![
         Value::Bytes("v".into()),
         Value::Typed(Typed::new("a/b", b"v").unwrap()),

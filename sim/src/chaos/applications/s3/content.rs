@@ -63,10 +63,10 @@ impl Content {
     /// The ETag that S3 defines for it, without quotes.
     pub fn etag(&self) -> String {
         if !self.is_multipart() {
-            return format!("{:x}", Md5::digest(&self.data));
+            return format!("{:032x}", u128::from_be_bytes(Md5::digest(&self.data).into()));
         }
         let digests: Vec<u8> = self.parts().into_iter().flat_map(Md5::digest).collect();
-        format!("{:x}-{}", Md5::digest(digests), self.parts().len())
+        format!("{:032x}-{}", u128::from_be_bytes(Md5::digest(digests).into()), self.parts().len())
     }
 
     /// Describes the first difference, if there is one.

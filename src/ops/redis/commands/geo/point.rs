@@ -36,7 +36,7 @@ impl Point {
     pub fn geohash(self) -> Vec<u8> {
         const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let bits = interleave(grid_index(self.longitude, LONGITUDE_MAX), grid_index(self.latitude, 90.0));
-        (1..=10).map(|digit| ALPHABET[(bits >> (2 * GRID_BITS - 5 * digit)) as usize % 32]).chain([b'0']).collect()
+        (1..=10).map(|digit| ALPHABET[(bits >> (2 * GRID_BITS - 5 * digit)) as usize % 32]).chain(*b"0").collect()
     }
 
     /// The great-circle distance, by the haversine formula.
