@@ -681,6 +681,10 @@ rules! {
     PatchDiscardsBytes("patch_discards_bytes", "coordinator", Gate),
     /// A delete without a context is not ordered with transactions.
     DeleteUnordered("delete_unordered", "peer", Gate),
+    /// Nor is the delete of a document that has a counter.
+    CountedDocumentUnordered("counted_document_unordered", "peer", Gate),
+    /// A read of a path shows no conflict although only one whole sibling has it.
+    DisputedPathPlain("disputed_path_plain", "vclock", Gate),
     /// INCR relies on its lock alone.
     IncrementPlain("increment_plain", "coordinator", Gate),
     /// A Redis write that may lack its lock stays a plain write.

@@ -8,7 +8,8 @@ use crate::message::{Failure, FailureKind};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::version::Version;
 use crate::vclock::{
-    Actor, DocumentEdit, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, SignedContext, Timestamp, Value, counter_add, render, set,
+    Actor, DocumentEdit, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, SignedContext, Timestamp, Value, counter_add,
+    is_disputed, render, set,
 };
 use bytes::Bytes;
 
@@ -151,7 +152,9 @@ fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, signed: Option<
 
     // Equal siblings are one value, as they are to a reader.
     let is_copy = |version: &Version| (&version.path, version.kind, &version.value) == (&base.path, base.kind, &base.value);
-    if known().any(|version| base.path.contains(&version.path) && version.kind != Kind::Term && !is_copy(version)) {
+    if known().any(|version| base.path.contains(&version.path) && version.kind != Kind::Term && !is_copy(version))
+        || is_disputed(Vec::from_iter(known()).into_iter(), &base.path)
+    {
         return Err(PrepareError::ArrayConflict(path.clone()));
     }
 

@@ -74,4 +74,4 @@ pub(crate) use totals::Totals;
 pub use typed::{Typed, TypedError};
 pub use version::{Kind, Version};
 pub use whole::Whole;
-pub(crate) use whole::{has_rivals, has_rivals_anywhere};
+pub(crate) use whole::{has_rivals, has_rivals_anywhere, is_disputed};

@@ -179,13 +179,18 @@ impl Totals {
     /// True for one set, sorted set or object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
         let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
-        has_one_type && self.documents.len() <= 1 && !self.is_partly_sorted() && self.lifetimes.is_uniform()
+        has_one_type && !self.has_rivals() && !self.is_partly_sorted() && self.lifetimes.is_uniform()
     }
 
     /// True if only some of the members are scores.
     pub fn is_partly_sorted(&self) -> bool {
         let MemberCounts { flat, scores, nested_versions, .. } = self.members;
         scores > 0 && scores < flat + nested_versions
+    }
+
+    /// True if several whole documents are siblings.
+    pub fn has_rivals(&self) -> bool {
+        self.documents.len() > 1
     }
 
     /// The number of map entries, for memory accounting.

@@ -82,6 +82,18 @@ pub(super) fn losers_above<'a>(values: impl Iterator<Item = &'a Version> + Clone
     losers
 }
 
+/// True if some of the rivals above a path have a value there, and others have none. `values` are the unexpired ones of the key.
+pub(crate) fn is_disputed<'a>(values: impl Iterator<Item = &'a Version> + Clone, at: &Path) -> bool {
+    mutant!(DisputedPathPlain, return false);
+    at.ancestors().any(|ancestor| {
+        let depth = ancestor.as_bytes().len();
+        let mut parts = values.clone().filter(|value| value.whole.spans(depth) && ancestor.contains(&value.path));
+        let holders = parts.clone().filter(|part| at.contains(&part.path) || part.is_array_above(at));
+        let holders = BTreeSet::from_iter(holders.map(|part| part.whole));
+        !holders.is_empty() && parts.any(|part| !holders.contains(&part.whole))
+    })
+}
+
 /// True if some path has rivals. `versions` must be sorted by path.
 pub(crate) fn has_rivals_anywhere(versions: &[Version]) -> bool {
     // A leaf lies at or below the path of its whole value, so these are the only places where a rivalry can begin.

@@ -19,6 +19,9 @@ async fn a_delete_that_races_with_a_renewal_leaves_no_session() {
         let path = format!("/doc/session{round}");
         let renewal = format!("{path}?expire=600");
         store.http.call(&format!("PUT {path}?ttl=600&w=all"), r#"{"user":"ada"}"#, 201).await;
+        if round % 2 == 1 {
+            store.http.call(&format!("POST {path}/visits?w=all"), r#"{"increment":1}"#, 204).await;
+        }
 
         let renew = peers[round % 3].send_json("PATCH", &renewal, r#"{"seen":1}"#);
         let delete = peers[round / 3 % 3].send(Request::new(&format!("DELETE {path}")));
@@ -90,7 +93,7 @@ async fn a_pipelines_set_is_never_seen_before_its_earlier_increments_of_another_
 
     for round in 0..sized(20, 400) {
         let mut commands = vec![format!("HINCRBY totals{round} n 1"); INCREMENTS];
-        commands.push(format!("SET done{round} yes"));
+        commands.push(format!("{} done{round} yes", ["SET", "MSET"][round % 2]));
 
         // A pause between the reads would let the increments catch up.
         let read = async {

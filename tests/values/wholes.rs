@@ -69,6 +69,9 @@ async fn whole_puts_of_a_subtree_are_siblings_and_patches_of_it_merge() {
     assert_eq!(store.assert_siblings("put", "home", [&rome, &oslo]).await, json!({"name": "ada"}));
     store.http.get("/doc/put/home").await.assert_status(300, "");
     assert_eq!(store.http.get("/doc/put/name").await.assert_status(200, "").json(), "ada");
+    for (conditions, keys) in [("where=home.floor=2", json!(["put"])), ("where=home.floor=2&where=home.box=7", json!([]))] {
+        assert_eq!(store.http.get(&format!("/keys?{conditions}")).await.ok().json()["keys"], keys);
+    }
     assert_eq!(store.redis.call("GET put").await, json!({"home": oslo, "name": "ada"}).to_string());
 
     store.race("/doc/patched", &[("PATCH", "/doc/patched/home", &floor), ("PATCH", "/doc/patched/home", &post_box)]).await;
@@ -97,6 +100,33 @@ async fn a_patch_shows_in_both_siblings_and_a_restore_keeps_them_apart() {
         store.run(&["restore", &file]).await;
         store.assert_siblings("order", "", [&earlier, &later]).await;
         assert_eq!(store.http.get("/doc/order?lww").await.ok().json(), later);
+    }
+    store.cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_field_that_only_one_sibling_has_is_neither_read_nor_edited_as_undisputed() {
+    let store = Store::start("values-whole-fields").await;
+    // The second document is stored as a collection.
+    for (key, padding) in [("small", 0), ("large", 2_000)] {
+        let mut open = json!({"id": 1, "items": [1, 2], "total": 9});
+        (0..padding).for_each(|field| open[format!("field{field}")] = field.into());
+        let cancelled = json!({"id": 1, "cancelled": true});
+        let path = format!("/doc/{key}");
+        store.http.call(&format!("PUT {path}"), "{}", 201).await;
+        store.race(&path, &[("PUT", &format!("{path}?w=all"), &open), ("PUT", &format!("{path}?w=all"), &cancelled)]).await;
+
+        assert_eq!(store.http.get(&format!("{path}/id")).await.assert_status(200, "").json(), 1);
+        for field in ["cancelled", "items", "items/0"] {
+            store.http.get(&format!("{path}/{field}")).await.assert_status(300, "");
+        }
+        store.http.call(&format!("PUT {path}/items/0"), "7", 409).await;
+        store.http.call(&format!("POST {path}/total"), r#"{"increment":1}"#, 409).await;
+        store.assert_siblings(key, "", [&open, &cancelled]).await;
+
+        // A write of the field gives it to both.
+        store.http.send_json("PUT", &format!("{path}/total"), "10").await.ok();
+        assert_eq!(store.http.get(&format!("{path}/total")).await.assert_status(200, "").json(), 10);
     }
     store.cluster.check_events();
 }

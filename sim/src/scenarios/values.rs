@@ -164,6 +164,10 @@ pub(super) fn whole_puts_race(seed: u64, print_trace: bool) -> Vec<Violation> {
         );
     }
 
+    let paid = world.read_siblings(KEY, "paid");
+    let is_disputed = matches!(&paid, Some(Reply::Found(found)) if found.value.is_none());
+    expect(&mut world, "blend", is_disputed, &format!("a field that only one sibling has is read as {paid:?}"));
+
     patch(&mut world, 1, r#"{"note":2}"#, None);
     let expected = [r#"{"id":1,"note":2,"paid":true}"#, r#"{"cancelled":true,"id":1,"note":2}"#];
     expect_values(&mut world, &expected.map(|json| Value::Json(json.into())));
@@ -171,9 +175,12 @@ pub(super) fn whole_puts_race(seed: u64, print_trace: bool) -> Vec<Violation> {
 }
 
 /// A session is deleted after the transaction of its renewal has read it.
-pub(super) fn delete_meets_a_renewal(seed: u64, print_trace: bool) -> Vec<Violation> {
+pub(super) fn delete_meets_a_renewal<const HAS_COUNTER: bool>(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace);
     put(&mut world, r#"{"user":1}"#, Expiry::Never);
+    if HAS_COUNTER {
+        write(&mut world, Change::Increment { path: "visits".into(), amount: 1 }, WriteOptions::default());
+    }
     renew(&mut world, "{}", 600_000, Ending::Applied);
 
     hold(&mut world, |_, _, message| matches!(message, ConsensusMessage::Accept { .. }));

@@ -7,7 +7,7 @@ mod tests;
 
 use crate::broken::mutant;
 use crate::limits::FILTER_CONDITIONS_MAX;
-use crate::message::{Found, Value};
+use crate::message::{Conflict, Found, Value};
 use crate::vclock::Path;
 use number::Number;
 use serde_json::value::RawValue;
@@ -86,13 +86,17 @@ impl Filter {
         self.0.is_empty()
     }
 
-    /// Tests the whole value of a key. A condition holds if any sibling at its path meets it, but one whole document must meet all.
+    /// Tests the whole value of a key. A condition holds if any sibling at its path meets it, but of several whole objects, one must
+    /// meet all the conditions on their fields.
     pub fn matches(&self, found: &Found) -> bool {
-        if let (None, [documents]) = (&found.value, &found.conflicts[..]) {
-            mutant!(FilterIgnoresSiblings, return self.is_empty());
-            return documents.values.iter().any(|value| self.0.iter().all(|condition| condition.holds_in(value, &Path::ROOT)));
-        }
-        self.0.iter().all(|condition| condition.holds_for(found))
+        let holds_in_one = |conflict: &Conflict| {
+            let is_object = |value: &&Value| matches!(value, Value::Json(json) if json.starts_with(b"{"));
+            let Ok(path) = Path::parse(&conflict.path) else { return true };
+            let meets_all =
+                |value| self.0.iter().all(|condition| !path.contains(&condition.path) || condition.holds_in(value, &path));
+            conflict.values.iter().filter(is_object).count() < 2 || conflict.values.iter().any(meets_all)
+        };
+        self.0.iter().all(|condition| condition.holds_for(found)) && found.conflicts.iter().all(holds_in_one)
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A transaction that has read a key may write after a plain delete has collected its versions. The session that it renews, or the
 //! number that it adds to, would then be back. Such a delete needs a majority of the owners anyway, so at the default W the key's
-//! proposer runs it. A counter keeps to [its own rules](super::counter_delete), since no transaction is ordered with its increments.
+//! proposer runs it. No transaction is ordered with increments, so a counter keeps to [its own rules](super::counter_delete). The
+//! delete of a document with counters does both: it collects their amounts, and after its transaction removes those that are left.
 
 use super::operation::{Caller, PendingWrite, send_reply};
 use super::prepare::NotPrepared;
@@ -17,7 +18,7 @@ use crate::message::{
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::storage::LookupHint;
-use crate::vclock::{Dot, DotSet, Path};
+use crate::vclock::{Dot, DotSet, Path, subtree};
 
 /// A delete whose transaction is running.
 #[derive(Debug)]
@@ -35,7 +36,8 @@ pub(in crate::peer) enum Order {
     Unordered,
     /// It is a delete whose transaction has yet to run.
     Needed,
-    /// That has ended without acks, since it had nothing to remove or another proposer committed it. A round collects those.
+    /// That has ended, but has left reported amounts, or has no acks since it had nothing to remove or another proposer committed
+    /// it. A plain round completes it.
     Settled,
 }
 
@@ -57,7 +59,7 @@ impl PendingWrite {
     pub(super) fn check_order(&self, cx: &Cx<'_>, view: View<'_>) -> Result<Option<Draft>, NotPrepared> {
         let entry = view.entry;
         match self.order {
-            Order::Needed if cx.cluster.is_holder(self.partition) && self.deleted_amounts(entry).next().is_none() => {}
+            Order::Needed if cx.cluster.is_holder(self.partition) => {}
             Order::Settled => return Ok(Some(Draft::removal_of(self.reported.as_deref().unwrap_or(&DotSet::new())))),
             _ => return Ok(None),
         }
@@ -65,6 +67,19 @@ impl PendingWrite {
         // The removal of an element writes the rest of its array, which a concurrent change meets as a sibling.
         if self.intent.target().is_some_and(|path| entry.live().iter().any(|version| version.is_array_above(path))) {
             return Ok(None);
+        }
+
+        let target = self.intent.target().cloned().unwrap_or_default();
+        if self.deleted_amounts(entry).next().is_some() {
+            let mut is_counter =
+                subtree(entry.live(), &target).iter().all(|version| version.path == target || version.is_key_expiry());
+            mutant!(CountedDocumentUnordered, is_counter = true);
+            if is_counter {
+                return Ok(None);
+            }
+            if self.reported.is_none() {
+                return Err(NotPrepared::ProbeFirst(vec![target]));
+            }
         }
         if entry.live().iter().any(|version| self.intent.deletes(&version.path)) {
             return Err(NotPrepared::NeedsOrder);
@@ -75,7 +90,7 @@ impl PendingWrite {
             _ if self.may_read_majority(cx, Extent::OwnPaths) => Err(NotPrepared::ReadFirst(Extent::OwnPaths, PriorRead::Optional)),
             _ if !self.has_read_majority(Extent::OwnPaths) => Ok(None),
             // The key is missing. Other owners may still lack the delete that has removed it.
-            Intent::Whole(_) => Ok(Some(Draft::removal_of_seen(view))),
+            Intent::Whole(_) if self.reported.is_none() => Ok(Some(Draft::removal_of_seen(view))),
             _ => Err(NotPrepared::NeedsOrder),
         }
     }
@@ -113,11 +128,14 @@ impl Requests {
         let Some(OrderedDelete { caller, pending, plain_until_ms }) = self.ordered_deletes.remove(&id) else { return };
         let is_refused = matches!(&reply, Reply::Failed(failure) if failure.kind != FailureKind::Unknown);
 
-        if let Reply::Written(receipt) = &reply
-            && receipt.acks.is_empty()
-        {
-            let reported = Some(Box::new(receipt.covered.iter().copied().collect()));
-            return self.run_as_plain(cx, replica, caller, PendingWrite { order: Order::Settled, reported, ..pending });
+        if let Reply::Written(receipt) = &reply {
+            let covered: DotSet = receipt.covered.iter().copied().collect();
+            let mut removed = pending.reported.clone().unwrap_or_default();
+            removed.union_with(&covered);
+            if receipt.acks.is_empty() || *removed != covered {
+                let settled = PendingWrite { order: Order::Settled, reported: Some(removed), ..pending };
+                return self.run_as_plain(cx, replica, caller, settled);
+            }
         }
 
         match (&reply, pending.id) {

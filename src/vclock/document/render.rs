@@ -11,7 +11,7 @@ use crate::broken::mutant;
 use crate::vclock::path::segment_name;
 use crate::vclock::version::Version;
 use crate::vclock::whole::losers_above;
-use crate::vclock::{Dots, Entry, ExpiresAt, Expiries, Kind, Path, Typed, element_member, has_rivals, tagged};
+use crate::vclock::{Dots, Entry, ExpiresAt, Expiries, Kind, Path, Typed, element_member, has_rivals, is_disputed, tagged};
 use bytes::Bytes;
 use candidates::{Candidate, Candidates, Shape, candidates};
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ pub(crate) enum ExpiryOf {
 /// * A scalar, array or bytes value concurrent with an object is a conflict at that path. Conflicts inside the object are omitted
 ///   from its JSON and listed separately. An empty object does not conflict with a non-empty one.
 /// * Objects that were written whole and concurrently are a conflict too. Each is complete: it has the fields of all patches, and is
-///   repeated for each value of a field in conflict.
+///   repeated for each value of a field in conflict. A path that only some of them have is in conflict too, even with one value.
 /// * Counter increments at a path render as their exact sum; any that is not eight bytes long counts as 0. A counter TTL hides the
 ///   increments that it expires and is not shown itself.
 /// * Set elements are children of the set's path. In JSON they render as an array of distinct strings, in hex if not UTF-8.
@@ -114,8 +114,17 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     }
 
     with_visible(entry, at, now_ms, last_writer_wins, |expiries, visible, dots| {
+        let depth = at.as_bytes().len();
+        let unexpired = entry.live().iter().filter(|version| !expiries.has_expired(version, now_ms));
+        let is_disputed = !last_writer_wins && !at.is_root() && has_rivals(entry.live(), depth) && is_disputed(unexpired, at);
+
         let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
-        let value = renderer.value_at(visible, at.as_bytes().len(), last_writer_wins);
+        let value = if is_disputed {
+            renderer.record_dispute(visible, depth);
+            None
+        } else {
+            renderer.value_at(visible, depth, last_writer_wins)
+        };
         Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expires_at.to_stored() }
     })
 }
@@ -237,13 +246,33 @@ impl Renderer {
             return Some(chosen);
         }
 
+        self.record_conflict(&candidates, depth);
+        None
+    }
+
+    /// Records the conflict at a requested path that some whole siblings lack. Those have only the fields of patches there.
+    #[cold]
+    fn record_dispute(&mut self, versions: &[&Version], depth: usize) {
+        let patched = Vec::from_iter(versions.iter().copied().filter(|version| !version.whole.spans(depth)));
+        let mut all = candidates(versions, depth);
+        for object in candidates(&patched, depth) {
+            if !all.iter().any(|candidate| candidate.versions == object.versions) && object.shape == Shape::Map {
+                all.push(object);
+            }
+        }
+
+        self.record_conflict(&all, depth);
+        self.expires_at = self.expiry_of(versions, self.expiry);
+    }
+
+    fn record_conflict(&mut self, candidates: &[Candidate<'_>], depth: usize) {
         let path = Path::from_checked(Bytes::copy_from_slice(&candidates[0].versions[0].path.as_bytes()[..depth]));
         let at = self.conflicts.len();
         self.conflicts.push(Conflict { path: path.to_text(), values: Vec::new() });
 
         // Nested conflicts are listed after this one. The client must see them, because the response's context includes their dots.
         let has_several_objects = candidates.iter().filter(|candidate| candidate.shape == Shape::Map).count() > 1;
-        for candidate in &candidates {
+        for candidate in candidates {
             let value = self.value(candidate, depth, false);
             if has_several_objects {
                 // The list could not tell to which object a nested conflict belongs.
@@ -254,7 +283,6 @@ impl Renderer {
                 self.conflicts[at].values.push(value);
             }
         }
-        None
     }
 
     fn value(&mut self, candidate: &Candidate<'_>, depth: usize, last_writer_wins: bool) -> Value {

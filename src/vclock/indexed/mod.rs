@@ -113,6 +113,10 @@ impl IndexedEntry {
         if (selection.is_sample && !self.totals.is_uniform()) || selection.sets.iter().any(|path| self.totals.has_set(path)) {
             return None;
         }
+        if self.totals.has_rivals() {
+            // Any path may be in conflict with its absence from a sibling.
+            return None;
+        }
         if selection.objects.contains(&Path::ROOT) && self.totals.is_partly_sorted() {
             // The witness could make the key look like a sorted set.
             return None;

@@ -1390,7 +1390,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::FieldTakesKeyExpiry],
     },
     Directed { name: "a stale owner patches bytes", run: values::stale_owner_patches_bytes, detects: &[Rule::PatchDiscardsBytes] },
-    Directed { name: "two whole puts have one context", run: values::whole_puts_race, detects: &[Rule::WholeValuesBlend] },
+    Directed {
+        name: "two whole puts have one context",
+        run: values::whole_puts_race,
+        detects: &[Rule::WholeValuesBlend, Rule::DisputedPathPlain],
+    },
     Directed {
         name: "a revision meets an increment",
         run: values::revision_meets_an_increment,
@@ -1398,7 +1402,12 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "the later put is overwritten", run: values::later_put_is_overwritten, detects: &[Rule::PatchEndsRivalry] },
     Directed { name: "parts have their own TTLs", run: values::parts_have_their_own_ttls, detects: &[Rule::FieldTtlEndsKey] },
-    Directed { name: "a delete meets a renewal", run: values::delete_meets_a_renewal, detects: &[Rule::DeleteUnordered] },
+    Directed { name: "a delete meets a renewal", run: values::delete_meets_a_renewal::<false>, detects: &[Rule::DeleteUnordered] },
+    Directed {
+        name: "a session with a counter is deleted",
+        run: values::delete_meets_a_renewal::<true>,
+        detects: &[Rule::CountedDocumentUnordered],
+    },
     Directed { name: "an increment loses its lock", run: lost_locks::increment_loses_its_lock, detects: &[Rule::IncrementPlain] },
     Directed {
         name: "additions race without their lock server",
