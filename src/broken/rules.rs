@@ -685,6 +685,8 @@ rules! {
     CountedDocumentUnordered("counted_document_unordered", "peer", Gate),
     /// A read of a path shows no conflict although only one whole sibling has it.
     DisputedPathPlain("disputed_path_plain", "vclock", Gate),
+    /// A read of a part of a collection does not look for the whole siblings of that part.
+    PartIgnoresRivals("part_ignores_rivals", "coordinator", Gate),
     /// INCR relies on its lock alone.
     IncrementPlain("increment_plain", "coordinator", Gate),
     /// A Redis write that may lack its lock stays a plain write.

@@ -172,7 +172,10 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
     for Conflict { path, values } in &found.conflicts {
         let location = if path.is_empty() { String::new() } else { format!("{}: ", escaped(path)) };
         for (nth, value) in (1..).zip(values) {
-            output::print_line(format!("--- {location}sibling {nth} of {}", values.len()))?;
+            output::print_line(match values.len() {
+                1 => format!("--- {location}one sibling has this value, and another has none"),
+                count => format!("--- {location}sibling {nth} of {count}"),
+            })?;
             if let Some(manifest) = Manifest::of(value) {
                 output::print_line(output::object_text(&manifest))?;
                 continue;

@@ -9,7 +9,7 @@
 //! the replicas that matched are then queried again for their contexts.
 //!
 //! A *partial* read needs only a selection of a collection. A dot never changes its path, so merging the covered versions of each
-//! response gives the covered versions of the whole merge.
+//! response gives the covered versions of the whole merge. That is not enough if they may belong to one of several whole siblings.
 
 use super::{Effects, Outcome};
 use crate::broken::mutant;
@@ -17,7 +17,9 @@ use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, OperationId, Part
 use crate::peer_message::PeerMessage;
 use crate::ring::MemberId;
 use crate::vclock::version::Version;
-use crate::vclock::{Dot, DotSet, Entry, ExpiresAt, Kind, Path, Selection, Totals, pack, pack_without_values, unpack};
+use crate::vclock::{
+    Dot, DotSet, Entry, ExpiresAt, Kind, Path, Selection, Totals, Whole, has_rivals_anywhere, pack, pack_without_values, unpack,
+};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -59,6 +61,8 @@ pub struct Read {
     hash: u64,
     /// Makes the read partial.
     selection: Option<Arc<Selection>>,
+    /// True if a response to a partial read had whole values that are siblings.
+    has_met_rivals: bool,
     /// True if only complete owners count towards the quorum, even when a value is found.
     is_strict: bool,
 }
@@ -211,7 +215,7 @@ impl Read {
         replicas.extend(fallbacks.into_iter().map(fallback));
 
         mutant!(ReadOneLess, needed = needed.max(2) - 1);
-        Read { key, filter, needed, replicas, must_see, hash: 0, selection: None, is_strict: false }
+        Read { key, filter, needed, replicas, must_see, hash: 0, selection: None, has_met_rivals: false, is_strict: false }
     }
 
     /// Makes the read partial. Its result must then not be applied to a replica. Call this before [`Read::begin`].
@@ -224,9 +228,12 @@ impl Read {
         self.is_strict = true;
     }
 
-    /// False for a sample whose witness may not represent the omitted versions. A witness is known to be live only if every
-    /// response contains it.
+    /// False for a part that may have whole siblings, and for a sample whose witness may not represent the omitted versions. A
+    /// witness is known to be live only if every response contains it.
     pub(crate) fn is_representative(&self, merged: &Merged) -> bool {
+        if self.may_have_rivals(merged) {
+            return false;
+        }
         let Some(selection) = self.selection.as_deref().filter(|selection| selection.is_sample()) else { return true };
 
         let witnesses = |entry: &Entry| -> Vec<Dot> {
@@ -235,6 +242,16 @@ impl Read {
         let expected = witnesses(&merged.entry);
         self.responses().all(|(_, response)| witnesses(self.entry_of(response)) == expected)
             && Totals::of(&merged.entry).is_uniform()
+    }
+
+    /// A replica that has rivals sends all versions. One that lacks a leaf of a whole value may have its rival instead.
+    fn may_have_rivals(&self, merged: &Merged) -> bool {
+        mutant!(PartIgnoresRivals, return false);
+        let lacks_leaf = |(_, response): (&Replica, &Response)| {
+            let dots: DotSet = self.entry_of(response).dots().collect();
+            merged.entry.live().iter().any(|version| version.whole != Whole::NONE && !dots.contains(version.dot))
+        };
+        self.has_met_rivals || (self.differ() && self.responses().any(lacks_leaf))
     }
 
     /// True if all responses but the local one were digest matches.
@@ -249,7 +266,8 @@ impl Read {
 
     /// Reduces a response to the covered versions, unless it is a sample. The others stay in its context, for session guarantees.
     #[inline]
-    fn restrict(&self, entry: Entry) -> Box<Entry> {
+    fn restrict(&mut self, entry: Entry) -> Box<Entry> {
+        self.has_met_rivals |= self.selection.is_some() && has_rivals_anywhere(entry.live());
         let Some(selection) = self.selection.as_deref().filter(|selection| !selection.is_sample()) else { return Box::new(entry) };
 
         let (versions, mut context) = entry.split();

@@ -64,7 +64,8 @@ pub(super) fn add_to_json(whole: &Current<'_>, dotted: &str, amount: i64) -> Res
         let sum = if path.is_root() { add(whole, amount) } else { add_at_path(whole, dotted, amount) };
         return sum.map_err(|error| match error {
             OperationError::NotAnInteger | OperationError::FieldNotAnInteger | OperationError::WrongType => {
-                bad_request(&format!("cannot add to {}, which is not a 64-bit integer", subject(&path)))
+                let cause = if whole.at_path(&path).value().is_none() { "has siblings" } else { "is not a 64-bit integer" };
+                bad_request(&format!("cannot add to {}, which {cause}", subject(&path)))
             }
             error => error,
         });

@@ -69,8 +69,6 @@ pub(crate) struct Totals {
     with_life: usize,
     /// Versions that are part of a whole value.
     in_wholes: usize,
-    /// The whole values at the root, once per version.
-    documents: Multiset<Whole>,
     /// Amounts of counters.
     amounts: usize,
     /// The paths of sets, once per element.
@@ -129,9 +127,6 @@ impl Totals {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
             self.with_life = step(self.with_life, usize::from(version.has_life()));
             self.in_wholes = step(self.in_wholes, usize::from(version.whole != Whole::NONE));
-            if version.whole.spans(0) {
-                count_in(&mut self.documents, version.whole, step);
-            }
             self.amounts = step(self.amounts, usize::from(version.kind == Kind::Amount));
 
             if version.kind == Kind::Element
@@ -179,7 +174,7 @@ impl Totals {
     /// True for one set, sorted set or object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
         let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
-        has_one_type && !self.has_rivals() && !self.is_partly_sorted() && self.lifetimes.is_uniform()
+        has_one_type && !self.is_partly_sorted() && self.lifetimes.is_uniform()
     }
 
     /// True if only some of the members are scores.
@@ -188,14 +183,9 @@ impl Totals {
         scores > 0 && scores < flat + nested_versions
     }
 
-    /// True if several whole documents are siblings.
-    pub fn has_rivals(&self) -> bool {
-        self.documents.len() > 1
-    }
-
     /// The number of map entries, for memory accounting.
     pub fn rows(&self) -> usize {
-        self.sets.len() + self.documents.len() + self.lifetimes.rows()
+        self.sets.len() + self.lifetimes.rows()
     }
 }
 

@@ -5,8 +5,10 @@
 //! *rivals*, which are different whole values for one path, apart as siblings. Every other leaf belongs to all of them.
 
 use super::version::Version;
-use super::{Dot, Path, Timestamp};
+use super::{Dot, Kind, Path, Timestamp, at_path};
 use crate::broken::mutant;
+use smallvec::SmallVec;
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use twox_hash::XxHash3_64;
 
@@ -66,42 +68,80 @@ pub(crate) fn has_rivals<'a>(versions: impl IntoIterator<Item = &'a Version>, de
     wholes.next().is_some_and(|first| wholes.any(|other| other != first))
 }
 
-/// The whole values that lose to a later one above a path, under last-writer-wins. `values` are the unexpired ones of the key.
+/// False if [`losers_above`] and [`is_disputed`] would find nothing. `versions` must be sorted by path.
+#[inline]
+pub(super) fn may_have_rivals_above(versions: &[Version], at: &Path) -> bool {
+    has_rivals(versions, at.as_bytes().len()) || at.ancestors().any(|path| at_path(versions, &path).iter().any(is_no_object))
+}
+
+fn is_no_object(version: &Version) -> bool {
+    !matches!(version.kind, Kind::EmptyMap | Kind::Term)
+}
+
+/// The whole values that lose to a later value above a path, under last-writer-wins. `values` are the unexpired ones of the key.
 pub(super) fn losers_above<'a>(values: impl Iterator<Item = &'a Version> + Clone, at: &Path) -> Vec<Whole> {
+    let recency = |value: &&Version| (value.time, value.dot);
     let mut losers = Vec::new();
     for ancestor in at.ancestors() {
-        let depth = ancestor.as_bytes().len();
-        let parts = values.clone().filter(|value| value.whole.spans(depth) && ancestor.contains(&value.path));
-        let parts = Vec::from_iter(parts.filter(|part| !losers.contains(&part.whole)));
+        let is_left = |value: &&Version| ancestor.contains(&value.path) && !losers.contains(&value.whole);
+        let mut left = Vec::from_iter(values.clone().filter(is_left));
 
-        let Some(winner) = parts.iter().max_by_key(|part| (part.time, part.dot)) else { continue };
-        losers.extend(parts.iter().map(|part| part.whole).filter(|whole| *whole != winner.whole));
+        // A value that is no object wins against all objects. Otherwise the rivals compete among themselves.
+        let newest = left.iter().copied().filter(|value| value.kind != Kind::Term).max_by_key(recency);
+        let winner = newest.filter(|newest| newest.path == ancestor && is_no_object(newest)).or_else(|| {
+            left.retain(|value| value.whole.spans(ancestor.as_bytes().len()));
+            left.iter().copied().max_by_key(recency)
+        });
+
+        let Some(winner) = winner else { continue };
+        losers.extend(left.iter().map(|value| value.whole).filter(|whole| ![winner.whole, Whole::NONE].contains(whole)));
         losers.sort_unstable();
         losers.dedup();
     }
     losers
 }
 
-/// True if some of the rivals above a path have a value there, and others have none. `values` are the unexpired ones of the key.
+/// True if a whole value above a path has a value there, and one of its siblings has none. `values` are the unexpired ones of the
+/// key.
 pub(crate) fn is_disputed<'a>(values: impl Iterator<Item = &'a Version> + Clone, at: &Path) -> bool {
     mutant!(DisputedPathPlain, return false);
+    let has_path = |value: &Version| at.contains(&value.path) || value.array_element(at).is_some();
     at.ancestors().any(|ancestor| {
-        let depth = ancestor.as_bytes().len();
-        let mut parts = values.clone().filter(|value| value.whole.spans(depth) && ancestor.contains(&value.path));
-        let holders = parts.clone().filter(|part| at.contains(&part.path) || part.is_array_above(at));
-        let holders = BTreeSet::from_iter(holders.map(|part| part.whole));
-        !holders.is_empty() && parts.any(|part| !holders.contains(&part.whole))
+        let is_part = |value: &Version| value.whole.spans(ancestor.as_bytes().len()) && ancestor.contains(&value.path);
+        let holders = BTreeSet::from_iter(values.clone().filter(|value| is_part(value) && has_path(value)).map(|part| part.whole));
+
+        let is_sibling = |value: &Version| is_part(value) || (value.path == ancestor && is_no_object(value));
+        !holders.is_empty() && values.clone().any(|value| is_sibling(value) && !has_path(value) && !holders.contains(&value.whole))
     })
 }
 
 /// True if some path has rivals. `versions` must be sorted by path.
-pub(crate) fn has_rivals_anywhere(versions: &[Version]) -> bool {
-    // A leaf lies at or below the path of its whole value, so these are the only places where a rivalry can begin.
-    let mut checked = BTreeSet::new();
-    versions.iter().filter(|version| version.whole != Whole::NONE && checked.insert(version.whole)).any(|version| {
-        let leaf = version.path.as_bytes();
-        let path = &leaf[..leaf.len().min(usize::from(version.whole.end.saturating_sub(1)))];
-        let from = versions.partition_point(|other| other.path.as_bytes() < path);
-        has_rivals(versions[from..].iter().take_while(|other| other.path.as_bytes().starts_with(path)), path.len())
-    })
+pub(crate) fn has_rivals_anywhere(versions: impl IntoIterator<Item: Borrow<Version>>) -> bool {
+    let mut search = RivalSearch::default();
+    versions.into_iter().any(|version| search.add(version.borrow()))
+}
+
+/// Looks for rivals among versions that it gets in the order of their paths.
+#[derive(Default, Debug)]
+pub(super) struct RivalSearch {
+    /// The whole values that may have further leaves, each with its last one.
+    open: SmallVec<(Whole, Path), 2>,
+}
+
+impl RivalSearch {
+    /// True if the version has a rival among the earlier ones. The search must then end.
+    pub fn add(&mut self, Version { whole, path, .. }: &Version) -> bool {
+        if *whole == Whole::NONE {
+            return false;
+        }
+
+        let are_both_in = |whole: Whole, last: &Path| {
+            let depth = usize::from(whole.end.saturating_sub(1));
+            path.as_bytes().get(..depth).is_some_and(|start| last.as_bytes().starts_with(start))
+        };
+        self.open.retain(|(other, last)| other != whole && are_both_in(*other, last));
+        let has_rival = self.open.iter().any(|(_, last)| are_both_in(*whole, last));
+        self.open.push((*whole, path.clone()));
+        has_rival
+    }
 }

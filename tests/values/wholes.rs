@@ -107,26 +107,36 @@ async fn a_patch_shows_in_both_siblings_and_a_restore_keeps_them_apart() {
 #[tokio::test]
 async fn a_field_that_only_one_sibling_has_is_neither_read_nor_edited_as_undisputed() {
     let store = Store::start("values-whole-fields").await;
-    // The second document is stored as a collection.
-    for (key, padding) in [("small", 0), ("large", 2_000)] {
-        let mut open = json!({"id": 1, "items": [1, 2], "total": 9});
-        (0..padding).for_each(|field| open[format!("field{field}")] = field.into());
-        let cancelled = json!({"id": 1, "cancelled": true});
-        let path = format!("/doc/{key}");
+    // Larger documents are stored as collections, of which a read asks only for its part.
+    for (key, at, padding) in [("small", "", 0), ("large", "", 300), ("nested", "/order", 0), ("nested-large", "/order", 300)] {
+        let mut open = json!({"id": 1, "items": [1, 2], "tags": [{"new": true}], "total": 9});
+        let mut cancelled = json!({"id": 1, "cancelled": true, "tags": [{}]});
+        for document in [&mut open, &mut cancelled] {
+            (0..padding).for_each(|field| document[format!("field{field}")] = field.into());
+        }
+        let path = format!("/doc/{key}{at}");
         store.http.call(&format!("PUT {path}"), "{}", 201).await;
         store.race(&path, &[("PUT", &format!("{path}?w=all"), &open), ("PUT", &format!("{path}?w=all"), &cancelled)]).await;
 
-        assert_eq!(store.http.get(&format!("{path}/id")).await.assert_status(200, "").json(), 1);
-        for field in ["cancelled", "items", "items/0"] {
+        for field in ["cancelled", "items", "items/0", "tags/0/new"] {
+            // The write makes the key a collection again, after it was read whole.
+            store.http.send_json("PATCH", &format!("{path}?w=all"), r#"{"id":1}"#).await.ok();
             store.http.get(&format!("{path}/{field}")).await.assert_status(300, "");
         }
+        assert_eq!(store.http.get(&format!("{path}/id")).await.assert_status(200, "").json(), 1);
+        store.http.get(&format!("{path}/total?lww")).await.assert_status(404, "");
         store.http.call(&format!("PUT {path}/items/0"), "7", 409).await;
         store.http.call(&format!("POST {path}/total"), r#"{"increment":1}"#, 409).await;
-        store.assert_siblings(key, "", [&open, &cancelled]).await;
+        store.assert_siblings(key, at.trim_start_matches('/'), [&open, &cancelled]).await;
 
         // A write of the field gives it to both.
         store.http.send_json("PUT", &format!("{path}/total"), "10").await.ok();
         assert_eq!(store.http.get(&format!("{path}/total")).await.assert_status(200, "").json(), 10);
     }
+
+    store.http.call("PUT /doc/mixed", "{}", 201).await;
+    store.race("/doc/mixed", &[("PUT", "/doc/mixed?w=all", &json!({"a": 1})), ("PUT", "/doc/mixed?w=all", &json!(5))]).await;
+    store.http.get("/doc/mixed/a").await.assert_status(300, "");
+    store.http.get("/doc/mixed/a?lww").await.assert_status(404, "");
     store.cluster.check_events();
 }

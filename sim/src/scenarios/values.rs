@@ -11,7 +11,7 @@ use crate::plan::redis::RedisPlan;
 use crate::world::World;
 use crate::world::calls::Call;
 use crate::world::redis::{Frontend, native};
-use henge::message::{Body, Expiry, KeyOperation, Mutation, Transaction, Value};
+use henge::message::{Body, Expiry, KeyOperation, Mutation, Quorum, Transaction, Value};
 use henge::unstable::consensus::ConsensusMessage;
 use henge::unstable::message::Reply;
 use henge::unstable::ops::{Change, Write, WriteOptions};
@@ -171,6 +171,23 @@ pub(super) fn whole_puts_race(seed: u64, print_trace: bool) -> Vec<Violation> {
     patch(&mut world, 1, r#"{"note":2}"#, None);
     let expected = [r#"{"id":1,"note":2,"paid":true}"#, r#"{"cancelled":true,"id":1,"note":2}"#];
     expect_values(&mut world, &expected.map(|json| Value::Json(json.into())));
+    finish(world)
+}
+
+/// Two owners each get one of two large documents, and a read asks for a field that only the first has.
+pub(super) fn large_siblings_are_apart(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    block_applies(&mut world, |from, to, _| from != to);
+    let padding: String = (0..600).map(|field| format!(r#","field{field}":0"#)).collect();
+    for (peer, field) in ["paid", "cancelled"].into_iter().enumerate() {
+        let change = Change::Put(Body::Json(format!(r#"{{"{field}":true{padding}}}"#).into()));
+        let put = Write { key: KEY.into(), change, options: WriteOptions { w: Quorum::Exactly(1), ..WriteOptions::default() } };
+        world.run_task(peer, async move |task| put.send(&Frontend::new(task)).await.is_ok());
+    }
+
+    let paid = world.run_task(0, async |task| native::read_siblings(&Frontend::new(task), KEY, "paid", Quorum::All).await);
+    let is_disputed = matches!(&paid, Some(Reply::Found(found)) if found.value.is_none());
+    expect(&mut world, "blend", is_disputed, &format!("a field that only one sibling has is read as {paid:?}"));
     finish(world)
 }
 

@@ -10,8 +10,8 @@ use super::members::Members;
 use crate::broken::mutant;
 use crate::vclock::path::segment_name;
 use crate::vclock::version::Version;
-use crate::vclock::whole::losers_above;
-use crate::vclock::{Dots, Entry, ExpiresAt, Expiries, Kind, Path, Typed, element_member, has_rivals, is_disputed, tagged};
+use crate::vclock::whole::{losers_above, may_have_rivals_above};
+use crate::vclock::{Dots, Entry, ExpiresAt, Expiries, Kind, Path, Typed, element_member, is_disputed, tagged};
 use bytes::Bytes;
 use candidates::{Candidate, Candidates, Shape, candidates};
 use serde::{Deserialize, Serialize};
@@ -116,7 +116,8 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     with_visible(entry, at, now_ms, last_writer_wins, |expiries, visible, dots| {
         let depth = at.as_bytes().len();
         let unexpired = entry.live().iter().filter(|version| !expiries.has_expired(version, now_ms));
-        let is_disputed = !last_writer_wins && !at.is_root() && has_rivals(entry.live(), depth) && is_disputed(unexpired, at);
+        let is_disputed =
+            !last_writer_wins && !at.is_root() && may_have_rivals_above(entry.live(), at) && is_disputed(unexpired, at);
 
         let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
         let value = if is_disputed {
@@ -140,7 +141,7 @@ fn with_visible<T>(
     let versions = entry.live();
     let expiries = entry.expiries();
     let is_unexpired = |version: &Version| !expiries.has_expired(version, now_ms);
-    let may_lose = last_writer_wins && !at.is_root() && has_rivals(versions, at.as_bytes().len());
+    let may_lose = last_writer_wins && !at.is_root() && may_have_rivals_above(versions, at);
     let losers = if may_lose { losers_above(versions.iter().filter(|version| is_unexpired(version)), at) } else { Vec::new() };
     let is_live = |version: &Version| is_unexpired(version) && !losers.contains(&version.whole);
     let is_masked = |version: &Version| last_writer_wins && expiries.is_masked(versions, version, now_ms);

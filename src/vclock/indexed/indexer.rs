@@ -3,6 +3,7 @@
 use super::IndexedEntry;
 use crate::vclock::packed::{BLOCK_LEAVES, Blocks};
 use crate::vclock::version::Version;
+use crate::vclock::whole::RivalSearch;
 use crate::vclock::{Dot, EXPIRY_PATH, Kind, Path, Totals, select};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -16,6 +17,8 @@ pub(crate) struct Indexer {
     largest_leaf: usize,
     has_nested_set: bool,
     nested_members: usize,
+    rivals: RivalSearch,
+    has_rivals: bool,
     /// The member of the last value.
     member: Path,
 }
@@ -34,6 +37,8 @@ impl Indexer {
         for versions in versions.chunk_by(|a, b| a.path == b.path) {
             self.totals.add(versions);
         }
+
+        self.has_rivals = self.has_rivals || versions.iter().any(|version| self.rivals.add(version));
 
         for Version { path, kind, value, .. } in versions {
             self.largest_leaf = self.largest_leaf.max(path.as_bytes().len() + value.len());
@@ -64,6 +69,7 @@ impl Indexer {
             added_paths: BTreeMap::new(),
             path_bytes: if self.has_nested_set { self.path_bytes } else { 0 },
             nested_members: self.nested_members,
+            has_rivals: self.has_rivals,
             largest_leaf: self.largest_leaf,
             totals: self.totals,
             positions: None,

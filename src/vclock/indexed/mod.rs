@@ -16,7 +16,10 @@ pub(crate) use indexer::Indexer;
 use super::packed::{BLOCK_LEAVES, Blocks, Run};
 use super::sorted::Ranking;
 use super::version::Version;
-use super::{Dot, DotSet, EXPIRY_PATH, Entry, Kind, LiveDots, Path, Selection, Size, Totals, at_path, without_markers};
+use super::{
+    Dot, DotSet, EXPIRY_PATH, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Whole, at_path, has_rivals_anywhere,
+    without_markers,
+};
 use crate::broken::mutant;
 use bytes::Bytes;
 use cardinality::Positions;
@@ -46,6 +49,8 @@ pub(crate) struct IndexedEntry {
     totals: Totals,
     /// Members with values only below their own path.
     nested_members: usize,
+    /// True if whole values are siblings at some path.
+    has_rivals: bool,
     /// Built for the first page of members.
     positions: Option<Positions>,
     /// Built for the first query of a sorted set.
@@ -113,7 +118,7 @@ impl IndexedEntry {
         if (selection.is_sample && !self.totals.is_uniform()) || selection.sets.iter().any(|path| self.totals.has_set(path)) {
             return None;
         }
-        if self.totals.has_rivals() {
+        if self.has_rivals {
             // Any path may be in conflict with its absence from a sibling.
             return None;
         }
@@ -260,10 +265,22 @@ impl IndexedEntry {
             }
         }
         self.nested_members += self.count_nested(&paths);
+        self.has_rivals = self.find_rivals(added);
 
         if paths.contains(&EXPIRY_PATH) && !self.totals.lifetimes.try_change(at_path(&at_paths, &EXPIRY_PATH)) {
             self.totals.lifetimes = Totals::of(&self.to_entry(DotSet::new())).lifetimes;
         }
+    }
+
+    /// Looks for rivals after a change. A new rivalry lies within a whole value that was added.
+    fn find_rivals(&self, added: &[Version]) -> bool {
+        if self.has_rivals {
+            return has_rivals_anywhere(self.below(&Path::ROOT));
+        }
+
+        let mut wholes = BTreeSet::new();
+        let firsts = added.iter().filter(|version| version.whole != Whole::NONE && wholes.insert(version.whole));
+        firsts.filter_map(|first| first.whole.path_above(&first.path)).any(|path| has_rivals_anywhere(self.below(&path)))
     }
 
     /// The versions that every part of the entry needs to compute its expiries.

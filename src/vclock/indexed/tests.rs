@@ -33,6 +33,11 @@ fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
         indexed.totals.lifetimes.clear_bounds();
         prop_assert_eq!(&indexed.to_entry(DotSet::new()), &expected);
         prop_assert_eq!(format!("{:?}", indexed.totals()), format!("{totals:?}"));
+        let has_rivals_at = |path: Path| {
+            crate::vclock::has_rivals(expected.live().iter().filter(|version| path.contains(&version.path)), path.as_bytes().len())
+        };
+        let mut paths = expected.live().iter().flat_map(|version| version.path.ancestors().chain([version.path.clone()]));
+        prop_assert_eq!(indexed.has_rivals, paths.any(has_rivals_at));
         prop_assert_eq!(indexed.totals().size(), Size::measure(expected.live()));
         let first = expected.live().iter().map(|version| expected.expiries().obsolete_at(expected.live(), version)).min();
         let values = expected.live().iter().filter(|version| version.kind != Kind::Term);

@@ -77,8 +77,9 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
     let expiry = prop_oneof![4 => Just(0), 1 => 1u64..u64::MAX];
     let value = prop::collection::vec(any::<u8>(), 0..20);
     let life = prop_oneof![6 => Just(0), 1 => Just(1 << 56), 1 => any::<u64>()];
-    let whole = prop_oneof![6 => Just(0), 1 => Just(1), 1 => 0..1_u64 << 48];
+    let whole = prop_oneof![5 => Just(0), 2 => 1..=WHOLES, 1 => 0..1_u64 << 48];
     (dot(), path, kind, value, time, expiry, life, whole).prop_map(|(dot, path, kind, value, time, expiry_ms, life, whole)| {
+        let whole = whole_of(&path, whole);
         Version {
             dot,
             path,
@@ -87,7 +88,7 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
             time: Timestamp(time),
             expires_at: ExpiresAt::from_stored(expiry_ms),
             life: Life(Timestamp(life)),
-            whole: super::Whole::from_stored(whole).unwrap(),
+            whole,
         }
     })
 }
@@ -170,4 +171,18 @@ fn leaf_and_number(version: &Version) -> (u8, u32) {
 fn path_of(leaf: u8) -> Path {
     let encoded = if leaf == 0 { Bytes::new() } else { Bytes::from(vec![b'a' + leaf, 0]) };
     Path::from_encoded(encoded).expect("a path of at most one segment")
+}
+
+/// Two whole values at the root, and two at each of the next two levels.
+const WHOLES: u64 = 6;
+
+/// One of the [`WHOLES`] that a leaf can be part of, or else what is stored as this number.
+fn whole_of(leaf: &Path, number: u64) -> super::Whole {
+    if !(1..=WHOLES).contains(&number) {
+        return super::Whole::from_stored(number).unwrap();
+    }
+
+    let path = leaf.ancestors().nth((number as usize - 1) / 2).unwrap_or_else(|| leaf.clone());
+    let time = Timestamp(twox_hash::XxHash3_64::oneshot(path.as_bytes()));
+    super::Whole::new(&path, Dot { actor: Actor(1), counter: number % 2 }, time)
 }

@@ -1396,6 +1396,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::WholeValuesBlend, Rule::DisputedPathPlain],
     },
     Directed {
+        name: "each owner has one large sibling",
+        run: values::large_siblings_are_apart,
+        detects: &[Rule::PartIgnoresRivals],
+    },
+    Directed {
         name: "a revision meets an increment",
         run: values::revision_meets_an_increment,
         detects: &[Rule::RevisionFlattens],

@@ -33,6 +33,7 @@ use additions::SharedKey;
 use atomic::Groups;
 use channels::Channels;
 use disturbances::Disturbances;
+use henge::message::Quorum;
 use henge::unstable::message::Reply;
 use henge::unstable::redis::Response;
 use numbers::Number;
@@ -226,7 +227,8 @@ impl World {
     pub(crate) fn read_siblings(&mut self, key: &str, path: &'static str) -> Option<Reply> {
         self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
             let key = key.to_string();
-            let reply = world.run_task(node, async move |task| native::read_siblings(&Frontend::new(task), &key, path).await)?;
+            let reply = world
+                .run_task(node, async move |task| native::read_siblings(&Frontend::new(task), &key, path, Quorum::Default).await)?;
             (!matches!(reply, Reply::Failed(_))).then_some(reply)
         })
     }

@@ -145,11 +145,11 @@ pub(super) async fn read_latest(frontend: &Frontend, key: Bytes) -> Reply {
 }
 
 /// Reads a path with all its siblings, and with a context.
-pub(super) async fn read_siblings(frontend: &Frontend, key: &str, path: &str) -> Reply {
+pub(crate) async fn read_siblings(frontend: &Frontend, key: &str, path: &str, r: Quorum) -> Reply {
     let get = Get {
         key: bytes(key),
         path: path.to_string(),
-        r: Quorum::Default,
+        r,
         session: Bytes::new(),
         last_writer_wins: false,
         deadline_ms: 0,
