@@ -220,9 +220,11 @@ async fn input_that_is_probably_misread_is_refused() {
 #[tokio::test]
 async fn json_output_shows_any_member_name() {
     let store = Store::start("documents-names").await;
-    let document = r#"{"$serde_json::private::Number":"x"}"#;
-    store.stdout(&format!("put k {document}")).await;
-    for line in ["get k --json", "scan --values --json"] {
-        assert_contains(&store.stdout(line).await, &[&format!(r#""value":{document}"#), r#""conflicts":[]"#]);
+    for name in ["Number", "RawValue"] {
+        let document = format!(r#"{{"$serde_json::private::{name}":"x","a":[{{"$serde_json::private::{name}":1.0}},2]}}"#);
+        store.stdout(&format!("put k {document}")).await;
+        for line in ["get k --json", "scan --values --json", "scan --values --json --where a.1=2"] {
+            assert_contains(&store.stdout(line).await, &[&format!(r#""value":{document}"#), r#""conflicts":[]"#]);
+        }
     }
 }

@@ -5,8 +5,8 @@ use super::indent::indent;
 use crate::gateway::json::{ValueJson, checksum_text};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
 use crate::message::{DatabaseId, Manifest, Value, database_suffix, key_name};
+use crate::vclock::json_text;
 use crate::wire::{escaped, escaped_except};
-use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -59,7 +59,7 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
     match value {
         Value::Bytes(bytes) | Value::Counter(bytes) => bytes.to_vec(),
         Value::Typed(typed) => typed.bytes().to_vec(),
-        Value::Set(_) => raw_json(&ValueJson::new(value)).to_string().into_bytes(),
+        Value::Set(_) => raw_json(&ValueJson::new(value)).into_bytes(),
         Value::Json(json) => match json.first() {
             Some(b'"') => serde_json::from_slice::<String>(json).map_or_else(|_| json.to_vec(), String::into_bytes),
             Some(b'{' | b'[') if indented => indent(json),
@@ -90,14 +90,14 @@ pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
 }
 
 /// The JSON object `summary` with further members. They stay text, because `serde_json::Value` would round stored numbers.
-pub(super) fn with_members<const N: usize>(summary: &serde_json::Value, members: [(&str, Box<RawValue>); N]) -> String {
+pub(super) fn with_members<const N: usize>(summary: &serde_json::Value, members: [(&str, String); N]) -> String {
     let summary = summary.as_object().into_iter().flatten().map(|(name, member)| (&**name, raw_json(member)));
-    raw_json(&summary.chain(members).collect::<BTreeMap<_, _>>()).to_string()
+    String::from_utf8(json_text::object(summary.chain(members).collect::<BTreeMap<_, _>>())).expect("all of it is text")
 }
 
 /// Serializes to JSON text.
-pub(super) fn raw_json(value: &impl serde::Serialize) -> Box<RawValue> {
-    to_raw_value(value).expect("maps with string keys serialize")
+pub(super) fn raw_json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("maps with string keys serialize")
 }
 
 /// Decodes the name of a key for JSON or a diagnostic, replacing invalid UTF-8.
@@ -145,11 +145,11 @@ mod tests {
     #[test]
     fn json_output_distinguishes_bytes_from_documents() {
         let value_json = |value: &Value| raw_json(&ValueJson::new(value));
-        assert_eq!(value_json(&json(r#"{"a":1.0}"#)).to_string(), r#"{"a":1.0}"#);
-        assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"hi"))).to_string(), r#"{"text":"hi"}"#);
-        assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"\xff\xfe"))).to_string(), r#"{"base64":"//4="}"#);
+        assert_eq!(value_json(&json(r#"{"a":1.0}"#)), r#"{"a":1.0}"#);
+        assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"hi"))), r#"{"text":"hi"}"#);
+        assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"\xff\xfe"))), r#"{"base64":"//4="}"#);
         let typed = Value::Typed(crate::message::Typed::new("image/png", b"\xff\xfe").unwrap());
-        assert_eq!(value_json(&typed).to_string(), r#"{"content_type":"image/png","base64":"//4="}"#);
+        assert_eq!(value_json(&typed), r#"{"content_type":"image/png","base64":"//4="}"#);
         assert_eq!(value_bytes(&typed, true), b"\xff\xfe");
         let names = Value::Set(crate::message::Members::new([&b"a"[..], b"\xff"]));
         assert_eq!(value_bytes(&names, true), br#"["a",{"base64":"/w=="}]"#);

@@ -146,7 +146,7 @@ fn explain(failure: Failure, args: &Args, follower: &Follower) -> Exit {
 fn lines_of(page: &FollowedPage, lww: bool) -> String {
     let mut lines = if page.is_reset { format!("{}\n", json!({ "reset": true })) } else { String::new() };
     for (key, found) in &page.events {
-        lines += output::raw_json(&EventJson::new(key, found.as_ref(), lww)).get();
+        lines += &output::raw_json(&EventJson::new(key, found.as_ref(), lww));
         lines.push('\n');
     }
     lines

@@ -5,9 +5,8 @@ use super::members::{self, added};
 use super::view::KeyView;
 use crate::message::operation::{OperationError, Outcome, ScoreOptions};
 use crate::vclock::sorted::Score;
-use crate::vclock::{KeyType, Path, Value, element_member};
+use crate::vclock::{KeyType, Path, Value, element_member, json_text};
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 type Scores = BTreeMap<Bytes, Score>;
@@ -65,11 +64,11 @@ fn write(scores: &Scores, outcome: Outcome) -> Result<Evaluation, OperationError
 pub(crate) fn scores_in(value: Option<&Value>) -> Result<Scores, OperationError> {
     let Some(value) = value else { return Ok(Scores::new()) };
     let Value::Json(json) = value else { return Err(OperationError::WrongType) };
-    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).map_err(|_| OperationError::WrongType)?;
+    let members = json_text::members(json).ok_or(OperationError::WrongType)?;
 
-    let scores = members.iter().filter_map(|(name, json)| Some((element_member(name), Score::from_json(json.get().as_bytes())?)));
+    let scores = members.iter().filter_map(|(name, json)| Some((element_member(name), Score::from_json(json.as_bytes())?)));
     let scores = Scores::from_iter(scores);
-    let has_only_strings = members.values().all(|json| json.get().starts_with('"'));
+    let has_only_strings = members.values().all(|json| json.starts_with('"'));
     let key_type = KeyType::of_object(members.len(), scores.len(), has_only_strings);
     if key_type.has_scores() { Ok(scores) } else { Err(OperationError::WrongType) }
 }

@@ -5,12 +5,10 @@
 
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::{Body, Found, Value};
+use crate::vclock::json_text::{self, Members};
 use crate::vclock::normalize_json;
 use bytes::Bytes;
-use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
-
-type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The patch that turns what was read into `new`. `None` if only a put can do that, as for siblings or a new `null`.
 pub(super) fn difference(found: &Found, new: &Body) -> Option<Bytes> {
@@ -21,32 +19,31 @@ pub(super) fn difference(found: &Found, new: &Body) -> Option<Bytes> {
 
     // The old text is normalized, so equal values then have equal texts. That also bounds the depth of the recursion.
     let new = normalize_json(new).ok()?;
-    let patch = between(&serde_json::from_slice(old).ok()?, &serde_json::from_slice(&new).ok()?)?;
-    (patch.get().len() <= DOCUMENT_BYTES_MAX).then(|| patch.get().to_string().into())
+    let patch = between(&json_text::members(old)?, &json_text::members(&new)?)?;
+    (patch.len() <= DOCUMENT_BYTES_MAX).then(|| patch.into())
 }
 
-fn between(old: &Members<'_>, new: &Members<'_>) -> Option<Box<RawValue>> {
-    let mut patch: BTreeMap<&str, Box<RawValue>> = BTreeMap::new();
+fn between(old: &Members<'_>, new: &Members<'_>) -> Option<Vec<u8>> {
+    let mut patch: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
     for name in old.keys().filter(|name| !new.contains_key(*name)) {
-        patch.insert(name, RawValue::NULL.to_owned());
+        patch.insert(name, "null".into());
     }
 
     for (name, value) in new {
-        let before = old.get(name).map(|before| before.get());
-        let member = match (before, value.get()) {
+        let member = match (old.get(name).copied(), *value) {
             (Some(before), after) if before == after => continue,
             (_, "null") => return None,
             // The array may be a set, into which a patch cannot write.
             (Some(before), after) if before.starts_with('[') && after.starts_with('{') => return None,
             (before, after) if after.starts_with('{') => {
-                let before = before.and_then(|before| serde_json::from_str(before).ok()).unwrap_or_default();
-                between(&before, &serde_json::from_str(after).ok()?)?
+                let before = before.and_then(|before| json_text::members(before.as_bytes())).unwrap_or_default();
+                between(&before, &json_text::members(after.as_bytes())?)?
             }
-            _ => (*value).to_owned(),
+            (_, after) => after.into(),
         };
         patch.insert(name, member);
     }
-    to_raw_value(&patch).ok()
+    Some(json_text::object(patch))
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! A fixed-size uniform sample of all document paths (reservoir sampling, Vitter 1985).
 
-use crate::vclock::{Path, normalize_json};
+use crate::vclock::{Path, json_text, normalize_json};
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 pub(super) struct PathSample {
@@ -53,8 +52,8 @@ impl PathSample {
             return;
         }
 
-        for (name, member) in serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).unwrap_or_default() {
-            let member = member.get().as_bytes();
+        for (name, member) in json_text::members(json).unwrap_or_default() {
+            let member = member.as_bytes();
             names.push(name);
 
             self.seen += 1;

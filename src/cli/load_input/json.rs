@@ -7,9 +7,7 @@ use super::lines::Lines;
 use super::position::Position;
 use super::text::{HEAD_BYTES, INVALID_TEXT, Text};
 use super::{Entry, InputError, Malformed, RECORD_BYTES_MAX, Record, dumps, envelope, list_names, quote};
-use crate::vclock::Path;
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use crate::vclock::{Path, json_text};
 
 /// How records are delimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -209,10 +207,10 @@ fn key_part(object: &Object, name: &str) -> Result<(usize, String), Failure> {
     };
 
     // MongoDB wraps its types, as in `{"$oid": "…"}`.
-    while let Some(members) = members_of(value).filter(|members| members.len() == 1)
+    while let Some(members) = json_text::members(value.as_bytes()).filter(|members| members.len() == 1)
         && let Some(only) = members.into_values().next()
     {
-        value = only.get();
+        value = only;
     }
 
     match serde_json::from_str::<String>(value) {
@@ -239,16 +237,12 @@ fn find_field<'a>(object: &'a Object, name: &str) -> Option<(usize, &'a str)> {
     let mut names = path.segments();
     let (at, mut value) = top_level(&names.next()?)?;
     for name in names {
-        value = match members_of(value) {
-            Some(members) => members.get(&*name).copied()?.get(),
-            None => serde_json::from_str::<Vec<&RawValue>>(value).ok()?.get(name.parse::<usize>().ok()?).copied()?.get(),
+        value = match json_text::members(value.as_bytes()) {
+            Some(members) => members.get(&*name)?,
+            None => json_text::elements(value.as_bytes())?.get(name.parse::<usize>().ok()?)?,
         };
     }
     Some((at, value))
-}
-
-fn members_of(json: &str) -> Option<BTreeMap<String, &RawValue>> {
-    json.starts_with('{').then(|| serde_json::from_str(json).ok())?
 }
 
 /// Tries the common forms first, which need no list of members.

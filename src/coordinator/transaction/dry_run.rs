@@ -12,10 +12,9 @@ use crate::message::{Attempt, Failure, Found, Reply, TransactionRequest, Transac
 use crate::ring::MemberId;
 use crate::vclock::{
     Actor, DocumentError, Dot, DotSet, Entry, ExpiresAt, Generation, HybridClock, IndexedEntry, Kind, Leaf, Newest, Outline, Path,
-    Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, leaves_from_json, pack,
+    Selection, SigningKey, SigningKeys, Size, Timestamp, Value, element_name, json_text, leaves_from_json, pack,
 };
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// A copy with more versions is indexed, so that a command costs only the members that it names.
@@ -204,11 +203,10 @@ fn selection_of(key: &Bytes, transaction: &TransactionRequest) -> Option<Selecti
 
 /// A stored object can be within the limits although its text, with all its punctuation, is not.
 fn leaves_of_members(json: &[u8]) -> Result<Vec<Leaf>, DraftError> {
-    let members: BTreeMap<String, &RawValue> =
-        serde_json::from_slice(json).map_err(|_| DocumentError::TooLarge { bytes: json.len() })?;
+    let members = json_text::members(json).ok_or(DocumentError::TooLarge { bytes: json.len() })?;
     let mut leaves = Vec::with_capacity(members.len());
     for (name, value) in members {
-        leaves.extend(leaves_from_json(value.get().as_bytes(), &Path::ROOT.push(&name)?)?);
+        leaves.extend(leaves_from_json(value.as_bytes(), &Path::ROOT.push(&name)?)?);
     }
     Ok(leaves)
 }

@@ -2,10 +2,11 @@
 
 use super::object::object_json;
 use crate::message::{Conflict, Manifest, Value};
+use crate::vclock::json_text::JsonText;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::to_raw_value;
 
 /// A key: its text if it is UTF-8, else `{"base64": …}`.
 #[derive(Serialize, Clone, PartialEq, Eq, Debug)]
@@ -36,7 +37,7 @@ impl KeyJson {
 #[serde(untagged)]
 pub enum ValueJson {
     /// A document, a counter or the description of a large object.
-    Json(Box<RawValue>),
+    Json(JsonText),
     /// The members of a set.
     Set(Vec<KeyJson>),
     /// UTF-8 data.
@@ -61,13 +62,13 @@ impl ValueJson {
     /// Chooses the JSON representation of a value.
     pub fn new(value: &Value) -> ValueJson {
         if let Some(manifest) = Manifest::of(value) {
-            return ValueJson::Json(to_raw_value(&object_json(&manifest)).expect("a JSON value serializes"));
+            return ValueJson::Json(JsonText::Raw(to_raw_value(&object_json(&manifest)).expect("a JSON value serializes")));
         }
         match value {
             Value::Set(members) => ValueJson::Set(members.iter().map(|member| KeyJson::new(&member)).collect()),
-            Value::Json(json) | Value::Counter(json) => match serde_json::from_slice(json) {
-                Ok(raw) => ValueJson::Json(raw),
-                Err(_) => ValueJson::Text { content_type: None, text: String::from_utf8_lossy(json).into_owned() },
+            Value::Json(json) | Value::Counter(json) => match JsonText::new(json) {
+                Some(text) => ValueJson::Json(text),
+                None => ValueJson::Text { content_type: None, text: String::from_utf8_lossy(json).into_owned() },
             },
             Value::Bytes(bytes) => ValueJson::bytes(None, bytes),
             Value::Typed(typed) => ValueJson::bytes(Some(typed.content_type().to_string()), &typed.bytes()),

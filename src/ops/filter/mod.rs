@@ -8,11 +8,10 @@ mod tests;
 use crate::broken::mutant;
 use crate::limits::FILTER_CONDITIONS_MAX;
 use crate::message::{Conflict, Found, Value};
-use crate::vclock::Path;
+use crate::vclock::{Path, json_text};
 use number::Number;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
 /// How [`Scan::filter`](crate::Scan::filter) compares a field with a value. Numbers compare by their exact value, and strings by
 /// their bytes. A field of another type is only `NotEqual`, and a missing one meets no condition.
@@ -130,15 +129,14 @@ impl FieldCondition {
 
 /// The text of an object's member or an array's element.
 fn child<'a>(json: &'a str, name: &str) -> Option<&'a str> {
-    let child = match json.as_bytes().first()? {
-        b'{' => serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok()?.remove(name)?,
+    match json.as_bytes().first()? {
+        b'{' => json_text::members(json.as_bytes())?.remove(name),
         b'[' => {
             let index: usize = name.parse().ok().filter(|index: &usize| index.to_string() == name)?;
-            *serde_json::from_str::<Vec<&RawValue>>(json).ok()?.get(index)?
+            json_text::elements(json.as_bytes())?.get(index).copied()
         }
-        _ => return None,
-    };
-    Some(child.get())
+        _ => None,
+    }
 }
 
 impl Comparison {

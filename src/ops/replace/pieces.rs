@@ -6,10 +6,8 @@
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::Body;
 use crate::ops::Change;
-use crate::vclock::{DocumentError, Kind, Leaf, Path, leaves_from_json, write_string};
+use crate::vclock::{DocumentError, Kind, Leaf, Path, json_text, leaves_from_json, write_string};
 use bytes::Bytes;
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 
 /// The text of one patch. A member takes at least five bytes, so it also stays within the limit on their number.
 const PATCH_BYTES_MAX: usize = 4 * DOCUMENT_LEAVES_MAX;
@@ -21,7 +19,7 @@ pub(crate) fn leaves_of_long_text(json: &[u8], at: &Path) -> Result<Vec<Leaf>, D
     }
 
     let too_large = || DocumentError::TooLarge { bytes: json.len() };
-    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).map_err(|_| too_large())?;
+    let members = json_text::members(json).ok_or_else(too_large)?;
     let mut leaves = Vec::with_capacity(members.len());
     let mut bytes = 0;
     for (name, value) in members {
@@ -30,7 +28,7 @@ pub(crate) fn leaves_of_long_text(json: &[u8], at: &Path) -> Result<Vec<Leaf>, D
         };
 
         // Each leaf holds its whole path, so the leaves can be far larger than the text.
-        for leaf in leaves_of_long_text(value.get().as_bytes(), &path)? {
+        for leaf in leaves_of_long_text(value.as_bytes(), &path)? {
             bytes += leaf.path.as_bytes().len() + leaf.value.len();
             leaves.push(leaf);
         }

@@ -1,11 +1,11 @@
 //! Paths into arrays. An array is stored as one leaf of JSON text, so these functions read and rewrite that text.
 
 use super::json::strip_bom;
+use super::json_text::{self, Members, split_value};
 use crate::vclock::version::Version;
 use crate::vclock::{Kind, Path};
 use bytes::Bytes;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -17,11 +17,9 @@ pub(crate) struct BadIndex {
     length: usize,
 }
 
-type Members<'a> = BTreeMap<String, &'a RawValue>;
-
 /// The top level of a JSON value. Children stay text, which preserves the spelling of numbers.
 enum Node<'a> {
-    Array(Vec<&'a RawValue>),
+    Array(Vec<&'a str>),
     Object(Members<'a>),
     Scalar,
 }
@@ -29,16 +27,16 @@ enum Node<'a> {
 impl<'a> Node<'a> {
     fn parse(json: &'a [u8]) -> Node<'a> {
         match json.trim_ascii_start().first() {
-            Some(b'[') => serde_json::from_slice(json).map_or(Node::Scalar, Node::Array),
-            Some(b'{') => serde_json::from_slice(json).map_or(Node::Scalar, Node::Object),
+            Some(b'[') => json_text::elements(json).map_or(Node::Scalar, Node::Array),
+            Some(b'{') => json_text::members(json).map_or(Node::Scalar, Node::Object),
             _ => Node::Scalar,
         }
     }
 
     fn child(&self, segment: &str) -> Option<&'a [u8]> {
         match self {
-            Node::Array(elements) => index(segment, elements.len()).ok().map(|at| text(elements[at])),
-            Node::Object(members) => members.get(segment).copied().map(text),
+            Node::Array(elements) => index(segment, elements.len()).ok().map(|at| elements[at].as_bytes()),
+            Node::Object(members) => members.get(segment).copied().map(str::as_bytes),
             Node::Scalar => None,
         }
     }
@@ -46,32 +44,14 @@ impl<'a> Node<'a> {
     /// The members of an object; anything else counts as an empty one.
     fn into_members(self) -> BTreeMap<String, Cow<'a, [u8]>> {
         let Node::Object(members) = self else { return BTreeMap::new() };
-        members.into_iter().map(|(name, value)| (name, text(value).into())).collect()
+        members.into_iter().map(|(name, value)| (name, value.as_bytes().into())).collect()
     }
-}
-
-fn text(value: &RawValue) -> &[u8] {
-    value.get().as_bytes()
 }
 
 /// Indexes are spelled as in RFC 6901: decimal, without a sign or leading zeros.
 fn index(segment: &str, length: usize) -> Result<usize, BadIndex> {
     let index = segment.parse().ok().filter(|index: &usize| *index < length && index.to_string() == segment);
     index.ok_or_else(|| BadIndex { segment: segment.to_owned(), length })
-}
-
-fn object_text(members: BTreeMap<String, Cow<'_, [u8]>>) -> Vec<u8> {
-    let mut out = vec![b'{'];
-    for (name, value) in members {
-        if out.len() > 1 {
-            out.push(b',');
-        }
-        super::json::write_string(&name, &mut out);
-        out.push(b':');
-        out.extend_from_slice(&value);
-    }
-    out.push(b'}');
-    out
 }
 
 impl Version {
@@ -138,12 +118,6 @@ fn seek_child<'a>(json: &'a [u8], segment: &str) -> Option<&'a [u8]> {
     }
 }
 
-/// Splits off the first value of a text.
-fn split_value<T: DeserializeOwned>(text: &[u8]) -> Option<(T, &[u8])> {
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter();
-    Some((values.next()?.ok()?, &text[values.byte_offset()..]))
-}
-
 /// A JSON text with `value` set at a relative path, or with that path removed if there is no value. `None` if the text as a whole
 /// is removed. Objects behave as they do outside arrays: a set creates missing ones, and removing a missing member changes nothing.
 pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>) -> Result<Option<Vec<u8>>, BadIndex> {
@@ -152,8 +126,8 @@ pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>)
     Ok(Some(match Node::parse(json) {
         Node::Array(elements) => {
             let at = index(segment, elements.len())?;
-            let edited = edit(text(elements[at]), rest, value)?;
-            let mut elements: Vec<&[u8]> = elements.into_iter().map(text).collect();
+            let edited = edit(elements[at].as_bytes(), rest, value)?;
+            let mut elements: Vec<&[u8]> = elements.into_iter().map(str::as_bytes).collect();
             elements.splice(at..=at, edited.as_deref());
             [b"[", &elements.join(&b',')[..], b"]"].concat()
         }
@@ -164,7 +138,7 @@ pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>)
             if let Some(new) = edit(&old, rest, value)? {
                 members.insert(segment.to_string(), new.into());
             }
-            object_text(members)
+            json_text::object(members)
         }
     }))
 }
@@ -179,9 +153,9 @@ pub(crate) fn merge(json: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
     let mut members = Node::parse(json).into_members();
     for (name, change) in changes {
         let old = members.remove(&name).unwrap_or_default();
-        if let Some(new) = merge(&old, text(change)) {
+        if let Some(new) = merge(&old, change.as_bytes()) {
             members.insert(name, new.into());
         }
     }
-    Some(object_text(members))
+    Some(json_text::object(members))
 }

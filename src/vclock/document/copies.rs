@@ -1,10 +1,9 @@
 //! Completes a document that has conflicts in some fields, by copying it for each of their values.
 
 use super::Value;
+use super::json_text::JsonText;
 use crate::vclock::Path;
 use bytes::Bytes;
-use serde::Serialize;
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 #[derive(Debug, thiserror::Error)]
@@ -76,38 +75,26 @@ fn fill(object: &[u8], depth: usize, mut conflicts: &[Conflict]) -> Result<Vec<V
         conflicts = later;
     }
 
-    let mut document = Node::Text(serde_json::from_slice(object)?);
+    let mut document = JsonText::new(object).ok_or(MalformedConflicts)?;
     let mut copies = Vec::new();
     for n in 0..fields.iter().map(|(_, values)| values.len()).max().unwrap_or(1) {
         // A field with fewer values keeps its last one.
         for (path, value) in fields.iter().filter_map(|(path, values)| Some((path, values.get(n)?))) {
             let mut field = &mut document;
             for name in path.segments().skip(depth) {
-                field = field.members()?.entry(name.into()).or_insert(Node::Null);
+                field = members_of(field)?.entry(name.into()).or_insert_with(|| JsonText::Raw(Box::default()));
             }
-            *field = Node::Text(serde_json::from_slice(&to_bytes(value))?);
+            *field = JsonText::new(&to_bytes(value)).ok_or(MalformedConflicts)?;
         }
         copies.push(Value::Json(serde_json::to_vec(&document)?.into()));
     }
     Ok(copies)
 }
 
-/// A JSON value that is parsed only along the paths that change. The rest stays text, which keeps numbers exact.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Node {
-    Null,
-    Text(Box<RawValue>),
-    Object(BTreeMap<String, Node>),
-}
-
-impl Node {
-    /// Fails if this is not an object.
-    fn members(&mut self) -> Result<&mut BTreeMap<String, Node>, MalformedConflicts> {
-        if let Node::Text(text) = self {
-            let members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(text.get())?;
-            *self = Node::Object(members.into_iter().map(|(name, text)| (name, Node::Text(text))).collect());
-        }
-        if let Node::Object(members) = self { Ok(members) } else { Err(MalformedConflicts) }
+/// Takes an object apart, unless that is done. The rest of the document stays text, which keeps numbers exact.
+fn members_of(json: &mut JsonText) -> Result<&mut BTreeMap<String, JsonText>, MalformedConflicts> {
+    if let JsonText::Raw(raw) = json {
+        *json = JsonText::split_object(raw.get().as_bytes()).ok_or(MalformedConflicts)?;
     }
+    if let JsonText::Object(members) = json { Ok(members) } else { Err(MalformedConflicts) }
 }

@@ -11,6 +11,7 @@
 pub(crate) mod array;
 pub(crate) mod copies;
 mod json;
+pub(crate) mod json_text;
 mod key_type;
 mod members;
 mod merge_patch;

@@ -6,11 +6,8 @@ use crate::message::{Found, Part, Value};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::{Response, wrong_type};
 use crate::serial;
-use crate::vclock::element_member;
+use crate::vclock::{element_member, json_text};
 use bytes::Bytes;
-use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
-use std::fmt;
 
 pub(crate) const HASH: Collection<Bytes> = Collection { parse: fields_of, view: serial::Value::as_hash };
 
@@ -30,29 +27,15 @@ fn fields_of(found: Option<Found>) -> Result<Entries<Bytes>, Response> {
 
 /// The fields that HGETALL returns. `None` for a value of the wrong type.
 pub(super) fn fields_in(value: &Value) -> Option<Entries<Bytes>> {
-    serde_json::Deserializer::from_slice(value.as_fields()?).deserialize_map(FieldVisitor).ok()
+    let members = json_text::names_and_values(value.as_fields()?)?;
+    let mut fields = Entries::new();
+    for (name, value) in members {
+        fields.insert(from_json(name), from_json(value));
+    }
+    Some(fields)
 }
 
-struct FieldVisitor;
-
-impl<'de> Visitor<'de> for FieldVisitor {
-    type Value = Entries<Bytes>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Entries<Bytes>, A::Error> {
-        let mut fields = Entries::new();
-        while let Some((name, value)) = members.next_entry()? {
-            fields.insert(from_json(name), from_json(value));
-        }
-        Ok(fields)
-    }
-}
-
-fn from_json(json: &RawValue) -> Bytes {
-    let json = json.get();
+fn from_json(json: &str) -> Bytes {
     match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(text) if !text.contains('\\') => element_member(text),
         Some(_) if let Ok(text) = serde_json::from_str::<String>(json) => element_member(&text),

@@ -8,9 +8,8 @@ use crate::message::{Body, Change, Expiry, KeyStep, Manifest, Value, key_name};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
 use crate::serial::KeyChange;
+use crate::vclock::json_text;
 use bytes::Bytes;
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 
 impl<B: RedisBackend> Database<B> {
     /// Copies a key. Returns false if the source is missing, or the destination exists and may not be replaced.
@@ -108,20 +107,16 @@ fn split_oversized(json: &[u8]) -> Option<(Bytes, Bytes)> {
         return None;
     }
 
-    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+    let mut members = json_text::members(json)?;
     let mut room = DOCUMENT_BYTES_MAX - "{}".len();
-    let patch = BTreeMap::from_iter(members.extract_if(.., |name, value| {
-        let bytes = encode(name).len() + value.get().len() + ":,".len();
+    let patch = json_text::object(members.extract_if(.., |name, value| {
+        let bytes = serde_json::Value::from(&**name).to_string().len() + value.len() + ":,".len();
         // A patch would drop a null, also one inside an object.
-        let is_taken = bytes <= room && !value.get().starts_with(['n', '{']);
+        let is_taken = bytes <= room && !value.starts_with(['n', '{']);
         if is_taken {
             room -= bytes;
         }
         is_taken
     }));
-    Some((encode(&members), encode(&patch)))
-}
-
-fn encode(value: &impl serde::Serialize) -> Bytes {
-    serde_json::to_vec(value).expect("it was parsed from JSON").into()
+    Some((json_text::object(members).into(), patch.into()))
 }

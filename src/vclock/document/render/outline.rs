@@ -4,10 +4,8 @@ use super::{ExpiryOf, Renderer, Shape, Value, candidates, distinct_paths, last_m
 use crate::vclock::path::segment_name;
 use crate::vclock::sorted::Score;
 use crate::vclock::version::Version;
-use crate::vclock::{Dots, Entry, ExpiresAt, Path, element_member};
+use crate::vclock::{Dots, Entry, ExpiresAt, Path, element_member, json_text};
 use bytes::Bytes;
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 
 /// The other fields are those of [`Rendered`](super::Rendered).
 #[derive(Clone, PartialEq, Debug)]
@@ -56,10 +54,10 @@ impl Contents {
             Value::Counter(digits) => Contents::Counter(std::str::from_utf8(digits).ok()?.parse().ok()?),
             Value::Set(members) => Contents::Set(members.iter().collect()),
             Value::Json(json) if json.starts_with(b"{") => {
-                let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+                let members = json_text::members(json)?;
                 let names = members.keys().map(|name| element_member(name)).collect();
-                let scores = members.values().filter(|json| is_score(json.get().as_bytes())).count();
-                Contents::Map { names, scores, has_only_strings: members.values().all(|json| json.get().starts_with('"')) }
+                let scores = members.values().filter(|json| is_score(json.as_bytes())).count();
+                Contents::Map { names, scores, has_only_strings: members.values().all(|json| json.starts_with('"')) }
             }
             Value::Bytes(_) | Value::Typed(_) | Value::Json(_) => Contents::Leaf,
         })

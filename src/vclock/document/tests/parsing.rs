@@ -34,8 +34,9 @@ fn documents_and_their_subtrees_round_trip() {
 fn rendered_text_is_valid_json() {
     check("documents as serde_json reads them", 1_000, doc(), |doc| {
         let text = TestKey::with(&doc.unnormalized_text()).text(&Path::ROOT).unwrap();
-        let read = |text: &str| serde_json::from_str::<Reference>(text).unwrap().0;
+        let read = |text: &str| Reference::of(text.as_bytes()).unwrap().0;
         prop_assert_eq!(read(&text), read(&doc.unnormalized_text()));
+        prop_assert_eq!(&serde_json::to_string(&json_text::JsonText::new(text.as_bytes())).unwrap(), &text);
         prop_assert_eq!(json::normalize(doc.unnormalized_text().as_bytes()).unwrap(), text);
         Ok(())
     });
@@ -130,7 +131,11 @@ fn parser_accepts_the_same_inputs_as_serde_json() {
     let random = prop::collection::vec(tokens, 0..8).prop_map(|tokens| tokens.concat().into_bytes());
     check("mangled JSON", 20_000, prop_oneof![texts, random], |text| {
         let ours = leaves_from_json(&text, &Path::ROOT);
-        let theirs = serde_json::from_slice::<Reference>(&text);
+        let is_json = str::from_utf8(&text).is_ok_and(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok());
+        let has_children = json_text::names_and_values(&text).is_some() || json_text::elements(&text).is_some();
+        prop_assert_eq!(has_children, is_json && matches!(text.trim_ascii_start()[0], b'{' | b'['));
+
+        let theirs = Reference::of(&text);
         prop_assert_eq!(ours.is_ok(), theirs.is_ok(), "{:?}: {:?}, {:?}", String::from_utf8_lossy(&text), ours.err(), theirs.err());
         accepted.set(accepted.get() + u32::from(theirs.is_ok()));
         let _ = merge_patch(&text);
@@ -142,6 +147,13 @@ fn parser_accepts_the_same_inputs_as_serde_json() {
 /// A document as serde_json reads it, with every string decoded and numbers as text. `IgnoredAny` would accept lone surrogates,
 /// and `Value` rounds numbers and misreads its private keys.
 struct Reference(Doc);
+
+impl Reference {
+    /// Respells the private names, which `RawValue` refuses.
+    fn of(text: &[u8]) -> serde_json::Result<Reference> {
+        serde_json::from_slice(&Vec::from_iter(text.iter().map(|byte| if *byte == b'$' { b'#' } else { *byte })))
+    }
+}
 
 impl<'de> serde::Deserialize<'de> for Reference {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Reference, D::Error> {

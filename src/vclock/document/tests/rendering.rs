@@ -144,6 +144,9 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
 fn render_accounts_for_every_live_version() {
     let conflicts = Cell::new(0);
     check("rendered entries", 4_000, (crate::vclock::testing::entry(), path()), |(entry, at)| {
+        // Whole values have their own laws.
+        let (versions, context) = entry.split();
+        let entry = Entry::new(Vec::from_iter(versions.into_iter().map(|v| Version { whole: Default::default(), ..v })), context);
         let live = |v: &&Version| at.contains(&v.path) && !entry.expiries().has_expired(v, 50);
         let dots: Vec<Dot> = entry.live().iter().filter(live).map(|v| v.dot).collect();
         for last_writer_wins in [false, true] {
