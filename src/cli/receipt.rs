@@ -6,7 +6,7 @@ use super::request_flags::WriteFlags;
 use super::{Exit, output};
 use crate::client::Client;
 use crate::gateway::json::{Names, receipt_json};
-use crate::message::{Ack, Receipt, SyncMode};
+use crate::message::{Ack, Quorum, Receipt, SyncMode};
 use crate::ring::MemberId;
 use crate::vclock::SignedContext;
 
@@ -48,7 +48,7 @@ pub(super) fn show(
             output::eprint_line(format!("  versions: {counts}"));
         }
         output::eprint_line(format!("  context {}", SignedContext::to_text(&receipt.context)));
-    } else if !receipt.stood_in.is_empty() {
+    } else if rests_on_hints(receipt, flags.w, client) {
         output::eprint_line(format!("warning: {line}; reads may miss it until the owners are back"));
     } else {
         output::eprint_if_terminal(line);
@@ -58,6 +58,12 @@ pub(super) fn show(
         output::print_line(SignedContext::to_text(&receipt.context))?;
     }
     Ok(())
+}
+
+/// True if fewer than `w` owners have the write. A fallback node may also have answered although it was not needed.
+fn rests_on_hints(receipt: &Receipt, w: Quorum, client: &Client) -> bool {
+    let owners = receipt.acks.len().saturating_sub(receipt.stood_in.len());
+    !receipt.stood_in.is_empty() && client.known_ring().is_none_or(|ring| owners < w.capped_size(ring.replicas.into()))
 }
 
 pub(super) fn to_json(key: &[u8], receipt: &Receipt, client: &Client) -> serde_json::Value {
