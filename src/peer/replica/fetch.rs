@@ -73,17 +73,27 @@ impl Replica {
         selection: Option<&Selection>,
         lookup: LookupHint,
     ) -> Option<LocalRead> {
+        let (read, position) = self.read_latest(cluster, partition, key, selection, lookup)?;
+        (self.read_barrier(position) <= self.store().durable()).then_some(read)
+    }
+
+    /// Like [`Replica::read_local`], but the result may not be synced yet. Also returns its position in the log.
+    #[inline]
+    pub fn read_latest(
+        &mut self,
+        cluster: &Cluster,
+        partition: PartitionId,
+        key: &Bytes,
+        selection: Option<&Selection>,
+        lookup: LookupHint,
+    ) -> Option<(LocalRead, Lsn)> {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
 
         let Part { mut entry, hash, position, .. } = self.store.read_part_at(partition, key, selection, lookup).ok()?;
-        if self.read_barrier(position) > self.store().durable() {
-            return None;
-        }
-
         entry.fill(self.store.clock(partition));
-        Some(LocalRead { entry, hash, complete: self.counts_as_complete(partition) })
+        Some((LocalRead { entry, hash, complete: self.counts_as_complete(partition) }, position))
     }
 
     /// Counts an owned collection, if that is possible immediately and without reading all of it.

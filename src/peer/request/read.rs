@@ -62,6 +62,10 @@ impl Requests {
 
         let local = match &cardinality {
             Some(cardinality) => Some(cardinality.sample.clone()),
+            // No client sees the result, and the write builds on unsynced versions in any case.
+            None if matches!(to, ReplyTo::Write(_)) => {
+                replica.read_latest(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default()).map(|(read, _)| read)
+            }
             None => replica.read_local(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default()),
         };
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
