@@ -238,6 +238,8 @@ rules! {
     HolderTakesHints("holder_takes_hints", "peer", Gate),
     /// A leaver or future owner finishes a phase with undelivered hints.
     LeaverKeepsHints("leaver_keeps_hints", "peer", Gate),
+    /// The other owners leave before the last one has scrubbed its disk.
+    LastCopyUnverified("last_copy_unverified", "peer", Gate),
     /// Clock gaps are sealed during a ring change.
     SealsDuringChange("seals_during_change", "peer", Gate),
     /// A non-owner does not record where it forwarded a write, and coordinates the retry once it is an owner.

@@ -105,6 +105,23 @@ pub(super) fn hint_target_leaves(seed: u64, print_trace: bool) -> Vec<Violation>
     finish(world)
 }
 
+/// All members but one leave, and nothing has yet read the record that is corrupt at that one.
+pub(super) fn last_copy_is_corrupt(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_ring(seed, print_trace, 3);
+    let client = world.add_scripted_client();
+    // The later writes keep the corruption from looking like a torn write.
+    for key in (0..4).map(KeyId) {
+        request(&mut world, client, 1, |workload| workload.put_plain(key, Quorum::All));
+    }
+    let is_damaged = world.damage_record_of(0, KeyId(0));
+    expect(&mut world, "scenario", is_damaged, "cannot corrupt the record");
+
+    change(&mut world, &[0]);
+    let is_repaired = !world.nodes[0].has_bad_records();
+    expect(&mut world, "ring", is_repaired, "the only copy of a key is corrupt");
+    finish(world)
+}
+
 /// The hint reaches the leaver after its partition was copied. Its coordinator's generation has ended, and the final pull is slow.
 pub(super) fn write_only_on_former_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_ring(seed, print_trace, 4);

@@ -26,8 +26,18 @@ impl Repair {
         let mut has_stranded_hints = replica.store().hints() > 0 && cluster.partitions().any(is_stranded);
         mutant!(LeaverKeepsHints, has_stranded_hints = false);
 
-        done == total && !has_stranded_hints && !self.anti_entropy.has_replicas_to_drop()
+        let is_verifying = will_hold_last_copy(cluster) && (replica.store().is_verifying() || !self.records.is_empty());
+        done == total && !has_stranded_hints && !is_verifying && !self.anti_entropy.has_replicas_to_drop()
     }
+}
+
+/// True in phase copy of a change that leaves this peer as the only owner of a partition. Pulls compare hashes that are in memory,
+/// so only a scrub can find a corrupt record while the other owners still have it.
+fn will_hold_last_copy(cluster: &Cluster) -> bool {
+    mutant!(LastCopyUnverified, return false);
+    let Some(topology) = cluster.topology().filter(|_| cluster.phase() == Some(Phase::Copy)) else { return false };
+    let is_other_source = |owner: &MemberId| *owner != cluster.me() && !topology.config().evicted.contains(owner);
+    topology.routes().iter().any(|route| route.target() == [cluster.me()] && route.old().iter().any(is_other_source))
 }
 
 impl AntiEntropy {
@@ -52,6 +62,9 @@ impl AntiEntropy {
         self.transfer = Transfer::default();
         self.orphans = OrphanDetector::default();
         if !is_finished {
+            if will_hold_last_copy(cluster) {
+                replica.store_mut().verify();
+            }
             for partition in cluster.partitions() {
                 mutant!(CopySkipped, break);
                 let sources = cluster.route(partition).sources(cluster.me(), &topology.config().evicted);

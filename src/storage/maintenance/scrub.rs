@@ -87,6 +87,8 @@ pub(in crate::storage) struct Scrub {
     pause_ms_max: u64,
     /// The identity is being rewritten until it reaches this sequence number.
     due_sequence: u64,
+    /// It does not pause until it has completed this many rounds.
+    urgent_rounds: u64,
     metrics: ScrubMetrics,
 }
 
@@ -99,6 +101,7 @@ impl Default for Scrub {
             due_ms: None,
             pause_ms_max: SCRUB_PAUSE_MS_MAX,
             due_sequence: 0,
+            urgent_rounds: 0,
             metrics: ScrubMetrics::default(),
         }
     }
@@ -108,6 +111,19 @@ impl Scrub {
     pub(in crate::storage) fn set_pause_ms_max(&mut self, pause_ms: u64) {
         self.pause_ms_max = pause_ms;
         self.due_ms = None;
+    }
+
+    /// Covers all data from now on, as fast as it can.
+    pub fn expedite(&mut self) {
+        let is_in_round = self.is_in_flight || self.next != Cursor::Segment(0, None);
+        self.urgent_rounds = self.metrics.rounds + 1 + u64::from(is_in_round);
+        self.has_started = true;
+        self.due_ms = None;
+    }
+
+    /// True from [`Scrub::expedite`] until all data is covered.
+    pub fn is_urgent(&self) -> bool {
+        self.metrics.rounds < self.urgent_rounds
     }
 
     /// When the next slice is due, in monotonic milliseconds.
@@ -125,7 +141,8 @@ impl Scrub {
         }
 
         let bytes = (cx.log.disk_bytes() + compaction.bytes() + cx.checkpoints.bytes()).max(1);
-        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SCRUB_STEP_BYTES) / bytes).clamp(1, self.pause_ms_max);
+        let pause_ms_max = if self.is_urgent() { 1 } else { self.pause_ms_max };
+        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SCRUB_STEP_BYTES) / bytes).clamp(1, pause_ms_max);
         let due_ms = *self.due_ms.get_or_insert(monotonic_ms + pause_ms);
         if monotonic_ms < due_ms {
             return None;

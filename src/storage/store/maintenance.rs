@@ -142,6 +142,17 @@ impl Store {
         self.checkpoints.bytes()
     }
 
+    /// Starts to scrub all data without pauses.
+    pub(crate) fn verify(&mut self) {
+        self.scrub.expedite();
+        self.is_idle = false;
+    }
+
+    /// True until the scrub of [`Store::verify`] has ended, and has reported the keys in all corrupt ranges.
+    pub(crate) fn is_verifying(&self) -> bool {
+        self.scrub.is_urgent() || self.compaction.has_suspects() || self.is_repairing_log()
+    }
+
     /// Scrub metrics since the store was opened.
     pub fn scrub_metrics(&self) -> ScrubMetrics {
         self.scrub.metrics()

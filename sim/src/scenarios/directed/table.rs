@@ -513,6 +513,11 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::LeaverKeepsHints],
     },
     Directed {
+        name: "the last member has a corrupt record",
+        run: ring_changes::last_copy_is_corrupt,
+        detects: &[Rule::LastCopyUnverified],
+    },
+    Directed {
         name: "only a former owner holds a write of an ended generation",
         run: ring_changes::write_only_on_former_owner,
         detects: &[Rule::SealsDuringChange],

@@ -256,6 +256,11 @@ impl Compaction {
         }
     }
 
+    /// True while a segment with reported corruption has yet to be compacted.
+    pub fn has_suspects(&self) -> bool {
+        !self.suspect.is_empty()
+    }
+
     /// True if the segment has unreadable live records.
     pub fn is_corrupt(&self, id: u32) -> bool {
         self.corrupt_segments.contains(&id)
