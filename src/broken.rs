@@ -21,6 +21,14 @@ macro_rules! mutant {
 }
 pub(crate) use mutant;
 
+/// The value of `right`, or of `wrong` under the named mutant. Only one of the two is evaluated.
+macro_rules! unless_mutant {
+    ($rule:ident, $right:expr, $wrong:expr $(,)?) => {
+        if $crate::broken::is_broken($crate::broken::Rule::$rule) { $wrong } else { $right }
+    };
+}
+pub(crate) use unless_mutant;
+
 /// A `debug_assert!` that is skipped under the named mutants, so that those still test the simulator's oracles.
 #[cfg(feature = "server")]
 macro_rules! invariant {
