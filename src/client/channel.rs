@@ -56,7 +56,7 @@ struct Shared {
     /// The peer has stopped gracefully, after answering every request that it ran. Set before `is_closed`.
     is_dismissed: AtomicBool,
     /// True while the peer has stepped back.
-    is_slow: AtomicBool,
+    has_stepped_back: AtomicBool,
     /// Wakes the writer when a request is queued or the channel closes.
     queued: Notify,
     /// Wakes blocked callers when the writer drains the queue.
@@ -114,7 +114,7 @@ impl Channel {
             received: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),
-            is_slow: AtomicBool::new(false),
+            has_stepped_back: AtomicBool::new(false),
             queued: Notify::new(),
             drained: Notify::new(),
         });
@@ -142,8 +142,8 @@ impl Channel {
         self.shared.is_dismissed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_slow(&self) -> bool {
-        self.shared.is_slow.load(Ordering::Relaxed) && self.is_open()
+    pub(super) fn has_stepped_back(&self) -> bool {
+        self.shared.has_stepped_back.load(Ordering::Relaxed) && self.is_open()
     }
 
     /// Total responses received on this channel.
@@ -295,8 +295,8 @@ impl Shared {
 async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
     while let Ok(frame) = reader.receive().await {
         if frame.kind() == ExtensionKind::Slow as u8 {
-            let Ok(is_slow) = decode_slow(&frame) else { break };
-            shared.is_slow.store(is_slow, Ordering::Relaxed);
+            let Ok(has_stepped_back) = decode_slow(&frame) else { break };
+            shared.has_stepped_back.store(has_stepped_back, Ordering::Relaxed);
             continue;
         }
 

@@ -198,8 +198,8 @@ impl Endpoint {
     }
 
     /// Whether the peer has said that it has stepped back.
-    pub(super) fn is_slow(&self) -> bool {
-        self.lock().channel.as_ref().is_some_and(|channel| channel.is_slow())
+    pub(super) fn has_stepped_back(&self) -> bool {
+        self.lock().channel.as_ref().is_some_and(|channel| channel.has_stepped_back())
     }
 
     /// Whether an avoided peer is due for a background probe. If so, records the probe.

@@ -29,7 +29,7 @@ pub(super) enum DialError {
 }
 
 impl Client {
-    /// The next owner that is neither avoided nor slow.
+    /// The next owner that is not avoided and has not stepped back.
     pub(super) fn next_healthy_owner<'a>(
         &'a self,
         view: Option<&'a RingView>,
@@ -39,7 +39,7 @@ impl Client {
     ) -> Option<&'a Arc<Endpoint>> {
         let candidates = (from..).map_while(|index| self.candidate(view, destination, index, rotation));
         let mut owners = candidates.take_while(|candidate| candidate.owner).map(|candidate| candidate.endpoint);
-        owners.find(|endpoint| !endpoint.is_avoided() && !endpoint.is_slow())
+        owners.find(|endpoint| !endpoint.is_avoided() && !endpoint.has_stepped_back())
     }
 
     /// Connects to a peer. A stalled peer accepts connections but never sends its hello, so if another owner is available this

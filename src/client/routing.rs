@@ -129,7 +129,8 @@ impl Client {
             }
 
             // A peer that has stepped back says so itself when it returns, and so needs no probe.
-            if endpoint.is_slow() && self.has_substitute(view.as_deref(), request.destination(), next_index - 1, rotation) {
+            if endpoint.has_stepped_back() && self.has_substitute(view.as_deref(), request.destination(), next_index - 1, rotation)
+            {
                 continue;
             }
 
@@ -201,11 +202,11 @@ impl Client {
     fn has_substitute(&self, view: Option<&RingView>, destination: Destination<'_>, index: usize, rotation: usize) -> bool {
         let count = view.map_or(0, |view| view.endpoints.len());
         let mut members = (index..count).map_while(|index| self.candidate(view, destination, index, rotation));
-        let Some(slow) = members.next() else { return false };
+        let Some(current) = members.next() else { return false };
 
-        let distance_max = slow.distance.max(Distance::Unmeasured);
+        let distance_max = current.distance.max(Distance::Unmeasured);
         members.any(|Candidate { endpoint, owner, distance }| {
-            owner == slow.owner && distance <= distance_max && !endpoint.is_avoided() && !endpoint.is_slow()
+            owner == current.owner && distance <= distance_max && !endpoint.is_avoided() && !endpoint.has_stepped_back()
         })
     }
 

@@ -54,7 +54,7 @@ pub enum Stage {
 impl Stage {
     /// True from when a slow process begins to hand on its locks until it returns or stops.
     #[inline]
-    pub(crate) fn is_slow(self) -> bool {
+    pub(crate) fn has_stepped_back(self) -> bool {
         matches!(self, Stage::SteppingBack | Stage::SteppedBack)
     }
 

@@ -175,9 +175,9 @@ impl Peer {
     }
 
     /// The members that have stepped back, including this one.
-    pub(crate) fn slow_members(&self) -> BTreeSet<MemberId> {
+    pub(crate) fn stepped_back_members(&self) -> BTreeSet<MemberId> {
         let cluster = &self.env.cluster;
-        cluster.members().iter().map(|known| known.member).filter(|member| cluster.stages.of(*member).is_slow()).collect()
+        cluster.members().iter().map(|known| known.member).filter(|member| cluster.stages.of(*member).has_stepped_back()).collect()
     }
 
     /// The linked members that have been silent since this monotonic time or longer.

@@ -282,7 +282,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
         }
     } else if frame.kind() == ExtensionKind::Slow as u8 {
         match decode_slow(frame) {
-            Ok(are_wanted) => driver.set_slow_notices(client, are_wanted),
+            Ok(are_wanted) => driver.set_step_back_notices(client, are_wanted),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {

@@ -120,8 +120,8 @@ impl Frontends {
         self.lifecycle.is_stopping()
     }
 
-    pub(super) fn set_slow(&self, is_slow: bool) {
-        self.lifecycle.set_slow(is_slow);
+    pub(super) fn set_stepped_back(&self, has_stepped_back: bool) {
+        self.lifecycle.set_stepped_back(has_stepped_back);
     }
 
     /// Signals the frontends to close all connections.

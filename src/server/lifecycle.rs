@@ -10,7 +10,7 @@ struct State {
     /// Number of times the peer has dropped all connections.
     disconnects: u64,
     /// Whether the peer has stepped back.
-    is_slow: bool,
+    has_stepped_back: bool,
 }
 
 /// The driver's side.
@@ -55,8 +55,8 @@ impl Lifecycle {
         self.state.send_modify(|state| state.disconnects += 1);
     }
 
-    pub(super) fn set_slow(&self, is_slow: bool) {
-        self.state.send_modify(|state| state.is_slow = is_slow);
+    pub(super) fn set_stepped_back(&self, has_stepped_back: bool) {
+        self.state.send_modify(|state| state.has_stepped_back = has_stepped_back);
     }
 }
 
@@ -70,8 +70,8 @@ impl LifecycleWatch {
         let _ = self.state.clone().wait_for(|state| state.stopping).await;
     }
 
-    pub(super) fn is_slow(&self) -> bool {
-        self.state.borrow().is_slow
+    pub(super) fn has_stepped_back(&self) -> bool {
+        self.state.borrow().has_stepped_back
     }
 
     /// Completes at the first disconnect after this call.

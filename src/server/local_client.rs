@@ -558,8 +558,8 @@ impl LocalClient {
     }
 
     /// True while this peer has stepped back.
-    pub(crate) fn is_slow(&self) -> bool {
-        self.lifecycle.is_slow()
+    pub(crate) fn has_stepped_back(&self) -> bool {
+        self.lifecycle.has_stepped_back()
     }
 
     /// Completes when the peer drops all connections after a long process pause. Clients have timed out by then, so requests still

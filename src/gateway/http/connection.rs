@@ -105,7 +105,7 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
             meter.end_request(|| command_name(&method, &uri));
 
             // A load balancer can move only new connections off a slow peer.
-            if client.is_slow() && opened.elapsed() >= SLOW_PEER_CONNECTION_AGE {
+            if client.has_stepped_back() && opened.elapsed() >= SLOW_PEER_CONNECTION_AGE {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             response

@@ -77,7 +77,7 @@ struct OwnerRank {
     is_handing_over: bool,
     /// Another owner is the bridge across a cut link.
     is_bridged: bool,
-    is_slow: bool,
+    responds_slowly: bool,
     is_cut_off: bool,
     distance: Option<Distance>,
 }
@@ -144,7 +144,7 @@ impl Health<'_> {
         let is_substitute = |other: &MemberId| {
             *other != owner && *other != cluster.me() && !cluster.distance(*other).takes_longer_than(cluster.distance(owner))
         };
-        owner != cluster.me() && cluster.stages.of(owner).is_slow() && owners.iter().any(is_substitute)
+        owner != cluster.me() && cluster.stages.of(owner).has_stepped_back() && owners.iter().any(is_substitute)
     }
 
     /// The owner that should serve a call, among those that are live and eligible: the one in the best condition, then the
@@ -181,8 +181,8 @@ impl Health<'_> {
         // competing proposers preempt each other.
         let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
         let mut is_handing_over = !is_any_owner && self.cluster.stages.of(owner) != Stage::Serving;
-        mutant!(SlowPeerProposes, is_handing_over &= !self.cluster.stages.of(owner).is_slow());
-        let is_slow = is_any_owner && responsiveness == Responsiveness::Slow;
+        mutant!(SlowPeerProposes, is_handing_over &= !self.cluster.stages.of(owner).has_stepped_back());
+        let responds_slowly = is_any_owner && responsiveness == Responsiveness::Slow;
         let distance = is_any_owner.then(|| self.cluster.distance(owner));
 
         let mut needs_bridge = has_faults && purpose == Purpose::Transaction;
@@ -199,7 +199,17 @@ impl Health<'_> {
         let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance));
         mutant!(MinorityAvoidsCutOffOwner, nearest = None);
 
-        OwnerRank { is_unresponsive, is_draining, nearest, is_impaired, is_handing_over, is_bridged, is_slow, is_cut_off, distance }
+        OwnerRank {
+            is_unresponsive,
+            is_draining,
+            nearest,
+            is_impaired,
+            is_handing_over,
+            is_bridged,
+            responds_slowly,
+            is_cut_off,
+            distance,
+        }
     }
 
     /// True if a member reaches all those that this peer reaches.

@@ -78,9 +78,9 @@ impl Heartbeats {
     pub fn on_log_written(&mut self, now_ms: u64) -> u64 {
         self.discount_pause(now_ms);
         let took_ms = self.writing_since_ms.take().map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
-        let mut was_slow = took_ms >= SILENCE_MS;
-        mutant!(SlowDiskForgotten, was_slow = false);
-        self.slow_until_ms = if was_slow { now_ms + SLOW_DISK_MS } else { 0 };
+        let mut has_stalled = took_ms >= SILENCE_MS;
+        mutant!(SlowDiskForgotten, has_stalled = false);
+        self.slow_until_ms = if has_stalled { now_ms + SLOW_DISK_MS } else { 0 };
         took_ms
     }
 

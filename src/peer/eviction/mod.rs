@@ -152,7 +152,7 @@ impl Eviction {
     fn begin_round(&mut self, health: Health<'_>, store: &Store) -> EvictionStage {
         let cluster = health.cluster;
         let mut is_stopping = cluster.stages.own() >= heartbeat::Stage::Stopping;
-        mutant!(SlowPeerEvictsNothing, is_stopping |= cluster.stages.own().is_slow());
+        mutant!(SlowPeerEvictsNothing, is_stopping |= cluster.stages.own().has_stepped_back());
         if cluster.topology().is_none() || cluster.awaits_upgrade() || is_stopping {
             self.barren_rounds = BARREN_ROUNDS_MAX;
             return EvictionStage::Idle;

@@ -196,9 +196,9 @@ impl Requests {
                     // An upload that ran at the pace of the majority would pile up its chunks in the link to the slowest owner.
                     let now_ms = cx.now.monotonic_ms;
                     let awaited = route.writers().filter(|writer| {
-                        let is_slow = cx.cluster.stages.of(*writer).is_slow();
+                        let has_stepped_back = cx.cluster.stages.of(*writer).has_stepped_back();
                         paces_uploads(cx.health(), *writer)
-                            && !(is_slow && self.skipped_chunks.try_skip(*writer, id, entry_bytes, now_ms))
+                            && !(has_stepped_back && self.skipped_chunks.try_skip(*writer, id, entry_bytes, now_ms))
                     });
                     write.linger_for(awaited.collect(), now_ms + OBJECT_LINGER_MS);
                 }

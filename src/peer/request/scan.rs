@@ -188,6 +188,7 @@ pub(super) fn send_scan(cx: &mut Cx<'_>, id: OperationId, scan: &Scan) {
 
 fn avoided_by_scans(health: Health<'_>) -> BTreeSet<MemberId> {
     mutant!(ScanAsksStuckOwner, return BTreeSet::new());
-    let is_avoided = |member: &MemberId| health.cluster.stages.of(*member).is_slow() || !health.meets(*member, Criterion::Serving);
+    let is_avoided =
+        |member: &MemberId| health.cluster.stages.of(*member).has_stepped_back() || !health.meets(*member, Criterion::Serving);
     health.cluster.members().iter().map(|known| known.member).filter(is_avoided).collect()
 }

@@ -234,7 +234,7 @@ impl QuorumRead {
             return None;
         }
 
-        let is_prompt = |owner| cx.health().meets(owner, Criterion::Serving) && !cluster.stages.of(owner).is_slow();
+        let is_prompt = |owner| cx.health().meets(owner, Criterion::Serving) && !cluster.stages.of(owner).has_stepped_back();
         let may_respond = |owner: MemberId| self.outstanding(cluster).any(|other| other == owner) && is_prompt(owner);
         let owners = cluster.owners_of(PartitionId(self.request.partition));
         if !owners.iter().all(|owner| self.votes.has_voter(*owner) || may_respond(*owner)) {

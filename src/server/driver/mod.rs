@@ -15,7 +15,7 @@ mod reservations;
 mod ring;
 mod send_queues;
 mod signals;
-mod slow;
+mod step_back;
 
 pub(super) use signals::Signals;
 
@@ -103,7 +103,7 @@ pub(super) struct Driver {
     record: BatchRecord,
     phase: Phase,
     /// True if clients have last been told that this peer has stepped back.
-    is_slow: bool,
+    has_stepped_back: bool,
     /// None once the server has stopped.
     disk: Option<DiskThreads>,
     /// Hashes of the refusal reasons already logged.
@@ -141,7 +141,7 @@ struct ClientState {
     in_flight: usize,
     large_reads: Reservations,
     principal: Principal,
-    wants_slow_notices: bool,
+    wants_step_back_notices: bool,
     /// Makes the connection's task dismiss the client. `None` once used.
     dismiss: Option<oneshot::Sender<()>>,
 }
@@ -221,7 +221,7 @@ impl Driver {
             unflushed: Vec::new(),
             record: BatchRecord::default(),
             phase: Phase::Serving,
-            is_slow: false,
+            has_stepped_back: false,
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
@@ -241,7 +241,7 @@ impl Driver {
     pub(super) fn flush(&mut self) -> Option<u64> {
         self.run_batch();
         self.signals.flush_due.set(false);
-        self.announce_slowness();
+        self.announce_step_back();
         self.start_writes();
 
         let now = self.clock.now();
@@ -309,8 +309,14 @@ impl Driver {
         }
 
         let large_reads = Reservations::new(self.unsent.clone());
-        let mut state =
-            ClientState { connection, in_flight: 0, large_reads, principal, wants_slow_notices: false, dismiss: Some(dismiss) };
+        let mut state = ClientState {
+            connection,
+            in_flight: 0,
+            large_reads,
+            principal,
+            wants_step_back_notices: false,
+            dismiss: Some(dismiss),
+        };
         state.dismiss_if_drained(self.phase);
         Some(self.clients.insert(state).data().as_ffi())
     }

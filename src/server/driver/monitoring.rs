@@ -35,7 +35,7 @@ impl Driver {
     #[inline]
     pub(super) fn is_observed(&self, origin: Origin) -> bool {
         self.clients.contains_key(slot_key(origin.client))
-            && (self.frontends.monitor().is_watched() || self.request_metrics.is_slow(origin))
+            && (self.frontends.monitor().is_watched() || self.request_metrics.is_due_for_slow_log(origin))
     }
 
     /// Like `respond`, for such a request.

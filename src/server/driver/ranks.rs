@@ -48,7 +48,10 @@ impl Driver {
         let readiness = self.readiness().without_faltering();
         self.redis_addresses(port).into_iter().find(|(member, _)| {
             let is_near = self.peer.is_in_other_site(*member) == Some(false);
-            is_near && readiness.reachable().contains(member) && !readiness.is_slow(*member) && !readiness.is_departing(*member)
+            is_near
+                && readiness.reachable().contains(member)
+                && !readiness.has_stepped_back(*member)
+                && !readiness.is_departing(*member)
         })
     }
 
@@ -83,7 +86,7 @@ impl Driver {
             candidates.push(Candidate {
                 member,
                 rank: announced.rank,
-                is_responsive: is_current && readiness.reachable().contains(&member) && !readiness.is_slow(member),
+                is_responsive: is_current && readiness.reachable().contains(&member) && !readiness.has_stepped_back(member),
                 is_distant: is_in_other_site == Some(true) && !announced.has_been_near,
             });
         }

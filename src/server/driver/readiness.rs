@@ -18,7 +18,7 @@ impl Driver {
             .without(&silent_for(UNREACHABLE_AFTER_MS))
             .with_awaited_upgrade(self.peer.awaited_upgrade())
             .with_faltering(silent_for(FALTERING_AFTER_MS))
-            .with_slow(self.peer.slow_members())
+            .with_stepped_back(self.peer.stepped_back_members())
     }
 
     /// Adds the impairments to a report.

@@ -280,7 +280,7 @@ impl RequestMetrics {
     }
 
     #[inline]
-    pub(in crate::server) fn is_slow(&self, origin: Origin) -> bool {
+    pub(in crate::server) fn is_due_for_slow_log(&self, origin: Origin) -> bool {
         let tracked = self.in_flight.get(slot_key(origin.request));
         tracked.is_some_and(|tracked| Duration::from_nanos(self.now - tracked.started_ns) >= self.slow_threshold)
     }

@@ -127,7 +127,7 @@ pub(crate) struct Readiness {
     /// The members that have fallen silent, even if so recently that they still count as reachable.
     faltering: BTreeSet<MemberId>,
     /// The members that have stepped back.
-    slow: BTreeSet<MemberId>,
+    stepped_back: BTreeSet<MemberId>,
     /// The members whose clocks are too far from the peer's.
     skewed: BTreeSet<MemberId>,
     topology: Option<Topology>,
@@ -166,7 +166,7 @@ impl Readiness {
             obstacles: obstacles.chain(slowness.map(Obstacle::Slow)).collect(),
             reachable: reachable_members(status),
             faltering: BTreeSet::new(),
-            slow: BTreeSet::new(),
+            stepped_back: BTreeSet::new(),
             skewed: skewed_members(status),
             topology: topology.cloned(),
         }
@@ -214,13 +214,13 @@ impl Readiness {
     }
 
     /// Records the members that have stepped back.
-    pub(super) fn with_slow(self, slow: BTreeSet<MemberId>) -> Readiness {
-        Readiness { slow, ..self }
+    pub(super) fn with_stepped_back(self, stepped_back: BTreeSet<MemberId>) -> Readiness {
+        Readiness { stepped_back, ..self }
     }
 
     /// True if, for all that the peer knows, a member has stepped back.
-    pub(crate) fn is_slow(&self, member: MemberId) -> bool {
-        self.slow.contains(&member)
+    pub(crate) fn has_stepped_back(&self, member: MemberId) -> bool {
+        self.stepped_back.contains(&member)
     }
 
     /// The readiness that the peer will have unless its silent members answer soon.

@@ -44,7 +44,7 @@ impl Others {
     /// The ready member with the lowest id that has not stepped back, on which all ready peers agree. `None` if that is this peer,
     /// which must be ready.
     pub(super) fn first_ready(&self) -> Option<&Other> {
-        let place_of = |member| (self.readiness.is_slow(member), member);
+        let place_of = |member| (self.readiness.has_stepped_back(member), member);
         let first = self.presumed_ready().min_by_key(|other| place_of(other.member))?;
         (place_of(first.member) < place_of(self.readiness.member())).then_some(first)
     }

@@ -35,7 +35,7 @@ pub(in crate::peer) struct PaceMonitor {
     sync_us: Option<u32>,
     lag_us: Option<u32>,
     probing_until_ms: u64,
-    had_slow_partner: bool,
+    had_partner_stepped_back: bool,
     /// Until when clients may arrive from a partner that has stepped back.
     load_moves_until_ms: u64,
     /// True if the evidence of lag began before that time.
@@ -56,7 +56,7 @@ struct Partner {
 #[derive(Clone, Copy)]
 pub(in crate::peer) struct Circumstances {
     pub has_stepped_back: bool,
-    pub has_slow_partner: bool,
+    pub has_partner_stepped_back: bool,
 }
 
 /// The round trip of one heartbeat, in milliseconds.
@@ -129,13 +129,13 @@ impl PaceMonitor {
     }
 
     /// Ends the current interval.
-    pub fn take_reading(&mut self, Circumstances { has_stepped_back, has_slow_partner }: Circumstances, now_ms: u64) {
+    pub fn take_reading(&mut self, Circumstances { has_stepped_back, has_partner_stepped_back }: Circumstances, now_ms: u64) {
         // The intervals are aligned, so that late wakes do not stretch them.
         self.reading_due_ms = (now_ms + 1).next_multiple_of(PACE_READING_INTERVAL_MS);
-        if has_slow_partner && !self.had_slow_partner {
+        if has_partner_stepped_back && !self.had_partner_stepped_back {
             self.load_moves_until_ms = now_ms + LOAD_MOVES_WITHIN_MS;
         }
-        self.had_slow_partner = has_slow_partner;
+        self.had_partner_stepped_back = has_partner_stepped_back;
 
         // A peer near a threshold would otherwise come and go.
         let mut leniency = if has_stepped_back { 2 } else { 1 };
@@ -176,17 +176,17 @@ impl PaceMonitor {
 
         let has_long_wait = best.is_some_and(|lags| lags.longest >= SLOW_WAIT_US_MIN / leniency);
         let others = self.slowest_partner(|pace| pace.lag_us);
-        let is_slow = has_long_wait && mean.is_some_and(|mean| stands_out(mean, SLOW_LAG_US_MIN, others, leniency));
+        let is_outlier = has_long_wait && mean.is_some_and(|mean| stands_out(mean, SLOW_LAG_US_MIN, others, leniency));
 
         if self.lag.is_empty() {
             self.has_lag_come_with_load = now_ms < self.load_moves_until_ms;
         }
         mutant!(LagIgnored, return);
-        self.lag.record(mean.map(|_| if is_slow { Verdict::Slow } else { Verdict::Fast }), now_ms);
+        self.lag.record(mean.map(|_| if is_outlier { Verdict::Slow } else { Verdict::Fast }), now_ms);
 
         // If a load is too much for any one peer, each would step back in turn, and pass the clients on.
         let mut is_lasting = self.lag.is_conclusive();
-        mutant!(StrayLagExcused, is_lasting |= is_slow);
+        mutant!(StrayLagExcused, is_lasting |= is_outlier);
         let mut is_inherited = self.has_lag_come_with_load || now_ms < self.excused_until_ms;
         mutant!(InheritedLoadStepsBack, is_inherited = false);
         if is_lasting && is_inherited {

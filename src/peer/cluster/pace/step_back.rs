@@ -52,7 +52,7 @@ impl Cluster {
     /// Why this peer has stepped back, if it has.
     #[inline]
     pub fn slowness(&self) -> Option<Slowness> {
-        self.step_backs.cause.filter(|_| self.stages.own().is_slow())
+        self.step_backs.cause.filter(|_| self.stages.own().has_stepped_back())
     }
 
     /// Finds the partners in a new configuration.
@@ -73,9 +73,9 @@ impl Cluster {
             return;
         }
 
-        let has_stepped_back = self.stages.own().is_slow();
-        let has_slow_partner = self.pace.partners().any(|partner| self.stages.of(partner).is_slow());
-        self.pace.take_reading(Circumstances { has_stepped_back, has_slow_partner }, now_ms);
+        let has_stepped_back = self.stages.own().has_stepped_back();
+        let has_partner_stepped_back = self.pace.partners().any(|partner| self.stages.of(partner).has_stepped_back());
+        self.pace.take_reading(Circumstances { has_stepped_back, has_partner_stepped_back }, now_ms);
 
         let state = &mut self.step_backs;
         state.cause = self.pace.slowness().or(state.cause);
@@ -162,7 +162,10 @@ impl Health<'_> {
         let place_of = |member| (cluster.stages.of(member), Reverse(member));
         let is_ahead = |partner| {
             mutant!(BothStayBack, return cluster.stages.of(partner) >= Stage::Stopping);
-            mutant!(StaysBackBesideStop, return cluster.stages.of(partner).is_slow() && place_of(partner) > place_of(cluster.me()));
+            mutant!(
+                StaysBackBesideStop,
+                return cluster.stages.of(partner).has_stepped_back() && place_of(partner) > place_of(cluster.me())
+            );
             place_of(partner) > place_of(cluster.me())
         };
         let mut has_one_failed = cluster.pace.partners().any(|partner| !cluster.is_live(partner))
