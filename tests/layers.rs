@@ -450,7 +450,7 @@ fn mutation_hooks_use_the_macro() {
     for (file, code) in production_sources(Path::new("src")) {
         let has_call = code.split(|c| !is_identifier_char(c)).any(|word| word == "is_broken");
         let is_allowed = ["src/broken.rs", "src/unstable.rs"].map(Path::new).contains(&file.as_path());
-        assert!(!has_call || is_allowed, "{} uses `is_broken`; use `mutant!`", file.display());
+        assert!(!has_call || is_allowed, "{} uses `is_broken`; use `unless_mutant!` or `mutant!`", file.display());
     }
 }
 

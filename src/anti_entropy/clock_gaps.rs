@@ -9,7 +9,7 @@
 //! 2. The owner decides any accepted batch of transactions (mutant `seals_over_batch`), and pulls from every other owner.
 //! 3. Dots that are still missing exist nowhere, and are marked as seen. Anti-entropy propagates the result.
 
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::Effects;
 use crate::message::{FenceAsk, FencePromise, OperationId};
 use crate::peer_message::PeerMessage;
@@ -181,12 +181,14 @@ impl GapSealer {
             && pending.unacked.remove(&from)
         {
             round.deadline_ms = now_ms + STALL_TIMEOUT_MS;
-            let mut hinted = &ack.hinted[..];
-            mutant!(CloseEarly, hinted = &[]);
+            let hinted = unless_mutant!(CloseEarly, &ack.hinted[..], &[]);
             hinted.iter().for_each(|partition| _ = pending.partitions.remove(&PartitionId(*partition)));
         }
-        let mut is_fenced = round.gaps.values().all(|pending| pending.unacked.is_empty());
-        mutant!(PromiseMissing, is_fenced = round.gaps.values().all(|pending| pending.unacked.len() <= 1));
+        let is_fenced = unless_mutant!(
+            PromiseMissing,
+            round.gaps.values().all(|pending| pending.unacked.is_empty()),
+            round.gaps.values().all(|pending| pending.unacked.len() <= 1)
+        );
         if !is_fenced {
             return Vec::new();
         }

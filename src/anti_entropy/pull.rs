@@ -15,7 +15,7 @@
 
 use super::response_bytes_max;
 use super::walk::{self, Differences};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, PULL_TIMEOUT_MS, PULL_TRIES_MAX, WALK_DIFFERENCES_BYTES,
     WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX,
@@ -253,9 +253,7 @@ impl Pull {
         let keys_max = FETCH_KEYS_MAX * if self.has_large_entries { 1 } else { self.window_factor };
         // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.pending_keys.is_empty() && self.pending_prefixes.is_empty() && self.failure.is_none() {
-            let mut late = store.late_arrivals(self.id.0);
-            mutant!(LateTakeover, late = None);
-            match late {
+            match unless_mutant!(LateTakeover, store.late_arrivals(self.id.0), None) {
                 Some(LateArrivals::TooMany) => {
                     store.clear_late_arrivals(self.id.0);
                     self.pending_prefixes.push(Nibbles::default());
@@ -364,8 +362,7 @@ impl Pull {
         self.page = (snapshot != 0).then_some((snapshot, page + 1));
         if page == 0 {
             let root = store.root(self.partition);
-            let mut is_equal = root.count == count && root.sum == sum;
-            mutant!(CountsAlone, is_equal = root.count == count);
+            let is_equal = unless_mutant!(CountsAlone, root.count == count && root.sum == sum, root.count == count);
             let was_equal = is_equal && clock_digest(store.clock(self.partition)) == digest;
             if let Some(clock) = &clock {
                 store.watch(self.id.0, self.partition, clock);

@@ -1,7 +1,7 @@
 //! Tracks a peer's pulls from their start until their results are durable, within the concurrency and rate limits.
 
 use super::{Pull, PullAction, PullResult, PullScheduler, Throttle};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     COSTLY_PULLS_MAX, FETCH_RESPONSE_BYTES, PULL_REQUESTS_MAX, PULL_THROTTLE_OPERATIONS, PULLS_AWAITING_SYNC_MAX, PULLS_MAX,
 };
@@ -219,8 +219,7 @@ impl Pulls {
         response: &ExchangeMessage,
     ) -> Option<&mut Pull> {
         let pull = self.in_flight.get_mut(&response.pull())?;
-        let mut is_stale = pull.generation() != generation;
-        mutant!(StaleTakeover, is_stale = false);
+        let is_stale = unless_mutant!(StaleTakeover, pull.generation() != generation, false);
         if pull.partner() != from || is_stale {
             return None;
         }

@@ -12,7 +12,7 @@
 use super::grant::GrantError;
 use super::{Grant, S3Secret, TokenHash};
 use crate::base::msgpack;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -193,9 +193,7 @@ impl TokenTable {
     pub fn merge(&mut self, other: &TokenTable) {
         self.tokens.retain(|dot, _| other.tokens.contains_key(dot) || !other.has_seen(*dot));
         for (dot, entry) in &other.tokens {
-            let mut is_new = !self.has_seen(*dot);
-            mutant!(RevokedTokenReturns, is_new = true);
-            if is_new {
+            if unless_mutant!(RevokedTokenReturns, !self.has_seen(*dot), true) {
                 self.tokens.insert(*dot, entry.clone());
             }
         }

@@ -1,7 +1,7 @@
 //! Reads a serial database, or the function libraries, from copies of data directories.
 
 use super::{Copies, CopiesError};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::message::DatabaseId;
 use crate::message::journal_key::JournalKey;
 use crate::message::library_key::LibraryKey;
@@ -27,8 +27,7 @@ impl<D: Disk> Copies<D> {
     /// The latest state that the copies have, and whether that is the state at the head of the journal.
     pub(crate) fn read_serial(&mut self, database: DatabaseId) -> Result<(Dataset, bool), CopiesError> {
         let Some(mut replay) = self.read_snapshot(database)? else { return Ok((Dataset::default(), false)) };
-        let mut tail = self.read_tail(database);
-        mutant!(BackupIgnoresTail, tail = Tail::default());
+        let mut tail = unless_mutant!(BackupIgnoresTail, self.read_tail(database), Tail::default());
 
         loop {
             // An entry under its key has been chosen, so it overrules a rival in the register.

@@ -12,7 +12,7 @@
 //! therefore finds its forgotten votes at their proposers.
 
 use super::{Batch, Delta, Heads, Register, Votes};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::membership::Route;
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::ring::MemberId;
@@ -162,8 +162,7 @@ impl Proposer {
 
     fn count(&mut self, from: MemberId, is_voter: bool, route: &Route, next: Stage) {
         self.votes.insert(from, is_voter);
-        let mut has_own_vote = self.votes.contains(self.me);
-        mutant!(OwnVoteOptional, has_own_vote = true);
+        let has_own_vote = unless_mutant!(OwnVoteOptional, self.votes.contains(self.me), true);
         if has_own_vote && self.votes.is_quorum(route) {
             self.enter(next);
         }

@@ -1,6 +1,6 @@
 //! The quorums of a round, also during a ring change.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::membership::Route;
 use crate::ring::MemberId;
 use smallvec::SmallVec;
@@ -11,8 +11,8 @@ pub struct Votes(SmallVec<(MemberId, bool), 3>);
 
 impl Votes {
     /// Records a response.
-    pub fn insert(&mut self, member: MemberId, mut is_voter: bool) {
-        mutant!(RecoveringVotes, is_voter = true);
+    pub fn insert(&mut self, member: MemberId, is_voter: bool) {
+        let is_voter = unless_mutant!(RecoveringVotes, is_voter, true);
         match self.0.binary_search_by_key(&member, |vote| vote.0) {
             Ok(at) => self.0[at].1 |= is_voter,
             Err(at) => self.0.insert(at, (member, is_voter)),

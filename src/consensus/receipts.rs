@@ -3,7 +3,7 @@
 
 use super::ticket::{Closed, Sender, Ticket};
 use crate::base::msgpack::{self, BodyWriter};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{RECEIPT_BYTES_MAX, RECEIPTS_BYTES_MAX, RECEIPTS_MAX};
 use crate::message::bare_failure::BareFailure;
 use crate::message::{Failure, FailureKind, Found, KeyResult, TransactionOutcome, TransactionResult};
@@ -105,9 +105,7 @@ impl Receipts {
         mutant!(ReceiptIgnored, return run());
         let account = self.accounts.entry(ticket.sender).or_default();
 
-        let mut is_closed = account.closed.contains(ticket.number);
-        mutant!(ClosedTicketRuns, is_closed = false);
-        if is_closed {
+        if unless_mutant!(ClosedTicketRuns, account.closed.contains(ticket.number), false) {
             return Err(Failure::new(FailureKind::Unknown, "the transaction has been answered already"));
         }
         if let Some(receipt) = account.receipts.get(&ticket.number) {
@@ -117,8 +115,7 @@ impl Receipts {
         // After a retry has found its condition false, the first attempt must not find it true.
         let reply = run();
         let has_written = has_written(&reply);
-        let mut needs_receipt = has_written || ticket.is_retry;
-        mutant!(IdleRetryUnrecorded, needs_receipt = has_written);
+        let needs_receipt = unless_mutant!(IdleRetryUnrecorded, has_written || ticket.is_retry, has_written);
 
         if needs_receipt {
             let encoded = encode_whole(&reply).or_else(|| reply.as_ref().ok().filter(|_| has_written).map(encode_abridged));

@@ -15,7 +15,7 @@ pub(crate) use amount::FoldScope;
 pub(crate) use life::Lifetime;
 
 use super::write::{Plan, ReceiptContext};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX,
 };
@@ -273,9 +273,7 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
 
 fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
     // The patch could not supersede a version that the client read but this replica has not received.
-    let mut freshness = check_seen(view, signed);
-    mutant!(BlindPatch, freshness = Ok(()));
-    freshness?;
+    unless_mutant!(BlindPatch, check_seen(view, signed), Ok(()))?;
 
     let edit = prepare_edit(view.entry, changes);
     let mut superseded = Dots::from(edit.covers);

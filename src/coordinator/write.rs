@@ -16,7 +16,7 @@ use super::fallback::{Fallbacks, PreferenceList};
 use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::base::prefetch::prefetch;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::RESEND_BYTES_MAX;
 use crate::message::{Ack, Acks, Applied, Apply, DotFilter, DotReport, FallbackAck, OperationId, Recipients, Scope, SyncMode};
 use crate::peer_message::PeerMessage;
@@ -342,8 +342,7 @@ impl Write {
         let mut slow_path = self.slow_path.take().unwrap_or_default();
         slow_path.fallbacks.assign(preference_list, |owner| self.tally.has_answered(owner) || !self.tally.group().contains(&owner));
         for (member, hint_targets) in slow_path.fallbacks.due(only_new) {
-            let mut is_optional = slow_path.are_hints_optional;
-            mutant!(NeededHintSkipped, is_optional = true);
+            let is_optional = unless_mutant!(NeededHintSkipped, slow_path.are_hints_optional, true);
             send(member, Apply::hint(id, self.plan.key.clone(), self.plan.entry.clone(), hint_targets, is_optional));
         }
         self.slow_path = Some(slow_path);

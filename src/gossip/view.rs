@@ -1,7 +1,7 @@
 //! The local view of all other members. Merging is monotonic and order-independent.
 
 use super::suspicion::Suspicion;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::{MemberRecord, MemberSummary, Rank};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Generation};
@@ -99,9 +99,8 @@ impl View {
     /// Merges a member's record. Returns `None` if the record is not newer or the member is unknown.
     pub fn merge_record(&mut self, record: &MemberRecord, now_ms: u64) -> Option<Transition> {
         let entry = self.entries.get_mut(&record.member)?;
-        let mut is_newer = entry.record.as_ref().is_none_or(|known| record.supersedes(known));
-        mutant!(OlderRecord, is_newer |= entry.record.as_ref() != Some(record));
-        if !is_newer {
+        let is_newer = entry.record.as_ref().is_none_or(|known| record.supersedes(known));
+        if !unless_mutant!(OlderRecord, is_newer, is_newer || entry.record.as_ref() != Some(record)) {
             return None;
         }
 

@@ -10,7 +10,7 @@
 use super::paxos::{Acceptor, Ballot, Round, Step};
 use super::{Phase, RingConfig};
 use crate::base::msgpack;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use serde::{Deserialize, Serialize};
@@ -239,8 +239,7 @@ impl Agent {
     /// Reports that the phase's work and all requests of earlier epochs have ended. Has no effect until all participants have the
     /// configuration: if this peer then loses its disk, none of them can give it an older one.
     pub fn finish(&mut self) {
-        let mut may_report = self.is_known_to_all();
-        mutant!(ReportsEarly, may_report = true);
+        let may_report = unless_mutant!(ReportsEarly, self.is_known_to_all(), true);
         if may_report && !self.is_finished() {
             self.state.finished_by = Some(self.actor);
             self.broadcast_status();
@@ -251,8 +250,8 @@ impl Agent {
     /// another proposer left undecided, which must not take effect by surprise much later.
     pub fn due_proposal(&self) -> Option<RingConfig> {
         let is_finished = |member| self.report(member).is_some_and(|status| status.is_finished);
-        let mut have_all_finished = self.is_finished() && self.others().all(is_finished);
-        mutant!(BarrierSkipped, have_all_finished = self.is_finished());
+        let have_all_finished =
+            unless_mutant!(BarrierSkipped, self.is_finished() && self.others().all(is_finished), self.is_finished());
         let due = self.state.votes.value().cloned().or_else(|| have_all_finished.then(|| self.config().advanced())?);
         due.filter(|_| self.config().voters().contains(&self.me))
     }

@@ -2,7 +2,7 @@
 
 use super::legacy::{PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES};
 use super::{Phase, RingConfig, Topology, Transition};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::ring::{Change, MemberId, MemberInfo, PlacementError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -143,8 +143,7 @@ impl RingConfig {
 
     /// True if the change in progress does nothing but drop evicted members.
     fn is_removal(&self) -> bool {
-        let mut keeps_replicas = self.target_replicas() == self.replicas;
-        mutant!(ReplicasChangeIsRemoval, keeps_replicas = true);
+        let keeps_replicas = unless_mutant!(ReplicasChangeIsRemoval, self.target_replicas() == self.replicas, true);
         keeps_replicas && self.target() == self.survivors(&self.members)
     }
 

@@ -1,6 +1,6 @@
 //! The ring configuration, and its sequence of phases.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::ring::{Change, MemberId, MemberInfo};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -178,8 +178,7 @@ impl RingConfig {
     /// The start of a change that keeps N.
     pub(super) fn transition_to(&self, mut target: Vec<MemberInfo>) -> Transition {
         target.sort_unstable_by_key(|member| member.member);
-        let mut replicas = self.replicas;
-        mutant!(ReplicasReset, replicas = None);
+        let replicas = unless_mutant!(ReplicasReset, self.replicas, None);
         Transition { phase: Phase::Announce, target, is_rollback: false, replicas }
     }
 

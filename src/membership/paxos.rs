@@ -1,7 +1,7 @@
 //! Single-decree Paxos (Lamport, "Paxos Made Simple", 2001), without messaging, timers or storage.
 
 use crate::base::msgpack::BodyWriter;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use serde::{Deserialize, Serialize};
@@ -136,9 +136,8 @@ impl<V: Clone> Round<V> {
         if voted != Some(self.ballot) {
             return Step::Wait;
         }
-        let mut earlier = vote.accepted.as_ref().filter(|(ballot, _)| !self.is_accepting && Some(*ballot) > self.adopted);
-        mutant!(AcceptedIgnored, earlier = None);
-        if let Some((ballot, value)) = earlier {
+        let earlier = vote.accepted.as_ref().filter(|(ballot, _)| !self.is_accepting && Some(*ballot) > self.adopted);
+        if let Some((ballot, value)) = unless_mutant!(AcceptedIgnored, earlier, None) {
             (self.adopted, self.value) = (Some(*ballot), value.clone());
         }
         self.votes.insert(from);

@@ -2,7 +2,7 @@
 
 use super::legacy::PROTOCOL_REPLICAS;
 use super::{Phase, PlanError, RingConfig};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::ring::{Change, MemberId, MemberInfo, PartitionId, Placement, PlacementError};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -87,8 +87,7 @@ impl Route {
     /// A write keeps its number of copies if a new owner replaces each former one. Retained owners pull only where that is not so:
     /// going from ABC to A would otherwise lose a write on BC. An owner that is out of space thus does not stall a join.
     pub fn sources(&self, me: MemberId, evicted: &BTreeSet<MemberId>) -> impl Iterator<Item = MemberId> {
-        let mut is_shrinking = self.target.len() < self.old.len();
-        mutant!(RetainedOwnerIdle, is_shrinking = false);
+        let is_shrinking = unless_mutant!(RetainedOwnerIdle, self.target.len() < self.old.len(), false);
         let has_lost_owner = self.target.iter().any(|owner| evicted.contains(owner));
         let pulls = self.target.contains(&me) && (is_shrinking || has_lost_owner || !self.old.contains(&me));
         self.old.iter().copied().filter(|source| !evicted.contains(source)).filter(move |source| match self.phase {

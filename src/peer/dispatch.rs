@@ -12,7 +12,7 @@ use super::request::locked::Locked;
 use super::request::operation::ReplyTo;
 use super::update::{Runners, Updates};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::{Direction, FolderAsk};
@@ -338,8 +338,9 @@ impl Peer {
     pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let me = self.env.cluster.me();
         let generation = self.replica.store().generation();
-        let mut durable = self.durable_lsn();
-        mutant!(ColdKeyHoldsRounds, durable = if self.transactions.has_waiting_reads() { Lsn(0) } else { durable });
+        let durable = self.durable_lsn();
+        let durable =
+            unless_mutant!(ColdKeyHoldsRounds, durable, if self.transactions.has_waiting_reads() { Lsn(0) } else { durable });
 
         loop {
             self.env.outgoing.release(&self.env.cluster, durable);

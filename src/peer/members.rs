@@ -4,7 +4,7 @@ use super::cluster::{Cluster, Link};
 use super::repair::clock_gaps::is_fenced;
 use super::repair::completeness::incomplete;
 use super::{Effect, HandshakeVerdict, NodeIdentity, Now, Peer};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::gossip::{ClockReading, Event, GossipOutput, Swim};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::Gossip;
@@ -230,9 +230,8 @@ impl Peer {
 
         // No other peer follows timestamps this far ahead. Until the wall clock caught up with them, this peer's writes would win
         // against later ones, and its locks would order nothing.
-        let mut is_stranded = self.env.clock.next(now.wall_ms).wall_ms() > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX);
-        mutant!(HybridClockStaysAhead, is_stranded = false);
-        if is_stranded && self.checked_time(now).is_some() {
+        let is_stranded = self.env.clock.next(now.wall_ms).wall_ms() > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX);
+        if unless_mutant!(HybridClockStaysAhead, is_stranded, false) && self.checked_time(now).is_some() {
             self.env.clock.reset();
         }
     }

@@ -2,7 +2,7 @@
 
 use super::ring::{Obstacle, Unwritable};
 use super::{Effect, Now, Origin, Peer, State};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId};
@@ -134,10 +134,9 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         let (done, total) = self.repair.anti_entropy.transfer_progress();
         let progress = Progress { done, total, has_clients: cx.stats.has_clients(now) };
-        let mut has_old_requests = self.requests.has_requests_of_earlier_epochs() || self.locks.has_claims_of_earlier_epochs();
-        mutant!(OldRequestsIgnored, has_old_requests = false);
+        let has_old_requests = self.requests.has_requests_of_earlier_epochs() || self.locks.has_claims_of_earlier_epochs();
         let is_finished = cx.cluster.phase().is_some()
-            && !has_old_requests
+            && !unless_mutant!(OldRequestsIgnored, has_old_requests, false)
             && self.repair.is_phase_finished(cx.cluster, &self.replica)
             && self.transactions.is_phase_finished(cx.cluster, self.replica.store());
 

@@ -6,7 +6,7 @@
 use super::packed::VersionRef;
 use super::version::Version;
 use super::{Entry, ExpiresAt, Kind, Leaf, Path, Timestamp};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 
 /// The path of the versions that change the expiry of a whole key.
 pub(crate) static EXPIRY_PATH: Path = Path::from_static(ENCODED_EXPIRY_PATH);
@@ -63,16 +63,14 @@ impl Deadline {
     #[inline]
     pub fn governs(&self, value: Newest, own_expiry: ExpiresAt) -> bool {
         // A replica that has missed the deadline may have replaced the key.
-        let mut is_later_life = value.born > self.last_born;
-        mutant!(DeadlineGovernsLaterLife, is_later_life = false);
+        let is_later_life = unless_mutant!(DeadlineGovernsLaterLife, value.born > self.last_born, false);
 
         // A value can arrive after its key has expired and been created again.
-        let mut had_expired = own_expiry.has_passed(self.since_ms);
-        mutant!(DeadlineRevivesExpired, had_expired = false);
+        let had_expired = unless_mutant!(DeadlineRevivesExpired, own_expiry.has_passed(self.since_ms), false);
 
         // A site that has missed a shorter TTL still acknowledges writes after its end.
-        let mut is_written_later = value.written > self.until && own_expiry > self.expires_at;
-        mutant!(DeadlineHidesLaterWrite, is_written_later = false);
+        let is_written_later =
+            unless_mutant!(DeadlineHidesLaterWrite, value.written > self.until && own_expiry > self.expires_at, false);
 
         !(is_later_life || had_expired || is_written_later)
     }

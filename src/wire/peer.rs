@@ -6,7 +6,7 @@ use super::contents::Contents;
 use super::fence::{ActorBody, FenceAskBody, FencePromiseBody};
 use super::frame::write_frame;
 use super::{Frame, Kind, WireError, exchange, fence, gossip, positional};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::message::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, OperationId, ReplicaDiagnostics,
     ScanAsk, ScanItem, ScanPage, Scope,
@@ -333,9 +333,8 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
 }
 
 #[inline]
-fn write_complete(mut complete: bool, out: &mut BodyWriter<'_>) {
-    mutant!(CompleteSent, complete = true);
-    out.flag(complete);
+fn write_complete(complete: bool, out: &mut BodyWriter<'_>) {
+    out.flag(unless_mutant!(CompleteSent, complete, true));
 }
 
 fn mode_number(mode: FetchMode) -> u8 {

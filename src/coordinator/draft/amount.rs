@@ -5,7 +5,7 @@
 use super::deadline::next_deadline;
 use super::life::{Witness, longest_lived};
 use super::{Draft, Lifetime, View};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::AMOUNTS_KEPT_MAX;
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
@@ -98,11 +98,12 @@ impl<'a> View<'a> {
     /// The writer's amounts that have the life and expiry of `current`, oldest first.
     fn foldable(self, current: &Version, expiries: &Expiries, folding: FoldScope) -> impl Iterator<Item = &'a Version> {
         self.amounts(&current.path).filter(move |version| {
-            let mut is_own = match folding {
+            let is_own = match folding {
                 FoldScope::Since(_) => !version.is_transacted() && self.may_fold(version.dot),
-                FoldScope::Transacted(since) => version.is_transacted() && version.time >= since,
+                FoldScope::Transacted(since) => {
+                    unless_mutant!(TransactionFoldsPlain, version.is_transacted() && version.time >= since, true)
+                }
             };
-            mutant!(TransactionFoldsPlain, is_own |= matches!(folding, FoldScope::Transacted(_)));
             is_own && version.born() == current.born() && expiries.of(version) == expiries.of(current)
         })
     }

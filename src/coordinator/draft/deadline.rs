@@ -1,7 +1,7 @@
 //! Drafts of a change of expiry, which writes one deadline.
 
 use super::{Draft, DraftError, Lifetime, View, check_seen};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::Cutoff;
 use crate::vclock::version::Version;
 use crate::vclock::{Deadline, DotSet, Dots, EXPIRY_PATH, Entry, ExpiresAt, Expiries, Kind, Newest, SignedContext, Timestamp};
@@ -23,8 +23,7 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
 
     // The new deadline would govern some of the expired values. An expired counter TTL and a live extension stay, for the legacy
     // values that have yet to arrive.
-    let mut expired = expired_values(view.entry, &expiries, lifetime.time);
-    mutant!(DeadlineKeepsExpired, expired = Default::default());
+    let expired = unless_mutant!(DeadlineKeepsExpired, expired_values(view.entry, &expiries, lifetime.time), Default::default());
     let is_replaced = |version: &Version| {
         let is_live_mark = version.kind == Kind::Term && !version.is_key_expiry() && !expiries.has_expired(version, view.wall_ms);
         is_past || version.is_deadline() || is_live_mark || expired.contains(version.dot)
@@ -40,8 +39,7 @@ pub(super) fn draft_deadline(view: View<'_>, signed: Option<&SignedContext>, lif
     seen.extend(view.entry.dots().filter(|dot| !view.clock.contains(*dot)));
 
     // A replica with only the deadline could delete or reclaim it, and the values would have their old expiry again.
-    let mut carries_values = digest == 0;
-    mutant!(DeadlineSentAlone, carries_values = false);
+    let carries_values = unless_mutant!(DeadlineSentAlone, digest == 0, false);
     if carries_values {
         draft.context = seen;
         draft.carried.extend(view.entry.live().iter().filter(|version| !is_replaced(version)).cloned());

@@ -3,7 +3,7 @@
 use super::amount::{FoldScope, draft_amount};
 use super::deadline::draft_deadline;
 use super::{Draft, Intent, View};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::{Cutoff, PrepareError};
 use crate::message::KeyRead;
 use crate::vclock::version::{Life, Version};
@@ -80,8 +80,8 @@ impl Intent {
             // The write has the expiry that was read. A longer-lived value may have arrived since, and with its later life the
             // write would miss a concurrent extension of that expiry.
             Some(read) => {
-                let mut horizon = read.expires_at.unwrap_or(ExpiresAt::NEVER);
-                mutant!(AdditionTakesUnreadLife, horizon = ExpiresAt::NEVER);
+                let horizon =
+                    unless_mutant!(AdditionTakesUnreadLife, read.expires_at.unwrap_or(ExpiresAt::NEVER), ExpiresAt::NEVER);
                 (longest_lived_until(values, &view.entry.expiries(), horizon), read.expires_at.is_some())
             }
             None => (None, false),

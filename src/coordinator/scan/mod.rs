@@ -5,7 +5,7 @@ mod listing;
 mod tests;
 
 use super::Outcome;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::{Direction, FolderAsk, ScanRange};
 use crate::message::{OperationId, ScanAsk, ScanPage};
@@ -299,8 +299,7 @@ impl Scan {
     fn page(&mut self) -> ScanStep {
         let mut keys = Vec::new();
         for Candidate { key, is_visible, is_live } in &self.candidates {
-            let mut hides_others = *is_visible && self.range.folder_of(key).is_some();
-            mutant!(DeletedKeyHidesFolder, hides_others = false);
+            let hides_others = unless_mutant!(DeletedKeyHidesFolder, *is_visible && self.range.folder_of(key).is_some(), false);
 
             if *is_live == Some(true) {
                 keys.push(key.clone());

@@ -7,7 +7,7 @@ mod keys;
 mod restore;
 mod step;
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::consensus::Delta;
 use crate::coordinator::Cutoff;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
@@ -225,8 +225,7 @@ impl<'a> Evaluator<'a> {
         }
 
         // Delete the expired versions, or a later proposer with a slower clock would treat them as live.
-        let mut expired = self.env.time.expired_dots(&entry);
-        mutant!(ExpiredKept, expired = DotSet::new());
+        let expired = unless_mutant!(ExpiredKept, self.env.time.expired_dots(&entry), DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {
             entry.supersede(&expired);

@@ -12,7 +12,7 @@ mod transition;
 
 pub(crate) use answer::{Answer, Observed};
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::evaluate::KeyView;
 use crate::message::operation::{Operation, OperationError, Outcome};
 use crate::message::update::{KeyUpdate, UpdateReply};
@@ -80,8 +80,7 @@ impl UpdateMachine {
         let is_transactable = isolation == Isolation::Locked;
         let mut machine = UpdateMachine { key, operation, isolation, r, w, state: State::Reading, hidden: 0, is_transactable };
 
-        let mut is_increment = matches!(machine.operation, Operation::Add(_));
-        mutant!(IncrementPlain, is_increment = false);
+        let is_increment = unless_mutant!(IncrementPlain, matches!(machine.operation, Operation::Add(_)), false);
         machine.state = if is_increment && is_transactable { State::Proposing } else { machine.first_plain_state(wall_ms) };
         machine
     }

@@ -1,7 +1,7 @@
 //! Reads what is left of a damaged journal, and lets its database go on from there.
 
 use super::Journal;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::journal_key::JournalKey;
 use crate::message::{Failure, FailureKind, Quorum};
 use crate::ops::Backend;
@@ -60,8 +60,7 @@ impl<B: Backend> Journal<'_, B> {
         report_loss: impl FnOnce(),
     ) -> Result<(), Failure> {
         mutant!(DamagedJournalStays, return Ok(()));
-        let mut r = Quorum::All;
-        mutant!(TruncationAsksMajority, r = Quorum::Default);
+        let r = unless_mutant!(TruncationAsksMajority, Quorum::All, Quorum::Default);
         let Salvage { copy, damage, catalog: mut current, head } = self.salvage(r, None).await?;
 
         // Only an operator may discard a record that is present.
@@ -69,8 +68,11 @@ impl<B: Backend> Journal<'_, B> {
             return Ok(());
         }
 
-        let mut further = earlier.filter(|earlier| damage.is_some() && earlier.position() > copy.position());
-        mutant!(EarlierCopyDropped, further = None);
+        let further = unless_mutant!(
+            EarlierCopyDropped,
+            earlier.filter(|earlier| damage.is_some() && earlier.position() > copy.position()),
+            None
+        );
         let dataset = further.unwrap_or(copy).dataset;
 
         let Some(snapshot) = self.upload(&mut current, dataset, async |_| {}).await? else { return Ok(()) };

@@ -12,7 +12,7 @@ use super::backend::{retry_read, retry_write};
 use super::list::Walk;
 use super::{Code, Configuration, Error, ListQuery, Policy, S3Backend, Sizes};
 use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
 use crate::message::{Body, Condition, ETag, Found, Typed, Value};
@@ -187,8 +187,7 @@ impl<B: S3Backend> Bucket<B> {
         self.check_empty().await?;
 
         let marked = self.update(&|configuration| configuration.is_deleting = true).await?;
-        let mut wait = CACHE_WAIT;
-        mutant!(BucketDeletedEarly, wait = Duration::ZERO);
+        let wait = unless_mutant!(BucketDeletedEarly, CACHE_WAIT, Duration::ZERO);
         self.backend.runtime().sleep(wait).await;
 
         // Every cache shows the mark by now, so a write that this check misses will remove the mark or be undone.

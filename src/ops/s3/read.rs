@@ -4,7 +4,7 @@ use super::attributes::OPAQUE;
 use super::backend::retry_read;
 use super::tags::Tagging;
 use super::{Attributes, Bucket, Code, EntityTag, Error, Headers, S3Backend};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::message::{ETag, Failure, Manifest, Members, Quorum, Value};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Backend, Consistency, Part, Read};
@@ -107,8 +107,7 @@ impl<B: S3Backend> Bucket<B> {
 
     /// Like [`Bucket::get`], but the time of a foreign object is 0.
     pub(crate) async fn get_undated(&self, name: &[u8]) -> Result<Object, Error> {
-        let mut consistency = Consistency::Linearizable;
-        mutant!(ObjectReadPlain, consistency = Consistency::Strict);
+        let consistency = unless_mutant!(ObjectReadPlain, Consistency::Linearizable, Consistency::Strict);
         self.read_undated(&self.existing_key(name)?, consistency).await?.ok_or_else(no_such_key)
     }
 

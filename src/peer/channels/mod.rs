@@ -17,7 +17,7 @@ use super::cluster::health::Criterion;
 use super::env::Cx;
 use super::request::admit::not_formed;
 use super::{Effect, Now, Origin, PeerMessage, Response};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::Lsn;
 use crate::message::channel::{ChannelCall, ChannelEnvelope, ChannelMessage, ChannelReport, Delivery, Missed, SubscriberId, Topic};
 use crate::message::reserved_channels::keyspace_prefixes;
@@ -196,8 +196,7 @@ impl Channels {
 
         self.forget(id);
         let mut announcer = Announcer::default();
-        let mut first_version = self.version;
-        mutant!(RestartedPeerUninformed, first_version = 0);
+        let first_version = unless_mutant!(RestartedPeerUninformed, self.version, 0);
         if first_version > 0 {
             announcer.reset(&self.topics);
         }
@@ -224,8 +223,7 @@ impl Channels {
     }
 
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, envelope: ChannelEnvelope) {
-        let mut is_recipient = envelope.recipient == self.generation;
-        mutant!(EarlierProcessAnnouncementApplied, is_recipient = true);
+        let is_recipient = unless_mutant!(EarlierProcessAnnouncementApplied, envelope.recipient == self.generation, true);
         let Some(member) = self.members.get_mut(&from).filter(|_| is_recipient) else { return };
 
         match envelope.message {
@@ -336,8 +334,11 @@ impl Channels {
         }
 
         let responsive = self.members.iter().filter(|(id, _)| cx.health().meets(**id, Criterion::Responsive));
-        let mut known_version = responsive.map(|(_, member)| member.announcer.known_version).min().unwrap_or(u64::MAX);
-        mutant!(SubscriptionUnconfirmed, known_version = u64::MAX);
+        let known_version = unless_mutant!(
+            SubscriptionUnconfirmed,
+            responsive.map(|(_, member)| member.announcer.known_version).min().unwrap_or(u64::MAX),
+            u64::MAX
+        );
 
         let now_ms = cx.now.monotonic_ms;
         while let Some(call) = self.unconfirmed.pop_front_if(|call| call.version <= known_version || call.deadline_ms <= now_ms) {

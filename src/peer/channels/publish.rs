@@ -4,7 +4,7 @@
 
 use super::topics::{Audience, Topics};
 use super::{Channels, respond, send};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{CHANNEL_UNACKNOWLEDGED_BYTES_MAX, CHANNEL_WINDOW_BYTES};
 use crate::message::channel::{ChannelReport, Delivery, Fanout, Published, Topic};
 use crate::message::is_reserved_name;
@@ -122,8 +122,7 @@ impl Channels {
         );
 
         let must_catch_up = |member: &MemberId| {
-            let mut is_responsive = cx.health().meets(*member, Criterion::Responsive);
-            mutant!(PublisherAwaitsFrozenPeer, is_responsive = true);
+            let is_responsive = unless_mutant!(PublisherAwaitsFrozenPeer, cx.health().meets(*member, Criterion::Responsive), true);
             is_responsive && self.members[member].outbound.unacknowledged_bytes() >= CHANNEL_WINDOW_BYTES
         };
         if recipients.keys().any(must_catch_up) {

@@ -5,7 +5,7 @@
 //! a better connected owner: the *bridge*. A member that is down costs each owner one link, and so changes nothing.
 
 use super::health::{Criterion, Health};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::SILENCE_MS;
 use crate::message::heartbeat::{Faults, Stage};
 use crate::ring::MemberId;
@@ -49,8 +49,7 @@ impl MissingLinks {
             *totals.entry(end).or_default() += 1;
         }
 
-        let mut settled_ms = now_ms + SILENCE_MS;
-        mutant!(BridgeChosenAtOnce, settled_ms = now_ms);
+        let settled_ms = unless_mutant!(BridgeChosenAtOnce, now_ms + SILENCE_MS, now_ms);
         for (member, links) in totals {
             if self.of(member).links != links {
                 self.counts.insert(member, Count { links, settled_ms });

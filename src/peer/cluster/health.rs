@@ -7,7 +7,7 @@ use super::Cluster;
 use super::distance::Distance;
 use super::latency::LatencyTracker;
 use super::reports::Reports;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::{RankedOwners, Responsiveness};
 use crate::message::Quorum;
 use crate::message::heartbeat::Stage;
@@ -171,8 +171,7 @@ impl Health<'_> {
     fn rank(self, owner: MemberId, responsiveness: Responsiveness, partition: PartitionId, purpose: Purpose) -> OwnerRank {
         let fails = |criterion| !self.meets(owner, criterion);
 
-        let mut has_faults = self.has_faults();
-        mutant!(ImpairedOwnerChosen, has_faults = false);
+        let has_faults = unless_mutant!(ImpairedOwnerChosen, self.has_faults(), false);
         let is_unresponsive = has_faults && fails(Criterion::Responsive);
         let is_impaired = has_faults && fails(Criterion::CanCoordinate(partition));
         let is_draining = fails(Criterion::NotDraining);
@@ -185,19 +184,24 @@ impl Health<'_> {
         let responds_slowly = is_any_owner && responsiveness == Responsiveness::Slow;
         let distance = is_any_owner.then(|| self.cluster.distance(owner));
 
-        let mut needs_bridge = has_faults && purpose == Purpose::Transaction;
-        mutant!(ProposerIgnoresBridge, needs_bridge = false);
+        let needs_bridge = unless_mutant!(ProposerIgnoresBridge, has_faults && purpose == Purpose::Transaction, false);
         let bridge = if needs_bridge { self.bridge(self.cluster.owners_of(partition)) } else { None };
         let is_bridged = bridge.is_some_and(|bridge| bridge != owner);
         is_handing_over &= bridge != Some(owner);
 
-        let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked) && fails(Criterion::NotCutOff);
-        mutant!(CutOffOwnerWrites, is_cut_off = false);
+        let is_cut_off = unless_mutant!(
+            CutOffOwnerWrites,
+            matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked) && fails(Criterion::NotCutOff),
+            false
+        );
 
         // A near owner that has lost the majority can still serve a minority quorum. Its loss may also be the first sign that this
         // whole site is cut off, and a write to a far owner would then wait for its deadline.
-        let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance));
-        mutant!(MinorityAvoidsCutOffOwner, nearest = None);
+        let nearest = unless_mutant!(
+            MinorityAvoidsCutOffOwner,
+            (purpose == Purpose::Minority).then(|| (is_impaired && fails(Criterion::Serving), distance)),
+            None
+        );
 
         OwnerRank {
             is_unresponsive,

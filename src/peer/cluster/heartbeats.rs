@@ -9,7 +9,7 @@ use super::bridge::MissingLinks;
 use super::pace::RoundTrip;
 use super::pulse::Pulse;
 use super::stages::Stages;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{HEARTBEAT_INTERVAL_MS, PROBE_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS, SLOW_DISK_MS};
 use crate::message::Lsn;
 use crate::message::heartbeat::{Faults, Heartbeat, Pace};
@@ -78,8 +78,7 @@ impl Heartbeats {
     pub fn on_log_written(&mut self, now_ms: u64) -> u64 {
         self.discount_pause(now_ms);
         let took_ms = self.writing_since_ms.take().map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
-        let mut has_stalled = took_ms >= SILENCE_MS;
-        mutant!(SlowDiskForgotten, has_stalled = false);
+        let has_stalled = unless_mutant!(SlowDiskForgotten, took_ms >= SILENCE_MS, false);
         self.slow_until_ms = if has_stalled { now_ms + SLOW_DISK_MS } else { 0 };
         took_ms
     }
@@ -119,8 +118,7 @@ impl Heartbeats {
     /// Sends the next heartbeat to all members as soon as the rate limit allows.
     pub fn hurry_all(&mut self, now_ms: u64) {
         self.discount_pause(now_ms);
-        let mut news_ms = now_ms.max(self.refilled_ms.saturating_sub(BURST_MS));
-        mutant!(NewsUnlimited, news_ms = now_ms);
+        let news_ms = unless_mutant!(NewsUnlimited, now_ms.max(self.refilled_ms.saturating_sub(BURST_MS)), now_ms);
         self.news_ms = Some(news_ms);
         self.wake_ms = self.wake_ms.clamp(now_ms, news_ms);
     }
@@ -297,8 +295,7 @@ impl Cluster {
         }
 
         let mut faults = heartbeat.faults;
-        let mut is_late = round_trip_ms.is_some_and(|ms| ms >= SILENCE_MS);
-        mutant!(LateMemberTrusted, is_late = false);
+        let mut is_late = unless_mutant!(LateMemberTrusted, round_trip_ms.is_some_and(|ms| ms >= SILENCE_MS), false);
         if now_ms < state.excused_until_ms {
             // This peer's own pause explains both symptoms, so they do not count against the sender.
             faults.unreachable.retain(|member| *member != self.me);

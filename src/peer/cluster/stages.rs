@@ -6,7 +6,7 @@
 //! A member that has stepped back returns through Starting, in a new *cycle*. An acknowledgement names the cycle with the stage.
 
 use super::health::{Criterion, Health};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::heartbeat::{Cycles, Stage, StageReport};
 use crate::ring::MemberId;
 use crate::vclock::{Generation, Timestamp};
@@ -191,18 +191,19 @@ impl Health<'_> {
                 stages.behind().next().is_none().then_some(Stage::Serving)
             }
             Stage::Starting => {
-                let mut lacks_link = self.cluster.members().iter().any(|known| self.is_about_to_link(known.member));
-                mutant!(ServesBeforeLinked, lacks_link = false);
-                (!lacks_link && self.is_stage_acknowledged()).then_some(Stage::Serving)
+                let lacks_link = self.cluster.members().iter().any(|known| self.is_about_to_link(known.member));
+                (!unless_mutant!(ServesBeforeLinked, lacks_link, false) && self.is_stage_acknowledged()).then_some(Stage::Serving)
             }
             Stage::Serving => self.should_step_back().then_some(Stage::SteppingBack),
             Stage::SteppingBack | Stage::SteppedBack if self.should_return() => Some(Stage::Starting),
             // A partner that has acknowledged this while serving does not step back too. A member without a link counts its commands
             // as unordered.
             Stage::SteppingBack => {
-                let mut is_acknowledged =
-                    !stages.behind().any(|member| member == stages.me || self.cluster.links().contains_key(&member));
-                mutant!(StepBackUnacknowledged, is_acknowledged = true);
+                let is_acknowledged = unless_mutant!(
+                    StepBackUnacknowledged,
+                    !stages.behind().any(|member| member == stages.me || self.cluster.links().contains_key(&member)),
+                    true
+                );
                 (is_acknowledged && self.are_partners_serving()).then_some(Stage::SteppedBack)
             }
             Stage::Stopping if self.is_stage_acknowledged() => Some(Stage::Relieved),

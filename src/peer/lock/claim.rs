@@ -1,6 +1,6 @@
 //! A local frontend's request for locks, and the choice of its servers.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
 use crate::message::Request;
@@ -130,8 +130,7 @@ impl Claim {
         }
 
         // The regular servers stay, since peers find the bridge at different times.
-        let mut bridge = health.bridge(cluster.owners_of(self.partition));
-        mutant!(LockIgnoresBridge, bridge = None);
+        let bridge = unless_mutant!(LockIgnoresBridge, health.bridge(cluster.owners_of(self.partition)), None);
         if let Some(bridge) = bridge
             && !self.names.is_empty()
             && !self.servers.contains(&bridge)
@@ -231,8 +230,7 @@ pub(super) fn servers_among(health: Health<'_>, owners: &[MemberId]) -> SmallVec
     let mut servers = SmallVec::new();
     for owner in owners.iter().copied().filter(can_serve) {
         let stage = cluster.stages.of(owner);
-        let mut has_no_locks = stage.has_no_locks();
-        mutant!(SlowPeerServesLocks, has_no_locks = stage == Stage::Relieved);
+        let has_no_locks = unless_mutant!(SlowPeerServesLocks, stage.has_no_locks(), stage == Stage::Relieved);
         if !has_no_locks {
             servers.push(owner);
             mutant!(LockAtOneStage, break);

@@ -2,7 +2,7 @@
 //!
 //! A request for several names joins all their queues at once. The queues thus agree on the order of requests, so none deadlocks.
 
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::limits::{LOCK_HOLD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS};
 use crate::message::lock::{Acquire, LockId, LockMode, LockName};
 use crate::ring::MemberId;
@@ -74,8 +74,11 @@ impl Queue {
     #[inline]
     fn advance(&mut self, is_forced: bool, granted: &mut Vec<Granted>) {
         while let Some(next) = self.entries.get(self.holders) {
-            let mut may_share = self.entries[0].mode == LockMode::Shared && next.mode == LockMode::Shared;
-            mutant!(LockSharedWithPlain, may_share = next.mode == LockMode::Shared);
+            let may_share = unless_mutant!(
+                LockSharedWithPlain,
+                self.entries[0].mode == LockMode::Shared && next.mode == LockMode::Shared,
+                next.mode == LockMode::Shared
+            );
             if self.holders > 0 && !may_share {
                 return;
             }

@@ -2,7 +2,7 @@
 
 use super::{AntiEntropy, Repair};
 use crate::anti_entropy::{OrphanDetector, Pull, Transfer};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::membership::Phase;
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
@@ -23,8 +23,8 @@ impl Repair {
                 && !cluster.is_fallback(partition)
                 && cluster.member_writers(partition).next().is_some()
         };
-        let mut has_stranded_hints = replica.store().hints() > 0 && cluster.partitions().any(is_stranded);
-        mutant!(LeaverKeepsHints, has_stranded_hints = false);
+        let has_stranded_hints =
+            unless_mutant!(LeaverKeepsHints, replica.store().hints() > 0 && cluster.partitions().any(is_stranded), false);
 
         let is_verifying = will_hold_last_copy(cluster) && (replica.store().is_verifying() || !self.records.is_empty());
         done == total && !has_stranded_hints && !is_verifying && !self.anti_entropy.has_replicas_to_drop()
@@ -90,8 +90,8 @@ impl AntiEntropy {
 
     /// Allows clock gaps to be sealed only while all members are known to be in the same stable epoch. Otherwise a dot held only
     /// by a former owner could be marked as seen, which would delete it.
-    pub fn set_ring_settled(&mut self, now: Now, mut is_settled: bool) {
-        mutant!(SealsDuringChange, is_settled = true);
+    pub fn set_ring_settled(&mut self, now: Now, is_settled: bool) {
+        let is_settled = unless_mutant!(SealsDuringChange, is_settled, true);
         if is_settled && !self.is_ring_settled {
             self.gap_sealing.on_cluster_change(now.monotonic_ms);
         }

@@ -2,7 +2,7 @@
 
 use super::reports::is_probe;
 use super::{Blocked, Refusal, Replica, Task};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::writes::{MergeResult, ReplicatedWrite, WriteRefusal};
@@ -207,8 +207,7 @@ impl Replica {
     /// True if a hint for these targets is safe here until it is delivered.
     #[cold]
     fn accepts_hint(&self, cluster: &Cluster, partition: PartitionId, targets: &[MemberId]) -> bool {
-        let mut is_fallback = cluster.is_fallback(partition);
-        mutant!(HolderTakesHints, is_fallback |= cluster.is_holder(partition));
+        let is_fallback = cluster.is_fallback(partition) || unless_mutant!(HolderTakesHints, false, cluster.is_holder(partition));
         let awaits_drop = !cluster.is_holder(partition) && self.store.has_replica(partition);
 
         is_fallback

@@ -8,7 +8,7 @@
 //! the sweep speeds up with the load and writes cannot outrun it.
 
 use super::{Replica, Task};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     CLOCK_AHEAD_MS_MAX, EXPIRED_PER_BATCH, EXPIRY_GRACE_MS, EXPIRY_PULL_LEAD_MS, EXPIRY_SETTLE_MS, RECLAIM_ALARM_MS,
 };
@@ -123,8 +123,7 @@ impl Replica {
         };
 
         let due_ms = time.unix_ms().saturating_sub(EXPIRY_GRACE_MS);
-        let mut soon_ms = due_ms + EXPIRY_PULL_LEAD_MS;
-        mutant!(ExpiredEarly, soon_ms = cx.now.wall_ms);
+        let soon_ms = unless_mutant!(ExpiredEarly, due_ms + EXPIRY_PULL_LEAD_MS, cx.now.wall_ms);
 
         self.expiry.reading.retain(|key_id| self.waiting.contains_key(key_id));
         let mut budget = EXPIRED_PER_BATCH.saturating_sub(self.expiry.reading.len());
@@ -145,8 +144,7 @@ impl Replica {
             settled_ms = settled_ms.saturating_sub(EXPIRY_SETTLE_MS);
             mutant!(StaleCounterReclaimed, settled_ms = due_ms);
             let horizon = Horizon { settled_ms, due_ms, soon_ms }.in_periods(partition, self.store.expiring_keys_in(partition));
-            let mut cutoff = time.at_most(horizon.due_ms).at_most(horizon.settled_ms);
-            mutant!(ExpiredEarly, cutoff = time);
+            let cutoff = unless_mutant!(ExpiredEarly, time.at_most(horizon.due_ms).at_most(horizon.settled_ms), time);
 
             // The next sweep finds an unloaded partition loaded.
             let is_done = !self.store.ensure_loaded(partition)

@@ -1,7 +1,7 @@
 //! Serves reads and scans from the store, for this peer and for other coordinators.
 
 use super::{Replica, Task};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::LocalRead;
 use crate::message::folders::FolderAsk;
 use crate::message::{Agreed, Fetch, FetchMode, Fetched, Lsn, OperationId, ReplicaDiagnostics, ScanItem, ScanPage};
@@ -110,9 +110,8 @@ impl Replica {
         let (report, Part { mut entry, hash, position, .. }) = self.store.read_cardinality(partition, key, query)?;
 
         // The other owners also compare this digest with that of their summary, which further members would not change.
-        let mut is_own_summary = self.store.read_part(partition, key, Some(&Selection::summary())).ok()?.omitted.leaves == 0;
-        mutant!(SummaryConfirmsWhole, is_own_summary = false);
-        if is_own_summary {
+        let is_own_summary = self.store.read_part(partition, key, Some(&Selection::summary())).ok()?.omitted.leaves == 0;
+        if unless_mutant!(SummaryConfirmsWhole, is_own_summary, false) {
             return None;
         }
 

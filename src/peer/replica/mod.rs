@@ -20,7 +20,7 @@ use super::cluster::ownership::NotServed;
 use super::env::Cx;
 use super::{Effect, Now};
 use crate::anti_entropy::PulledItem;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::membership::paxos::Ballot;
 use crate::message::folders::FolderAsk;
 use crate::message::{Apply, Failure, FailureKind, Fetch, Lsn, OperationId, is_internal_key};
@@ -261,8 +261,7 @@ impl Replica {
     /// manifest will refer to it.
     fn ack_barrier(&mut self, apply: &Apply, position: Lsn) -> Lsn {
         let store = &mut self.store;
-        let mut is_chunk = is_internal_key(&apply.key);
-        mutant!(ChunkUnsynced, is_chunk = false);
+        let is_chunk = unless_mutant!(ChunkUnsynced, is_internal_key(&apply.key), false);
         if !apply.needs_sync && !is_chunk {
             return store.ack_barrier(position);
         }

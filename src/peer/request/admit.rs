@@ -11,7 +11,7 @@ use super::quorum::{read_quorum, write_quorum};
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::route::{Arrival, Assignment};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::{Intent, PrepareError, WriteConcern};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
@@ -199,8 +199,8 @@ impl Requests {
         }
 
         // The sender is hedging, or has yet to hear of this clock. It then asks another owner, or coordinates the read itself.
-        let mut leaves_to_sender = cx.cluster.has_wrong_clock() && matches!(to, ReplyTo::Peer(..));
-        mutant!(WrongClockAnswersForward, leaves_to_sender = false);
+        let leaves_to_sender =
+            unless_mutant!(WrongClockAnswersForward, cx.cluster.has_wrong_clock() && matches!(to, ReplyTo::Peer(..)), false);
         if leaves_to_sender {
             check_clock(cx, "tell whether the key has expired")?;
         }

@@ -6,7 +6,7 @@
 use super::Requests;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::{LocalRead, Merged, Read, Target, read_reply};
 use crate::message::{FoundMembers, Lsn, Reply};
 use crate::peer::env::Cx;
@@ -26,8 +26,7 @@ impl Requests {
         read: &Read,
         merged: &Merged,
     ) {
-        let mut is_confirmed = read.is_unanimous() && merged.stood_in == 0;
-        mutant!(CountUnconfirmed, is_confirmed = true);
+        let is_confirmed = unless_mutant!(CountUnconfirmed, read.is_unanimous() && merged.stood_in == 0, true);
 
         match &mut params.mode {
             _ if is_confirmed && let ReplyTo::Write(write) = params.to => {

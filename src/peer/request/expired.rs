@@ -3,7 +3,7 @@
 
 use super::operation::PendingWrite;
 use super::prior_read::Extent;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::{Cutoff, Intent};
 use crate::message::{Failure, KeyRead};
 use crate::peer::env::Cx;
@@ -25,13 +25,12 @@ pub(super) fn needs_room(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry
 #[inline]
 pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry: &Entry) -> DotSet {
     // A peer with a slower clock would add the old count to the new one, and its EXPIRE would keep both.
-    let mut is_new_counter =
+    let is_new_counter =
         write.kept == Some(KeyRead::MISSING) && matches!(&write.intent, Intent::Increment { path, .. } if path.is_root());
-    mutant!(ExpiredCountKept, is_new_counter = false);
 
     let has_read =
         matches!(write.intent, Intent::Changes(_) | Intent::Increment { .. }) && write.has_read_majority(Extent::WholeKey);
-    if (is_new_counter || has_read)
+    if (unless_mutant!(ExpiredCountKept, is_new_counter, false) || has_read)
         && has_expired_versions(cx, store, write)
         && let Some(time) = cx.checked_time()
     {

@@ -4,7 +4,7 @@ use super::Requests;
 use super::admit::{check_clock, deadline, unconfirmed};
 use super::operation::{ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::{Merged, Target, read_reply};
 use crate::message::{Failure, Found, Reply};
 use crate::peer::env::Cx;
@@ -51,9 +51,8 @@ impl Requests {
 pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId, key: &Bytes, merged: &Merged, lww: bool) {
     // Expiry changes no hash, so a live value that a fast clock has hidden would never be delivered.
     let expiries = merged.entry.expiries();
-    let mut hides_values = merged.entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
-    mutant!(FeedTrustsOwnClock, hides_values = false);
-    if hides_values && cx.checked_time().is_none() {
+    let hides_values = merged.entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
+    if unless_mutant!(FeedTrustsOwnClock, hides_values, false) && cx.checked_time().is_none() {
         return cx.outgoing.feed_reads.push(FeedRead { feed, value: None });
     }
 

@@ -9,7 +9,7 @@ use super::admit::deadline;
 use super::hedge::probe_slow_owners;
 use super::operation::{ActiveOperation, Machine, ReplyTo, send_reply};
 use super::pending_transaction::{CallLock, PendingCall};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::consensus::{ConsensusMessage, Proposal};
 use crate::limits::SILENCE_MS;
 use crate::message::forwarding::{ForwardBody, ForwardMessage, LockUse};
@@ -97,9 +97,8 @@ impl Requests {
     ) -> Option<(u64, u64)> {
         let Request::Write(PlainWrite { key, retry, .. }) = request else { return None };
 
-        let mut retry = retry.as_mut();
-        mutant!(ForwardUnrecorded, retry = retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))));
-        let retry = retry?;
+        let retry = retry.as_mut();
+        let retry = unless_mutant!(ForwardUnrecorded, retry, retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))))?;
         match (self.first_coordinator(cx.cluster, replica, retry), cx.cluster.links().get(&target)) {
             (Some(first), _) => {
                 self.dedup.pin_forward(retry.session, retry.number);
@@ -271,8 +270,11 @@ impl Requests {
 
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let has_failed = |kind| matches!(&reply, Reply::Failed(failure) if failure.kind == kind);
-        let mut lacks_space = forwarding.is_write() && (has_failed(FailureKind::Storage) || has_failed(FailureKind::OutOfMemory));
-        mutant!(FullOwnerFailsWrite, lacks_space = false);
+        let lacks_space = unless_mutant!(
+            FullOwnerFailsWrite,
+            forwarding.is_write() && (has_failed(FailureKind::Storage) || has_failed(FailureKind::OutOfMemory)),
+            false
+        );
         let is_unavailable = has_failed(FailureKind::Unavailable) || lacks_space;
         let has_time = self.operations.get(&id).is_some_and(|operation| cx.now.monotonic_ms < operation.deadline_ms);
         let is_awaited = || self.operations.get(&id).is_some_and(|operation| !operation.to.is_abandoned(cx));
@@ -326,8 +328,7 @@ impl Requests {
         }
 
         // The member may have applied a write before it went down.
-        let mut may_repeat = !forwarding.is_write();
-        mutant!(ForwardTwice, may_repeat = true);
+        let may_repeat = unless_mutant!(ForwardTwice, !forwarding.is_write(), true);
         if !(may_repeat && self.forward_to_next(cx, id)) {
             self.end_without_quorum(cx, replica, id);
         }

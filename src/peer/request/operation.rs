@@ -11,7 +11,7 @@ use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::scan::send_scan;
 use super::{Diverted, Requests};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::BriefReply;
@@ -451,9 +451,8 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
         ReplyTo::Update(id) => cx.outgoing.answers.push(after, (id, reply.into())),
         ReplyTo::Peer(member, operation) => {
             cx.outgoing.end_handover(member, operation, after);
-            let mut needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
-            mutant!(DelegateKeepsClock, needs_clock = false);
-            let clock = needs_clock.then(|| cx.clock.next(cx.now.wall_ms));
+            let needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
+            let clock = unless_mutant!(DelegateKeepsClock, needs_clock, false).then(|| cx.clock.next(cx.now.wall_ms));
             cx.outbox.push(Effect::send(member, ForwardMessage { id: operation, clock, body: ForwardBody::Reply(reply) }, after));
         }
         ReplyTo::Scan(_) | ReplyTo::Feed(_) | ReplyTo::Write(_) | ReplyTo::Nowhere => {

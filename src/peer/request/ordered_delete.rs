@@ -9,7 +9,7 @@ use super::operation::{Caller, PendingWrite, send_reply};
 use super::prepare::NotPrepared;
 use super::prior_read::{Extent, PriorRead};
 use super::{Diverted, Requests};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::{Acknowledged, Draft, Intent, RecordedWrite, View};
 use crate::message::operation::Edit;
 use crate::message::{
@@ -71,10 +71,8 @@ impl PendingWrite {
 
         let target = self.intent.target().cloned().unwrap_or_default();
         if self.deleted_amounts(entry).next().is_some() {
-            let mut is_counter =
-                subtree(entry.live(), &target).iter().all(|version| version.path == target || version.is_key_expiry());
-            mutant!(CountedDocumentUnordered, is_counter = true);
-            if is_counter {
+            let is_counter = subtree(entry.live(), &target).iter().all(|version| version.path == target || version.is_key_expiry());
+            if unless_mutant!(CountedDocumentUnordered, is_counter, true) {
                 return Ok(None);
             }
             if self.reported.is_none() {

@@ -17,7 +17,7 @@ use super::prior_read::{Extent, PriorRead, live_majority};
 use super::retry::plan_retry;
 use super::write::{WriteRound, paces_uploads};
 use super::{Diverted, Requests, expired};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Lifetime, Plan, PrepareError, View, Write, WriteConcern};
 use crate::limits::{EXPIRY_CHANGE_MS_MAX, OBJECT_LINGER_MS};
 use crate::message::operation::Edit;
@@ -250,8 +250,8 @@ impl Requests {
         // A retry reuses the dots of its first attempt, or an increment would count twice. Only a delete with a context is drafted
         // again: it removes nothing outside that context, so repeating it is harmless.
         let is_increment = matches!(pending.intent, Intent::Increment { .. });
-        let mut is_repeated = pending.repeated_delete().is_some();
-        mutant!(IncrementAgain, is_repeated |= is_increment);
+        let is_repeated_delete = pending.repeated_delete().is_some();
+        let is_repeated = unless_mutant!(IncrementAgain, is_repeated_delete, is_repeated_delete || is_increment);
         if !is_repeated && let Some(first_attempt) = &pending.first_attempt {
             return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None, merged: None });
         }
@@ -369,11 +369,11 @@ impl Requests {
             }
 
             // Only a transaction is ordered with the collector, which may be about to retire a large object.
-            let mut has_object = entry.live().iter().any(|version| Manifest::stored_in(version).is_some());
-            mutant!(ExpireRevives, has_object = false);
+            let has_object =
+                unless_mutant!(ExpireRevives, entry.live().iter().any(|version| Manifest::stored_in(version).is_some()), false);
             // An eviction that has already read the key would delete it in spite of a plain write.
-            let mut leaves_cache = pending.expires_at.is_never() && self.eviction_policy.covers(key);
-            mutant!(PersistRacesEviction, leaves_cache = false);
+            let leaves_cache =
+                unless_mutant!(PersistRacesEviction, pending.expires_at.is_never() && self.eviction_policy.covers(key), false);
             if has_object || leaves_cache {
                 return Err(NotPrepared::NeedsTransaction);
             }

@@ -3,7 +3,7 @@
 use super::Requests;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::Intent;
 use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::Cluster;
@@ -86,8 +86,7 @@ impl Requests {
             }
             None => ReadMode::Value,
         };
-        let mut is_strict = !matches!(kind, PriorRead::Of(_));
-        mutant!(ExpireSloppy, is_strict = false);
+        let is_strict = unless_mutant!(ExpireSloppy, !matches!(kind, PriorRead::Of(_)), false);
 
         // The write needs the rest of its time.
         let deadline_ms =

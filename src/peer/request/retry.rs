@@ -3,7 +3,7 @@
 use super::Requests;
 use super::operation::{Machine, PendingWrite, send_reply};
 use super::prepare::{as_view, clock_for};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::{Draft, FirstAttempt, Plan, ReceiptContext, RecordedWrite};
 use crate::message::plain_write::WriteDigest;
 use crate::message::{DotFilter, DotReport, Failure, FailureKind, Lsn, OperationId, Reply, Retry};
@@ -135,8 +135,7 @@ pub(super) fn plan_retry(
     let key_id = (partition, key);
     let live: DotSet = entry.dots().collect();
     let is_lost = |dot: Dot| !live.contains(dot) && replica.losses().may_have_lost(&key_id, dot);
-    let mut has_lost_dot = first_attempt.dots().into_iter().any(is_lost);
-    mutant!(LossesForgotten, has_lost_dot = false);
+    let has_lost_dot = unless_mutant!(LossesForgotten, first_attempt.dots().into_iter().any(is_lost), false);
     if has_lost_dot {
         // The version is missing without having been superseded.
         let message = format!(

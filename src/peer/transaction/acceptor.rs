@@ -1,6 +1,6 @@
 //! The replica's side of a round: votes and reads. Every response waits until the state behind it is synced, in every sync mode.
 
-use crate::broken::{invariant, mutant};
+use crate::broken::{invariant, mutant, unless_mutant};
 use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadResponse, TentativeReply};
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
@@ -75,12 +75,10 @@ fn takes_batch(cluster: &Cluster, replica: &mut Replica, id: PartitionId, ballot
 /// final reply decides.
 pub(super) fn learn(cx: &mut Cx<'_>, store: &mut Store, TentativeReply { partition, epoch, ballot, id, outcome }: TentativeReply) {
     let partition = PartitionId(partition);
-    let mut counts = cx.cluster.epoch() == Some(epoch) && cx.cluster.is_holder(partition) && is_voter(store, partition);
-    mutant!(NonVoterLearns, counts = true);
-    let mut has_voted = store.register(partition).has_just_accepted(ballot);
-    mutant!(SenderLearnsWithoutVote, has_voted = true);
+    let counts = cx.cluster.epoch() == Some(epoch) && cx.cluster.is_holder(partition) && is_voter(store, partition);
+    let has_voted = unless_mutant!(SenderLearnsWithoutVote, store.register(partition).has_just_accepted(ballot), true);
 
-    if counts && has_voted {
+    if unless_mutant!(NonVoterLearns, counts, true) && has_voted {
         let reply = ConsensusMessage::Forwarded { id, outcome };
         mutant!(SenderLearnsUnsynced, cx.send_consensus([cx.cluster.me()], reply.clone()));
         respond(cx, store, partition, cx.cluster.me(), reply);

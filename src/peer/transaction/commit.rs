@@ -1,6 +1,6 @@
 //! The commit of a chosen batch: each delta is applied like any replicated write, but synced, and never stored as a hint.
 
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::consensus::{Batch, Votes};
 use crate::membership::Route;
 use crate::message::writes::{MergeResult, ReplicatedWrite};
@@ -73,8 +73,7 @@ impl Commit {
 
     /// The acks of the last delta, once a quorum has every delta.
     pub fn result(&self, route: &Route) -> Option<Acks> {
-        let mut is_done = self.deltas.iter().all(|(_, votes)| votes.is_quorum(route));
-        mutant!(CommitOnOne, is_done |= !self.acks.is_empty());
-        is_done.then(|| self.acks.clone())
+        let is_done = self.deltas.iter().all(|(_, votes)| votes.is_quorum(route));
+        unless_mutant!(CommitOnOne, is_done, is_done || !self.acks.is_empty()).then(|| self.acks.clone())
     }
 }

@@ -4,7 +4,7 @@
 //! if the queue is long, because only that peer can restart the timeout after the wait.
 
 use super::Transactions;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::consensus::ConsensusMessage;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::{LockId, LockNeed};
@@ -46,8 +46,7 @@ impl Transactions {
         let LockWaits { new, waiting, due_ms } = &mut self.lock_waits;
         for (call, need) in new.drain(..) {
             let id = locks.acquire_for_transaction(cx, &call.transaction, need);
-            let mut may_time_out = matches!(call.caller, Caller::Peer(..));
-            mutant!(AttemptOutwaitsTimeout, may_time_out = false);
+            let may_time_out = unless_mutant!(AttemptOutwaitsTimeout, matches!(call.caller, Caller::Peer(..)), false);
             if may_time_out {
                 due_ms.insert(id, cx.now.monotonic_ms + PATIENCE_MS);
             }

@@ -34,7 +34,7 @@ use super::request::admit::deadline;
 use super::request::forward::arrived_late;
 use super::request::pending_transaction::{CallLock, Caller, PendingCall};
 use super::request::{Diverted, Requests};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::consensus::{ConsensusMessage, FailedProposal, Proposal, ReadResponse};
 use crate::membership::Phase;
 use crate::message::lock::LockNeed;
@@ -369,8 +369,11 @@ impl Transactions {
     /// True if this peer has copied the registers that the phase requires, and has no call that its end would cut off.
     pub fn is_phase_finished(&self, cluster: &Cluster, store: &Store) -> bool {
         // A former owner can learn the fate of its last batch only while it holds the partition.
-        let mut is_proposing = cluster.phase() == Some(Phase::Drain) && self.schedule.with_calls().any(|id| !cluster.is_owner(id));
-        mutant!(FormerProposerIgnored, is_proposing = false);
+        let is_proposing = unless_mutant!(
+            FormerProposerIgnored,
+            cluster.phase() == Some(Phase::Drain) && self.schedule.with_calls().any(|id| !cluster.is_owner(id)),
+            false
+        );
 
         self.recovery.is_phase_finished(cluster, store) && !is_proposing && !(cluster.is_departing() && self.in_flight() > 0)
     }

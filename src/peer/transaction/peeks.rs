@@ -7,7 +7,7 @@
 
 use super::acceptor::is_voter;
 use super::in_flight::InFlight;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::consensus::{ConsensusMessage, PeekRequest, PeekResponse, Votes};
 use crate::coordinator::Responsiveness;
 use crate::membership::paxos::Ballot;
@@ -113,15 +113,13 @@ impl Peeks {
         peek.votes.insert(from, is_voter);
         mutant!(PeekCountsNonVoter, peek.votes.insert(from, true));
 
-        let mut is_highest = ballot > peek.ballot;
-        mutant!(PeekTakesFirstHead, is_highest = peek.ballot.is_none());
+        let is_highest = unless_mutant!(PeekTakesFirstHead, ballot > peek.ballot, peek.ballot.is_none());
         if is_voter && is_highest {
             peek.ballot = ballot;
             peek.head = head;
         }
 
-        let mut has_quorum = peek.votes.is_read_quorum(cx.cluster.route(peek.partition));
-        mutant!(PeekWithoutMajority, has_quorum = true);
+        let has_quorum = unless_mutant!(PeekWithoutMajority, peek.votes.is_read_quorum(cx.cluster.route(peek.partition)), true);
         if !has_quorum && !is_voter {
             peek.ask_spare_owners(cx);
         }
@@ -188,8 +186,7 @@ fn live_owners(cx: &Cx<'_>, partition: PartitionId) -> Recipients {
 /// An owner's response. A vote that is not synced yet may be shown, since it follows the synced one.
 pub(super) fn answer(cluster: &Cluster, store: &Store, request: &PeekRequest) -> PeekResponse {
     let partition = PartitionId(request.partition);
-    let mut is_same_epoch = cluster.epoch() == Some(request.epoch);
-    mutant!(PeekIgnoresEpoch, is_same_epoch = true);
+    let is_same_epoch = unless_mutant!(PeekIgnoresEpoch, cluster.epoch() == Some(request.epoch), true);
 
     let votes = store.register(partition).votes();
     PeekResponse {

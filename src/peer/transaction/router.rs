@@ -5,7 +5,7 @@
 use super::Transactions;
 use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
 use super::in_flight::unknown_outcome;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::health::Purpose;
 use crate::peer::env::Cx;
@@ -71,8 +71,7 @@ impl Transactions {
     fn on_no_proposer(&mut self, cx: &mut Cx<'_>, mut call: PendingCall, refusal: Option<Failure>) {
         let cluster = cx.cluster;
         let partition = call.partition(cluster);
-        let mut may_take_effect = call.is_retry();
-        mutant!(RefusalHidesAttempt, may_take_effect = false);
+        let may_take_effect = unless_mutant!(RefusalHidesAttempt, call.is_retry(), false);
 
         if !may_take_effect {
             self.in_flight.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));

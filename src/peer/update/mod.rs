@@ -12,7 +12,7 @@ use super::request::Requests;
 use super::request::locked::{Coordinator, Locked};
 use super::request::operation::{ReplyTo, send_reply};
 use super::transaction::Transactions;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::update::{Answer, Isolation, Step, UpdateMachine};
 use crate::message::lock::{LockId, LockNeed};
 use crate::message::operation::Operation;
@@ -148,13 +148,12 @@ impl Updates {
         // It may have been cancelled.
         let Some(Running { machine, lock, locked_ms, stall_ms, .. }) = self.running.get_mut(id) else { return };
 
-        let mut may_be_wrong =
+        let may_be_wrong =
             machine.depends_on_lock() && cx.interruptions.has_outage_since(*locked_ms) && cx.cluster.members().len() > 1;
-        mutant!(PausedHolderReplies, may_be_wrong = false);
         if matches!(lock, Lock::Owner(_)) && is_returned(&answer) {
             // The grant starts the same step again.
             *lock = Lock::Own(runners.locks.acquire_for_update(cx, id, machine.key(), machine.reads()));
-        } else if may_be_wrong && matches!(answer, Answer::Written { .. }) {
+        } else if unless_mutant!(PausedHolderReplies, may_be_wrong, false) && matches!(answer, Answer::Written { .. }) {
             let message = "the write was applied, but this peer was paused meanwhile, so its reply might be wrong";
             self.finish(cx, id, Failure::new(FailureKind::Unknown, message).into());
         } else if let Some(reply) = machine.advance(answer, cx.now.wall_ms) {

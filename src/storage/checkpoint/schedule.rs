@@ -8,7 +8,7 @@ use super::global::{GlobalEncoder, GlobalState, encode_spare};
 use super::job::{StoreCheckpointFile, StoreManifest};
 use super::manifest::{Manifest, ManifestEntry, Part, checkpoint_path, spare_path};
 use super::partition::PartitionEncoder;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     CHECKPOINT_BATCH_BYTES, CHECKPOINT_BATCH_FILES, CHECKPOINT_BYTES_MIN, CHECKPOINT_LOG_RATIO, CHECKPOINT_RECORDS_MAX,
 };
@@ -396,9 +396,8 @@ impl Checkpoints {
 
     /// The manifest job, once the WAL is durable up to the LSN that the new files reflect.
     pub fn take_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> Option<StoreManifest> {
-        let Stage::Waiting { mut until } = self.stage else { return None };
-        mutant!(ManifestAhead, until = Lsn(0));
-        if until > log.progress().durable {
+        let Stage::Waiting { until } = self.stage else { return None };
+        if unless_mutant!(ManifestAhead, until, Lsn(0)) > log.progress().durable {
             return None;
         }
         Some(self.make_manifest(log, writer, parts))
@@ -458,8 +457,7 @@ impl Checkpoints {
 
         let entry = ManifestEntry { number, bytes: size, position, reflects: position };
         // The part may have changed between the steps of encoding. The file holds only the state at `position`.
-        let mut dirty_from = (self.last(part) > position).then_some(Lsn(position.0 + 1));
-        mutant!(CheckpointStepsClean, dirty_from = None);
+        let dirty_from = unless_mutant!(CheckpointStepsClean, (self.last(part) > position).then_some(Lsn(position.0 + 1)), None);
         if let Some(old) = self.pending.insert(part, PendingFile { entry, dirty_from }) {
             self.superseded.push(old.entry.number);
         }
@@ -467,8 +465,7 @@ impl Checkpoints {
     }
 
     fn make_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> StoreManifest {
-        let mut durable = log.progress().durable;
-        mutant!(ManifestAhead, durable = log.last());
+        let durable = unless_mutant!(ManifestAhead, log.progress().durable, log.last());
         let header = self.header(MANIFEST_VERSION, FileKind::Manifest, writer, durable);
 
         let files = (0..parts).map(|part| {
@@ -476,8 +473,11 @@ impl Checkpoints {
                 Some(pending) => (pending.entry, pending.dirty_from),
                 None => (self.entry(part), self.dirty.get(part)),
             };
-            let mut reflects = dirty_from.map_or(durable, |dirty_from| Lsn(dirty_from.0 - 1).min(durable));
-            mutant!(ReflectsMore, reflects = dirty_from.unwrap_or(durable).min(durable));
+            let reflects = unless_mutant!(
+                ReflectsMore,
+                dirty_from.map_or(durable, |dirty_from| Lsn(dirty_from.0 - 1).min(durable)),
+                dirty_from.unwrap_or(durable).min(durable)
+            );
             let name = part.checked_sub(1).map_or(Part::Global, |partition| Part::Partition(partition as u16));
             (name, ManifestEntry { reflects, ..entry })
         });

@@ -4,7 +4,7 @@ use super::contexts::Contexts;
 use super::expiry::{Expiry, FormerExpiries};
 use super::usage::Usage;
 use super::walk::KeyWalk;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::{DatabaseId, INTERNAL_PREFIX, Lsn, is_internal_key};
 use crate::ring::database::DATABASES_PREFIX;
 use crate::storage::meta::completeness::ReplicaCompleteness;
@@ -349,8 +349,7 @@ impl Partition {
     /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value. Returns the
     /// former trie.
     pub(super) fn clear(&mut self) -> Trie {
-        let mut issued = self.issued;
-        mutant!(DropCounter, issued = 0);
+        let issued = unless_mutant!(DropCounter, self.issued, 0);
 
         let mut trie = Trie::new();
         trie.supersede(&self.trie);

@@ -2,7 +2,7 @@
 
 use super::job::LogWrite;
 use super::writer::Log;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::limits::{IDLE_MARK_MS, LAZY_BATCH_BYTES, LAZY_BATCH_MS};
 use crate::message::{Lsn, SyncMode};
 
@@ -116,8 +116,7 @@ impl FlushPolicy {
 
     /// The next timer deadline for a log write. A write blocked on disk space needs none; it resumes when a segment is ready.
     pub fn next_write(&self, log: &Log) -> Option<u64> {
-        let mut is_blocked = log.waits_for_segment();
-        mutant!(FullSpins, is_blocked = false);
+        let is_blocked = unless_mutant!(FullSpins, log.waits_for_segment(), false);
         if log.is_writing() || is_blocked {
             return None;
         }

@@ -12,7 +12,7 @@ use super::pool::SegmentPool;
 use super::record::Record;
 use super::segment::{HEADER_BYTES, SegmentInfo};
 use super::tail::TailCache;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::limits::{RECORD_BYTES_MAX, SCRUB_STEP_BYTES};
 use crate::message::Lsn;
 use crate::storage::io::disk::DiskError;
@@ -253,9 +253,7 @@ impl Log {
         let flight = self.in_flight.take().expect("a batch is in flight");
         assert!(flight.last == done.last && flight.sync == done.sync, "the completed batch must be the one in flight");
 
-        let mut result = done.result;
-        mutant!(FailureIgnored, result = Ok(()));
-        if let Err(error) = result {
+        if let Err(error) = unless_mutant!(FailureIgnored, done.result, Ok(())) {
             self.failed = true;
             self.in_flight = Some(flight);
             return Err(error);

@@ -13,7 +13,7 @@
 //!                                  128  ...   zeros, up to 4,096
 //! ```
 
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::message::Lsn;
 use crate::ring::{ClusterId, MemberId};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
@@ -232,11 +232,7 @@ fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskErr
     };
 
     disk.write_at(&file, 0, &encode(&identity))?;
-    let mut must_sync = true;
-    mutant!(IdentityUnsynced, must_sync = false);
-    if must_sync {
-        disk.sync(&file)?;
-    }
+    unless_mutant!(IdentityUnsynced, disk.sync(&file)?, ());
 
     if fresh {
         disk.sync_dir("")?;

@@ -1,7 +1,7 @@
 //! Finds and drops expired versions.
 
 use super::{Store, StoreError};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::ring::PartitionId;
 use crate::storage::index::partition::Partition;
 use crate::storage::index::walk::KeyWalk;
@@ -118,8 +118,11 @@ impl Store {
         let was_emptied = entry.has_only_key_expiries();
         let is_all_gone = is_plain || was_emptied;
         let is_gone = |version: &&Version| is_all_gone || expiries.obsolete_at(entry.live(), version).has_passed(by_ms);
-        let mut gone: DotSet = entry.live().iter().filter(is_gone).map(|version| version.dot).collect();
-        mutant!(ExpireAll, gone = entry.live().iter().map(|version| version.dot).collect());
+        let gone: DotSet = unless_mutant!(
+            ExpireAll,
+            entry.live().iter().filter(is_gone).map(|version| version.dot).collect(),
+            entry.live().iter().map(|version| version.dot).collect()
+        );
         if gone.is_empty() {
             return Ok(0);
         }

@@ -7,7 +7,7 @@
 //! memory and in checkpoints, so only replay reads their records. They are folded into a new record once they outweigh the old one.
 
 use super::{ApplyOutcome, KeyState, Store, StoreError};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
@@ -84,8 +84,7 @@ impl Store {
             None => (received, Bytes::copy_from_slice(incoming)),
             Some(hint) => {
                 let stored = self.entry_of(hint)?;
-                let mut merged = stored.clone();
-                mutant!(HintOverwritten, merged = Entry::default());
+                let mut merged = unless_mutant!(HintOverwritten, stored.clone(), Entry::default());
                 merged.merge(received);
 
                 let is_new = merged.live() != stored.live() || merged.context() != stored.context();

@@ -6,7 +6,7 @@
 
 use super::read::LookupHint;
 use super::{ApplyOutcome, KeyState, Pieces, Store};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::Lsn;
 use crate::message::writes::{MergeResult, MergedWrite};
 use crate::ring::PartitionId;
@@ -105,11 +105,10 @@ impl Store {
             knows_context &= state.clock().contains_interval(&interval);
         })?;
 
-        let mut has_same_base = result.is_some_and(|result| result.base_digest == slot.map_or(0, |slot| slot.hash));
-        mutant!(InstallOverOtherBase, has_same_base = true);
+        let has_same_base = result.is_some_and(|result| result.base_digest == slot.map_or(0, |slot| slot.hash));
         mutant!(PlainOverwrites, replaces_key |= only_dot.is_some());
         let (summary, new_dots, newest) = match (result, &plain) {
-            (Some(result), _) if has_same_base => {
+            (Some(result), _) if unless_mutant!(InstallOverOtherBase, has_same_base, true) => {
                 let expiry = Expiry::new(result.first_expiry, result.hidden_at);
                 (EntrySummary { hash: result.digest, expiry, root: None }, &result.new_dots[..], result.newest)
             }
@@ -120,13 +119,12 @@ impl Store {
         };
 
         // An explicit context may have superseded a new dot already.
-        let mut has_context = !state.contexts().is_empty() && state.contexts().get(key).is_some();
-        mutant!(InstallDropsOwnContext, has_context = false);
+        let has_context =
+            unless_mutant!(InstallDropsOwnContext, !state.contexts().is_empty() && state.contexts().get(key).is_some(), false);
         // What the clock lacks of the write's context must be kept with the key.
         mutant!(InstallDropsWritesContext, knows_context = true);
         // A dot that is in the clock may have been deleted since. Writing it again would revive it.
-        let mut is_new = !new_dots.iter().any(|dot| state.clock().contains(*dot));
-        mutant!(InstallRevives, is_new = true);
+        let is_new = unless_mutant!(InstallRevives, !new_dots.iter().any(|dot| state.clock().contains(*dot)), true);
         if has_context || !knows_context || !is_new {
             return None;
         }

@@ -1,7 +1,7 @@
 //! Runs checkpoints, compaction and scrubbing against the rest of the store.
 
 use super::Store;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::schedule::Snapshot;
 use crate::storage::io::disk::DiskError;
@@ -45,8 +45,7 @@ impl Store {
         }
 
         // The checkpoint points only to `Entry` records, and replay skips the deltas before it, so write collections back first.
-        let mut written_back = part;
-        mutant!(CheckpointDropsDeltas, written_back = 0);
+        let written_back = unless_mutant!(CheckpointDropsDeltas, part, 0);
         let is_in_part = |partition: PartitionId| usize::from(partition.0) + 1 == written_back;
         // Collections that keep changing have to be written back in the step that takes the snapshot.
         self.write_back_idle(is_in_part, self.checkpoints.batch_start(), budget);

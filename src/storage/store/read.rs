@@ -3,7 +3,7 @@
 use super::last_read::Afterwards;
 use super::{Store, StoreError};
 use crate::base::prefetch::{prefetch, prefetch_bytes};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::Lsn;
 use crate::ring::PartitionId;
@@ -297,8 +297,7 @@ impl Store {
     }
 
     fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Lsn) {
-        let mut position = self.unsynced.removal_of(partition, key);
-        mutant!(AbsentEarly, position = None);
+        let position = unless_mutant!(AbsentEarly, self.unsynced.removal_of(partition, key), None);
         let position = position.unwrap_or_default().max(self.index.partition(partition).clock_lsn());
         (Entry::from_sorted(Versions::new(), self.index.context(partition, key)), position)
     }

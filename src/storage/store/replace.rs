@@ -4,7 +4,7 @@
 
 use super::collections::{VERSION_BYTES, expiry_of};
 use super::{ApplyOutcome, KeyState, Store, StoreError};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::ring::PartitionId;
 use crate::storage::cache::collections::Collection;
@@ -81,9 +81,8 @@ impl Store {
         incoming: &Bytes,
     ) -> Result<Option<Box<Replacement>>, StoreError> {
         let Some((unpacker, context)) = Unpacker::if_larger(incoming, self.steps.keys) else { return Ok(None) };
-        let mut is_superseded = self.is_superseded(partition, key, &context)?;
-        mutant!(ReplacementDropsUnseen, is_superseded = self.is_collection(partition, key));
-        if !is_superseded {
+        let is_superseded = self.is_superseded(partition, key, &context)?;
+        if !unless_mutant!(ReplacementDropsUnseen, is_superseded, self.is_collection(partition, key)) {
             return Ok(None);
         }
         let Some(replaces) = self.index.location(partition, key) else { return Ok(None) };

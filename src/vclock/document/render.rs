@@ -7,7 +7,7 @@ pub(super) mod winner;
 use super::copies;
 use super::json::write_string;
 use super::members::Members;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::vclock::path::segment_name;
 use crate::vclock::version::Version;
 use crate::vclock::whole::{losers_above, may_have_rivals_above};
@@ -223,10 +223,9 @@ impl Renderer {
         Some(candidate)
     }
 
-    fn expiry_of(&self, versions: &[&Version], mut expiry: ExpiryOf) -> ExpiresAt {
-        mutant!(KeyExpiresEarly, expiry = ExpiryOf::FirstPart);
+    fn expiry_of(&self, versions: &[&Version], expiry: ExpiryOf) -> ExpiresAt {
         let expiries = versions.iter().map(|version| self.expiries.of(version));
-        match expiry {
+        match unless_mutant!(KeyExpiresEarly, expiry, ExpiryOf::FirstPart) {
             ExpiryOf::FirstPart => expiries.min().unwrap_or(ExpiresAt::NEVER),
             ExpiryOf::WholeValue => expiries.max().unwrap_or(ExpiresAt::NEVER),
         }

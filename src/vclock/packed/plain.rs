@@ -1,7 +1,7 @@
 //! The encoding of plain entries: a single version at the root path.
 
 use super::{EXPIRY, FORM, KIND, LIVES, PLAIN, PLAIN_CONTEXT, PackError, VersionRef, is_general_form, kind_of};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::vclock::Whole;
 use crate::vclock::dot_set_codec::{each_interval, with_encoded};
 use crate::vclock::varint::{encoded_len, put, take_bytes, take_count};
@@ -162,8 +162,7 @@ pub(super) fn pack_root_version(version: &Version, context: &DotSet, omit_values
 
 fn encode(VersionRef { dot, kind, value, time, expires_at, life, .. }: VersionRef<'_>, context: &DotSet, out: &mut Vec<u8>) {
     let form = if context.is_empty() { PLAIN } else { PLAIN_CONTEXT };
-    let mut has_expiry = !expires_at.is_never();
-    mutant!(ExpiryUnpacked, has_expiry &= context.is_empty());
+    let has_expiry = unless_mutant!(ExpiryUnpacked, !expires_at.is_never(), !expires_at.is_never() && context.is_empty());
     let tag = form | kind as u8 | if has_expiry { EXPIRY } else { 0 } | if life == Life::OWN { 0 } else { LIVES };
     let header_bytes = header_bytes(tag);
 

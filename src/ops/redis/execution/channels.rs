@@ -2,7 +2,7 @@
 
 use super::database::{Database, Mode};
 use crate::auth::Action;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::message::channel::{ChannelCall, Published};
 use crate::message::reserved_channels::is_notification_channel;
 use crate::message::{DatabaseId, INTERNAL_PREFIX};
@@ -33,11 +33,8 @@ impl<B: RedisBackend> Database<B> {
             payload: Bytes::copy_from_slice(payload),
             database: self.database_of_channel(&shard_name(channel).unwrap_or_else(|| channel.clone())),
         };
-        let mut mode = &self.mode;
-        mutant!(PublishedBeforeCommit, mode = &Mode::Direct);
-
         let count = || ChannelCall::CountReceivers(vec![channel.clone()]);
-        let call = match mode {
+        let call = match unless_mutant!(PublishedBeforeCommit, &self.mode, &Mode::Direct) {
             Mode::Staged(staging) => staging.publish(message).map(|()| count())?,
             Mode::Serial(workspace) => workspace.borrow_mut().publish(message).map(|()| count())?,
             _ => ChannelCall::Publish(vec![message]),

@@ -6,7 +6,7 @@
 
 use super::database::Database;
 use crate::abandonment::{Requester, SharedRequester};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::RESP_COMBINED_BYTES_MAX;
 use crate::message::lock::LockMode;
 use crate::message::operation::Operation;
@@ -187,16 +187,14 @@ impl<J: Job> Leader<'_, J> {
         let requesters = Arc::new(requesters);
 
         let result = db.backend.on_behalf_of(requesters.clone(), J::run_all(&locked, keys, &jobs)).await;
-        let mut all = match result.map_err(Into::<Response>::into) {
+        let all = match result.map_err(Into::<Response>::into) {
             Ok(all) => all,
             // The other clients still wait, so their jobs run alone.
             Err(error) if error.is_unavailable() && requesters.has_given_up() => Vec::new(),
             Err(error) if is_common(&error) => vec![error; jobs.len()],
             Err(_) => Vec::new(),
         };
-
-        mutant!(CombinedRepliesEqual, all = all.iter().map(|_| all[0].clone()).collect());
-        replies.replace(all);
+        replies.replace(unless_mutant!(CombinedRepliesEqual, all, all.iter().map(|_| all[0].clone()).collect()));
         None
     }
 }

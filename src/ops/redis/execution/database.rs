@@ -9,7 +9,7 @@ use super::quorums::Quorums;
 use super::staging::StagingArea;
 use super::watch::Watches;
 use super::workspace::{Lookups, Workspace};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::lock::LockNeed;
 use crate::message::operation::Operation;
 use crate::message::values::BriefReply;
@@ -78,8 +78,7 @@ impl<B: RedisBackend> Backend for Database<B> {
 
     /// A transaction that writes shares the locks of its keys with other transactions, unless the command has them already.
     async fn transact(&self, transaction: TransactionRequest) -> TransactionResult {
-        let mut needs_lock = !transaction.is_read_only();
-        mutant!(TransactionUnlocked, needs_lock = false);
+        let needs_lock = unless_mutant!(TransactionUnlocked, !transaction.is_read_only(), false);
 
         match &self.mode {
             Mode::Staged(staging) => staging.transact(transaction),
@@ -218,8 +217,11 @@ impl<B: RedisBackend> Database<B> {
             _ => {}
         }
 
-        let mut consistency = if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy };
-        mutant!(LinearizableReadPlain, consistency = Consistency::Sloppy);
+        let consistency = unless_mutant!(
+            LinearizableReadPlain,
+            if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy },
+            Consistency::Sloppy
+        );
 
         let mut read = Read { part, consistency, ..read_of(key) };
         if consistency != Consistency::Linearizable {

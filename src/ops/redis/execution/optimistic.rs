@@ -13,7 +13,7 @@ use super::database::{Database, Mode};
 use super::staging::StagingArea;
 use super::watch::Watched;
 use super::workspace::Lookups;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyResult, KeyStep, StepWrite, TransactionRequest, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
@@ -134,16 +134,14 @@ pub(crate) async fn run<B: RedisBackend, T>(
     };
 
     while unconfirmed.is_some() || attempts.next(db.runtime()).await {
-        let mut is_confirmed = unconfirmed.is_none();
-        mutant!(UnconfirmedSnapshot, is_confirmed = true);
+        let is_confirmed = unless_mutant!(UnconfirmedSnapshot, unconfirmed.is_none(), true);
         let snapshot = match unconfirmed.take() {
             Some(snapshot) => snapshot,
             None => read(db, keys, &sample).await?,
         };
 
-        let mut is_tripped = snapshot.iter().any(|(key, read)| watched.get(key).is_some_and(|tag| read.previous_etag != *tag));
-        mutant!(WatchIgnored, is_tripped = false);
-        if is_tripped {
+        let is_tripped = snapshot.iter().any(|(key, read)| watched.get(key).is_some_and(|tag| read.previous_etag != *tag));
+        if unless_mutant!(WatchIgnored, is_tripped, false) {
             return Err(NotRun::Tripped);
         }
 

@@ -1,7 +1,7 @@
 //! Replaces the backend while the commands of a block run on a copy of their keys, and records their writes.
 
 use super::workspace::Lookups;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::DryRun;
 use crate::evaluate::Evaluation;
 use crate::limits::{RESP_STAGED_MESSAGE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
@@ -314,8 +314,8 @@ impl StagingArea {
             let Some(StepWrite::Edit(edit)) = &mut step.write else { continue };
             let earlier = || changes_of(&writes, &step.key);
             // All members then share one expiry. Only the commit knows it, since a TTL counts from the proposer's clock.
-            let mut has_set_expiry = earlier().any(|change| matches!(change, Change::Expire | Change::Put(_)));
-            mutant!(BlockPinsOwnTtl, has_set_expiry = false);
+            let has_set_expiry =
+                unless_mutant!(BlockPinsOwnTtl, earlier().any(|change| matches!(change, Change::Expire | Change::Put(_))), false);
 
             if !has_set_expiry && earlier().any(removes_members) {
                 self.pin_expiry(&step.key, edit);

@@ -4,7 +4,7 @@ use super::combine::{Groups, Job};
 use super::database::Database;
 use super::quorums::Quorums;
 use crate::base::concurrent::for_each_concurrent;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::lock::LockMode;
 use crate::message::operation::{Operation, OperationError, OperationResult, Outcome};
@@ -105,8 +105,11 @@ impl<B: RedisBackend> Database<B> {
 
     async fn update_unordered(&self, key: &Bytes, operation: Operation) -> CommandResult {
         // A change of expiry applies to every acknowledged write, which a stale replica may lack.
-        let mut needs_majority = matches!(operation, Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist);
-        mutant!(MinorityChangesExpiry, needs_majority = false);
+        let needs_majority = unless_mutant!(
+            MinorityChangesExpiry,
+            matches!(operation, Operation::ExpireAfter(_) | Operation::ExpireAt { .. } | Operation::Persist),
+            false
+        );
         let quorums = if needs_majority { Quorums::default() } else { self.listener.policy.quorums };
 
         match self.send_update(key, operation.clone(), Locking::Unordered, quorums).await {
@@ -114,11 +117,11 @@ impl<B: RedisBackend> Database<B> {
                 // Its write is a transaction, so the increments at several peers can overlap.
                 let locked = self.lock([key.clone()], LockMode::Shared).await;
                 // A transaction reads any majority, so this read first repairs the owners that lack this site's string.
-                let mut needs_repair = true;
-                mutant!(IncrementMissesLocalString, needs_repair = false);
-                if needs_repair {
-                    locked.with_quorums(Quorums::default()).peek(key, Part::Whole).await?;
-                }
+                unless_mutant!(
+                    IncrementMissesLocalString,
+                    _ = locked.with_quorums(Quorums::default()).peek(key, Part::Whole).await?,
+                    ()
+                );
                 reply(locked.send_update(key, operation, Locking::Held, Quorums::default()).await)
             }
             result => reply(result),

@@ -4,7 +4,7 @@
 //! later one empties its cache. So a peer that has missed a flush cannot pass a flushed script to one that knows of the flush.
 
 use super::cache::{Script, is_digest};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::execution::database::Database;
 use crate::ops::redis::inquiry::message::{Answer, Question};
@@ -164,8 +164,7 @@ fn adopt(engine: &Engine, epoch: u64, sources: &[Bytes], wanted: &mut BTreeSet<B
     let mut cache = engine.scripts();
     cache.advance_to(epoch);
 
-    let mut predates_flush = epoch < cache.epoch();
-    mutant!(FlushedScriptAdopted, predates_flush = false);
+    let predates_flush = unless_mutant!(FlushedScriptAdopted, epoch < cache.epoch(), false);
     if predates_flush {
         return;
     }

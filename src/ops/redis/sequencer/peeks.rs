@@ -4,7 +4,7 @@
 
 use super::queue::Queue;
 use super::request::Request;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::Failure;
 use crate::ops::journal::Journal;
 use crate::ops::redis::backend::RedisBackend;
@@ -56,9 +56,8 @@ impl<'a> Peeks<'a> {
     /// A peek that has not left yet. An earlier one could miss a write that has been acknowledged since.
     pub fn unsent(&mut self) -> &mut Peek<'a> {
         let last = self.all.back().map(|peek| &peek.state);
-        let mut may_join = matches!(last, Some(PeekState::Unsent));
-        mutant!(ReadJoinsSentPeek, may_join |= matches!(last, Some(PeekState::InFlight { .. })));
-        if !may_join {
+        let is_unsent = matches!(last, Some(PeekState::Unsent));
+        if !unless_mutant!(ReadJoinsSentPeek, is_unsent, is_unsent || matches!(last, Some(PeekState::InFlight { .. }))) {
             self.all.push_back(Peek { reads: Vec::new(), is_awaited: false, state: PeekState::Unsent });
         }
         self.all.back_mut().expect("there is a last peek")

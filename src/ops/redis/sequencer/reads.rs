@@ -9,7 +9,7 @@ use super::peeks::{PeekState, Peeks};
 use super::queue::Queue;
 use super::request::{Request, Senders};
 use super::view::View;
-use crate::broken::{invariant, mutant};
+use crate::broken::{invariant, mutant, unless_mutant};
 use crate::message::Failure;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::response::Response;
@@ -37,8 +37,8 @@ impl<'a> OwnAppend<'a> {
         mutant!(ReadPassesOwnAppend, return false);
         mutant!(ReadAwaitsAnyAppend, return true);
         let changed = self.changed.get_or_init(|| {
-            let mut flushes = self.effects.iter().any(|effect| matches!(effect, Effect::Flush));
-            mutant!(ReadPassesOwnFlush, flushes = false);
+            let flushes =
+                unless_mutant!(ReadPassesOwnFlush, self.effects.iter().any(|effect| matches!(effect, Effect::Flush)), false);
             if flushes { None } else { Some(self.effects.iter().flat_map(Effect::keys).map(|name| &name[..]).collect()) }
         });
         changed.as_ref().is_none_or(|changed| read.program.key_names().any(|name| changed.contains(name)))
@@ -54,13 +54,10 @@ pub(super) fn admit(requests: Vec<Request>, peeks: &mut Peeks<'_>, queue: &mut Q
     let others = requests.iter().filter(|request| !request.is_keyed_read);
     let in_rounds = Senders::from_iter(queue.all().chain(others));
     let none = Senders::default();
-    let mut overtaking = &in_rounds;
-    mutant!(WritePassesRead, overtaking = &none);
-    defer_reads_of(overtaking, peeks, queue);
+    defer_reads_of(unless_mutant!(WritePassesRead, &in_rounds, &none), peeks, queue);
 
     for request in requests {
-        let mut needs_round = in_rounds.contains(&request);
-        mutant!(ReadPassesWrite, needs_round = !request.is_keyed_read);
+        let needs_round = unless_mutant!(ReadPassesWrite, in_rounds.contains(&request), !request.is_keyed_read);
         if needs_round {
             queue.defer([request]);
         } else {

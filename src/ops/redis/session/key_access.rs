@@ -6,7 +6,7 @@
 //! Writes of one hash tag keep their order too, as on one node of a Redis Cluster. And a plain write waits for earlier transactions,
 //! which take longer, so that it would nearly always overtake them.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::DatabaseId;
 use crate::ring::routing_key;
 use smallvec::SmallVec;
@@ -118,9 +118,12 @@ impl KeyAccess {
                 *usage != Usage::Read
             }
             (KeyAccess::Keys { hashes, tags, usage }, KeyAccess::Keys { hashes: later, tags: later_tags, usage: later_usage }) => {
-                let mut would_overtake = (*usage, *later_usage) == (Usage::Transaction, Usage::PlainWrite)
-                    || tags.iter().any(|tag| later_tags.contains(tag));
-                mutant!(WriteOvertakesWrite, would_overtake = false);
+                let would_overtake = unless_mutant!(
+                    WriteOvertakesWrite,
+                    (*usage, *later_usage) == (Usage::Transaction, Usage::PlainWrite)
+                        || tags.iter().any(|tag| later_tags.contains(tag)),
+                    false
+                );
 
                 let is_read_only = (*usage, *later_usage) == (Usage::Read, Usage::Read);
                 would_overtake || (!is_read_only && hashes.iter().any(|hash| later.contains(hash)))

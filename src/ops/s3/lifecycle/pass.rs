@@ -2,7 +2,7 @@
 
 use super::{Candidate, Lifecycle, Pass, SKEW_MARGIN_MS, Stage, checked_time};
 use crate::base::concurrent::for_each_concurrent;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
 use crate::message::operation::Edit;
 use crate::message::{Condition, KeyStep, TransactionRequest};
@@ -100,17 +100,15 @@ impl<B: S3Backend> Bucket<B> {
 
         // A plain read can return a write in flight, which the read of its time may then miss.
         let Some(mut object) = self.read_undated(&key, Consistency::Linearizable).await? else { return Ok(false) };
-        let Some(mut stored_ms) = self.stored_ms(&key, &object).await? else { return Ok(false) };
-        mutant!(LifecycleTrustsWriter, stored_ms = 0);
-        object.attributes.modified_ms = object.attributes.modified_ms.max(stored_ms);
+        let Some(stored_ms) = self.stored_ms(&key, &object).await? else { return Ok(false) };
+        object.attributes.modified_ms = object.attributes.modified_ms.max(unless_mutant!(LifecycleTrustsWriter, stored_ms, 0));
 
         // The rules are read last, and the delete is not retried, so none starts long after its rule was removed.
         if !self.is_still_due(|configuration, time| has_expired(configuration, name, &object, time)).await? {
             return Ok(false);
         }
 
-        let mut unchanged = Condition::Matches(vec![object.version]);
-        mutant!(LifecycleDeletesBlindly, unchanged = Condition::Present);
+        let unchanged = unless_mutant!(LifecycleDeletesBlindly, Condition::Matches(vec![object.version]), Condition::Present);
         let delete = KeyStep::new(key).when(unchanged).then(Edit::DELETE_KEY);
         Ok(self.backend.transact(TransactionRequest::new([delete])).await?.succeeded())
     }
@@ -143,9 +141,8 @@ impl<B: S3Backend> Bucket<B> {
     async fn is_still_due(&self, is_due: impl Fn(&Configuration, CheckedTime) -> bool) -> Result<bool, Error> {
         let time = checked_time(&self.backend)?;
         let rules_read_at = self.backend.runtime().monotonic();
-        let mut configuration = self.current_configuration().await?;
-        mutant!(LifecycleKeepsRules, configuration = self.configuration().clone().into());
-        if !is_due(&configuration, time) {
+        let configuration = self.current_configuration().await?;
+        if !is_due(&unless_mutant!(LifecycleKeepsRules, configuration, self.configuration().clone().into()), time) {
             return Ok(false);
         }
 

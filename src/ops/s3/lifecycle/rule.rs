@@ -1,7 +1,7 @@
 //! One lifecycle rule: which objects or uploads expire, and when.
 
 use super::DAY_MS;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::ops::s3::{Attributes, Object, Tags};
 use serde::{Deserialize, Serialize};
 
@@ -69,8 +69,7 @@ impl LifecycleRule {
     /// When it expires this object, in Unix milliseconds.
     pub(super) fn expiry_ms(&self, object: Candidate<'_>) -> Option<u64> {
         // The removal of a member leaves no timestamp, so the last write of its key may be later than any that shows.
-        let mut is_age_known = !object.has_members;
-        mutant!(LifecycleAgesCollections, is_age_known = true);
+        let is_age_known = unless_mutant!(LifecycleAgesCollections, !object.has_members, true);
 
         let is_decidable = is_age_known || matches!(self.expiration, Expiration::Date(_));
         let applies = self.is_enabled && is_decidable && self.filter.matches(object);

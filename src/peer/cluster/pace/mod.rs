@@ -7,7 +7,7 @@
 mod readings;
 pub(super) mod step_back;
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     INHERITED_LOAD_MS, LOAD_MOVES_WITHIN_MS, PACE_READING_INTERVAL_MS, PROBING_MS, SLOW_LAG_US_MIN, SLOW_PACE_FACTOR,
     SLOW_SYNC_US_MIN, SLOW_WAIT_US_MIN, SUSPICIOUS_WAIT_US_MIN,
@@ -111,8 +111,7 @@ impl PaceMonitor {
         let Some(RoundTrip { ms, least_ms, is_link_idle }) = round_trip else { return false };
 
         // A long path also varies more.
-        let mut lag = micros(ms.saturating_sub(least_ms + least_ms / 4));
-        mutant!(DistanceCountsAsLag, lag = micros(ms));
+        let lag = unless_mutant!(DistanceCountsAsLag, micros(ms.saturating_sub(least_ms + least_ms / 4)), micros(ms));
         partner.lags[0].add(lag);
 
         // Regular heartbeats are too few to tell a stutter from bad luck in time. No request waits on an idle link.
@@ -138,8 +137,7 @@ impl PaceMonitor {
         self.had_partner_stepped_back = has_partner_stepped_back;
 
         // A peer near a threshold would otherwise come and go.
-        let mut leniency = if has_stepped_back { 2 } else { 1 };
-        mutant!(ReturnsAtThreshold, leniency = 1);
+        let leniency = unless_mutant!(ReturnsAtThreshold, if has_stepped_back { 2 } else { 1 }, 1);
         self.judge_syncs(leniency, now_ms);
         self.judge_lag(leniency, now_ms);
 
@@ -185,10 +183,9 @@ impl PaceMonitor {
         self.lag.record(mean.map(|_| if is_outlier { Verdict::Slow } else { Verdict::Fast }), now_ms);
 
         // If a load is too much for any one peer, each would step back in turn, and pass the clients on.
-        let mut is_lasting = self.lag.is_conclusive();
-        mutant!(StrayLagExcused, is_lasting |= is_outlier);
-        let mut is_inherited = self.has_lag_come_with_load || now_ms < self.excused_until_ms;
-        mutant!(InheritedLoadStepsBack, is_inherited = false);
+        let is_lasting = unless_mutant!(StrayLagExcused, self.lag.is_conclusive(), self.lag.is_conclusive() || is_outlier);
+        let is_inherited =
+            unless_mutant!(InheritedLoadStepsBack, self.has_lag_come_with_load || now_ms < self.excused_until_ms, false);
         if is_lasting && is_inherited {
             self.excused_until_ms = now_ms + INHERITED_LOAD_MS;
         }
@@ -217,8 +214,8 @@ impl PaceMonitor {
 }
 
 /// True if this peer's figure exceeds both a floor and that of the other owners by far. `leniency` divides both bounds.
-fn stands_out(own: u32, mut floor: u32, others: Option<u32>, leniency: u32) -> bool {
-    mutant!(PaceWithoutFloor, floor = 1);
+fn stands_out(own: u32, floor: u32, others: Option<u32>, leniency: u32) -> bool {
+    let floor = unless_mutant!(PaceWithoutFloor, floor, 1);
     others.is_some_and(|others| own >= others.saturating_mul(SLOW_PACE_FACTOR).max(floor) / leniency)
 }
 

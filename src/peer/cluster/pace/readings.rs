@@ -1,6 +1,6 @@
 //! Turns samples of a wait into a figure for other members, and into a verdict on this peer.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{RETURN_AFTER_MS_MIN, SLOW_READINGS_MIN};
 use std::collections::VecDeque;
 
@@ -95,8 +95,7 @@ impl Evidence {
         // A checkpoint ends by itself, so it gets four times as long. One that begins on a disk that is already slow does not.
         self.is_from_checkpoint = verdict == Verdict::SlowInCheckpoint && (self.is_from_checkpoint || self.is_empty());
         mutant!(CheckpointStepsBack, self.is_from_checkpoint = false);
-        let mut points = if self.is_from_checkpoint { 1 } else { POINTS };
-        mutant!(OneSlowReadingSuffices, points = SLOW_SCORE);
+        let points = unless_mutant!(OneSlowReadingSuffices, if self.is_from_checkpoint { 1 } else { POINTS }, SLOW_SCORE);
 
         self.score = (self.score + points).min(SLOW_SCORE + POINTS);
         if self.score >= LASTING_SCORE {

@@ -1,7 +1,7 @@
 //! Decides when a slow peer hands its roles to the next owners, and when it takes them back. `stages` does the handover.
 
 use super::Circumstances;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{PARTNER_FAILS_AFTER_MS, PARTNERS_STEADY_MS, RELAPSE_WITHIN_MS, RETURN_AFTER_MS_MAX, RETURN_AFTER_MS_MIN};
 use crate::membership::{Route, Slowness};
 use crate::message::heartbeat::Stage;
@@ -59,8 +59,7 @@ impl Cluster {
     pub(in crate::peer::cluster) fn update_partners(&mut self) {
         let Some(topology) = &self.topology else { return };
         let routes = topology.routes().iter().map(Route::owners).filter(|owners| owners.contains(&self.me));
-        let mut has_spare_owners = routes.clone().all(|owners| owners.len() >= OWNERS_MIN);
-        mutant!(NeededOwnerStepsBack, has_spare_owners = true);
+        let has_spare_owners = unless_mutant!(NeededOwnerStepsBack, routes.clone().all(|owners| owners.len() >= OWNERS_MIN), true);
 
         self.pace.set_partners(routes.flatten().copied().filter(|owner| *owner != self.me));
         self.step_backs.is_possible = has_spare_owners && self.pace.partners().next().is_some();
@@ -131,8 +130,7 @@ impl Cluster {
 impl Health<'_> {
     pub fn partner_condition(self) -> PartnerCondition {
         let condition_of = |partner| {
-            let mut is_connected = self.reaches_as_many(partner);
-            mutant!(StaysBackBesideCut, is_connected = true);
+            let is_connected = unless_mutant!(StaysBackBesideCut, self.reaches_as_many(partner), true);
             if !self.cluster.is_live(partner) || self.cluster.stages.of(partner) != Stage::Serving {
                 PartnerCondition::Absent
             } else if is_connected && self.meets(partner, Criterion::Serving) {
@@ -168,11 +166,10 @@ impl Health<'_> {
             );
             place_of(partner) > place_of(cluster.me())
         };
-        let mut has_one_failed = cluster.pace.partners().any(|partner| !cluster.is_live(partner))
+        let has_one_failed = cluster.pace.partners().any(|partner| !cluster.is_live(partner))
             || cluster.step_backs.is_impairment_lasting(self.now.monotonic_ms);
-        mutant!(StaysBackBesideFailure, has_one_failed = false);
 
-        let is_needed = has_one_failed || cluster.pace.partners().any(is_ahead);
+        let is_needed = unless_mutant!(StaysBackBesideFailure, has_one_failed, false) || cluster.pace.partners().any(is_ahead);
         is_needed || !cluster.step_backs.is_possible || cluster.has_recovered(self.now.monotonic_ms)
     }
 }

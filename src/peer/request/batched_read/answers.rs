@@ -1,7 +1,7 @@
 //! An owner's answers to the queries of a round.
 
 use super::PartitionHashes;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::VALUE_ANSWER_BYTES_MAX;
 use crate::message::values::{QueryResult, ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Confirm, Confirmed, Lsn, OperationId};
@@ -17,8 +17,7 @@ impl PartitionHashes {
         let mut others = Vec::new();
         for (slot, (partition, hash)) in (0..).zip(&confirm.sums) {
             let own = self.if_durable(cx, replica, *partition);
-            let mut is_equal = own == Some(*hash);
-            mutant!(SumsUnread, is_equal = own.is_some());
+            let is_equal = unless_mutant!(SumsUnread, own == Some(*hash), own.is_some());
             if !is_equal {
                 others.push(slot);
             }

@@ -22,7 +22,7 @@ use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
 use super::large_read::cost_of_value;
 use super::local_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::coordinator::{Merged, Responsiveness, Target as ReadTarget, read_reply};
 use crate::limits::VALUE_QUERIES_MAX;
 use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage};
@@ -346,8 +346,8 @@ impl Requests {
             Source::LocalByPartition(_) => self.hashes.if_durable(cx, replica, read.partition),
             _ => replica.digest_at(cx.cluster, read.partition, read.reader.key(), lookup),
         };
-        let mut is_equal = own.is_some() && own == read.agreed.as_ref().map(|agreed| agreed.hash);
-        mutant!(OwnValueHashUnread, is_equal = true);
+        let is_equal =
+            unless_mutant!(OwnValueHashUnread, own.is_some() && own == read.agreed.as_ref().map(|agreed| agreed.hash), true);
         if !is_equal {
             return Some(read);
         }

@@ -4,7 +4,7 @@
 //! plain writes, and its plain reads follow an ordinary round. The commit of an append leaves with the next accept, and shares its sync.
 
 use super::{Barrier, Flow, RoundKind, Rounds};
-use crate::broken::{invariant, mutant};
+use crate::broken::{invariant, mutant, unless_mutant};
 use crate::consensus::{ConsensusMessage, Heads, Stage, TentativeReply, Votes};
 use crate::coordinator::{MergedKey, MergedKeys};
 use crate::message::Acks;
@@ -36,8 +36,7 @@ impl Rounds {
         }
         self.forget_committed(cx.cluster);
 
-        let mut may_repeat = self.batch_bytes() <= REPEATED_BYTES_MAX;
-        mutant!(RepeatsUnbounded, may_repeat = true);
+        let may_repeat = unless_mutant!(RepeatsUnbounded, self.batch_bytes() <= REPEATED_BYTES_MAX, true);
         if self.undecided.is_none() && may_repeat {
             if self.try_append(cx, replica, in_flight) {
                 return Continue(());
@@ -96,15 +95,14 @@ impl Rounds {
         let mut keys = Vec::new();
         for transaction in self.calls.unproposed() {
             let append = transaction.as_append()?;
-            let mut is_checked = self.checked_heads.contains(append.head_key);
-            mutant!(HeadUnchecked, is_checked = true);
+            let is_checked = unless_mutant!(HeadUnchecked, self.checked_heads.contains(append.head_key), true);
             if !is_checked {
                 return None;
             }
 
             let mut head = heads.get(append.head_key)?;
-            let mut is_at_head = head.live().first().is_some_and(|version| version.value == append.base);
-            mutant!(RefusalSkipsRead, is_at_head = true);
+            let is_at_head =
+                unless_mutant!(RefusalSkipsRead, head.live().first().is_some_and(|version| version.value == append.base), true);
             let has_rival = keys.iter().any(|(key, _)| key == append.head_key);
 
             // After the loss of a majority, an entry can exist beyond the head.
@@ -151,9 +149,8 @@ impl Rounds {
         );
 
         for (sender, id, outcome) in self.calls.forwarded_outcomes() {
-            let mut is_quorum = Votes::from_iter([cluster.me(), sender]).is_quorum(cluster.route(self.partition));
-            mutant!(TentativeWithoutQuorum, is_quorum = true);
-            if is_quorum {
+            let is_quorum = Votes::from_iter([cluster.me(), sender]).is_quorum(cluster.route(self.partition));
+            if unless_mutant!(TentativeWithoutQuorum, is_quorum, true) {
                 let ballot = self.proposer.ballot();
                 let reply = TentativeReply { partition: self.partition.0, epoch, ballot, id, outcome: outcome.clone() };
                 mutant!(TentativeUnsynced, cx.send_consensus([sender], ConsensusMessage::Tentative(reply.clone())));
@@ -173,8 +170,8 @@ impl Rounds {
     fn forget_committed(&mut self, cluster: &Cluster) {
         let deltas = self.proposer.batch().deltas().len();
         let route = cluster.route(self.partition);
-        let mut has_ended = self.commit.as_ref().is_some_and(|commit| commit.result(route).is_some());
-        mutant!(DeltasRepeatedOnce, has_ended = true);
+        let has_ended =
+            unless_mutant!(DeltasRepeatedOnce, self.commit.as_ref().is_some_and(|commit| commit.result(route).is_some()), true);
         if has_ended && let Some(commit) = self.commit.take_if(|commit| commit.len() < deltas) {
             self.proposer.on_committed_prefix(commit.len());
         }

@@ -8,7 +8,7 @@ use super::commit::Commit;
 use super::in_flight::InFlight;
 use super::queue::CallQueue;
 use super::read::{QuorumRead, TOO_FEW_VOTERS};
-use crate::broken::{invariant, mutant};
+use crate::broken::{invariant, mutant, unless_mutant};
 use crate::consensus::receipts::Receipts;
 use crate::consensus::{ConsensusMessage, Proposer, Stage, Ticket};
 use crate::coordinator::{Changes, Environment, Evaluator, MergedKeys};
@@ -233,9 +233,8 @@ impl Rounds {
                 self.back_off(cx);
 
                 // A former owner and its successor would otherwise preempt each other until the calls time out.
-                let mut is_former_owner = cx.cluster.phase() >= Some(Phase::Switch) && !cx.cluster.is_owner(self.partition);
-                mutant!(FormerProposerCompetes, is_former_owner = false);
-                if is_former_owner {
+                let is_former_owner = cx.cluster.phase() >= Some(Phase::Switch) && !cx.cluster.is_owner(self.partition);
+                if unless_mutant!(FormerProposerCompetes, is_former_owner, false) {
                     self.calls.decline_unproposed(cx, in_flight, MOVED);
                 } else if self.has_successor(cx) {
                     self.calls.pass_on(cx, in_flight);
@@ -412,8 +411,11 @@ impl Rounds {
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
 
         let own = self.undecided.as_ref().map(|own| own.ballot);
-        let mut was_chosen = own.and_then(|own| self.proposer.batch().includes(own));
-        mutant!(PreemptedRerun, was_chosen = Some(own == Some(self.proposer.ballot())));
+        let was_chosen = unless_mutant!(
+            PreemptedRerun,
+            own.and_then(|own| self.proposer.batch().includes(own)),
+            Some(own == Some(self.proposer.ballot()))
+        );
         self.decide(cx, replica, in_flight, was_chosen, &acks);
         self.commit = None;
         self.proposer.on_committed();
@@ -591,8 +593,11 @@ impl Rounds {
     fn back_off(&mut self, cx: &Cx<'_>) {
         // A former owner has one last batch to resolve. It backs off linearly, since a busy successor outbids it after a long
         // pause.
-        let mut step_ms = if cx.cluster.is_owner(self.partition) { self.backoff_ms } else { BACKOFF_MS_MIN };
-        mutant!(FormerProposerStarved, step_ms = self.backoff_ms);
+        let step_ms = unless_mutant!(
+            FormerProposerStarved,
+            if cx.cluster.is_owner(self.partition) { self.backoff_ms } else { BACKOFF_MS_MIN },
+            self.backoff_ms
+        );
         self.backoff_ms = (self.backoff_ms + step_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
 
         let jitter = twox_hash::XxHash3_64::oneshot_with_seed(self.proposer.ballot().actor.0, &cx.now.monotonic_ms.to_le_bytes());

@@ -1,6 +1,6 @@
 //! The recent changes of one subject's keys in one partition.
 
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The memory of a change apart from its key, with the slack of the queue and of the allocator (bytes).
@@ -48,8 +48,7 @@ impl Queue {
             undone += 1;
         }
 
-        let mut has_matched = earlier.contains(&fingerprint);
-        mutant!(GapSkipped, has_matched = true);
+        let has_matched = unless_mutant!(GapSkipped, earlier.contains(&fingerprint), true);
         has_matched.then(|| self.changes.iter().rev().take(undone).map(|change| &change.key[..]).collect())
     }
 

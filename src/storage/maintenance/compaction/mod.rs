@@ -39,7 +39,7 @@ pub use job::{Copied, CopyRecords, DropSegments, GatherRecords, Gathered, Piece}
 pub(in crate::storage) use job::{copy, drop_segments, gather};
 
 use super::context::Cx;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_STEP_BYTES, MEMORY_BYTES_MIN};
 use crate::message::Lsn;
 use crate::ring::PartitionId;
@@ -353,8 +353,7 @@ impl Compaction {
         }
 
         // A crash must not lose the record that removed the last reference, or replay would point into a dropped segment.
-        let mut durable = cx.log.progress().durable;
-        mutant!(FreedEarly, durable = cx.log.last());
+        let durable = unless_mutant!(FreedEarly, cx.log.progress().durable, cx.log.last());
         let ready: Vec<u32> = self.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
 
         let mut job = DropSegments { segments: Vec::new(), aside: None };

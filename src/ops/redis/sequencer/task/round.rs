@@ -5,7 +5,7 @@
 
 use super::Sequencer;
 use crate::abandonment::{Requester, SharedRequester};
-use crate::broken::{invariant, mutant};
+use crate::broken::{invariant, mutant, unless_mutant};
 use crate::limits::{LOCK_HOLD_MS_MAX, RESP_EXEC_ATTEMPTS_MAX, SERIAL_EFFECT_BYTES_MAX};
 use crate::message::lock::LockNeed;
 use crate::message::{Failure, FailureKind};
@@ -137,9 +137,8 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         loop {
-            let mut calls_function = self.queue.ready().iter().any(|request| request.program.calls_function());
-            mutant!(StaleLibraries, calls_function &= !self.copy.has_own_entry());
-            if calls_function {
+            let calls_function = self.queue.ready().iter().any(|request| request.program.calls_function());
+            if unless_mutant!(StaleLibraries, calls_function, calls_function && !self.copy.has_own_entry()) {
                 let engine = self.env.engine.clone();
                 Box::pin(self.await_peer(functions::refresh(&engine, self.env.backend(), self.env.database()))).await;
             }

@@ -4,7 +4,7 @@
 //! over. Blocks that wait for the same keys run on one copy, and share a commit.
 
 use super::offload;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::channel::ChannelCall;
 use crate::ops::redis::backend::{Authorizer, RedisBackend};
@@ -127,8 +127,7 @@ impl Block {
         let writes = self
             .commands::<B>()
             .any(|(command, args)| matches!(command.handler, Handler::Write(_)) || command.is_writing_script(db, args));
-        let mut is_optimistic = !writes || !watched.is_empty();
-        mutant!(BlockUnlocked, is_optimistic = true);
+        let is_optimistic = unless_mutant!(BlockUnlocked, !writes || !watched.is_empty(), true);
 
         // Blocks that have only some of their keys in common cannot be combined. Without exclusive locks, they still share rounds.
         if is_optimistic || (keys.len() > 1 && self.depends_only_on_types::<B>()) {

@@ -14,7 +14,7 @@ use super::dispatch::{self, Connection, Session, Step};
 use super::key_access::{KeyAccess, Usage};
 use super::shared::{Environment, Shared};
 use super::turn::Turn;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
 use crate::message::{KeyStep, TransactionRequest};
 use crate::ops::redis::arguments::{check_key, share_tag};
@@ -257,8 +257,11 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
     }
 
     // WATCH is a barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
-    let mut access = KeyAccess::All { writes: false };
-    mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), Usage::Transaction));
+    let access = unless_mutant!(
+        WatchOvertaken,
+        KeyAccess::All { writes: false },
+        KeyAccess::keys(new.keys().map(|key| &key[..]), Usage::Transaction)
+    );
 
     let db = session.db.clone();
     let read = async move {

@@ -1,6 +1,6 @@
 //! Which keys of the serial databases may be evicted. A queue cannot be told from a cache by its types, so the operator says so.
 
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::message::DatabaseId;
 use crate::serial::{ItemHeader, KeyChange, Kind};
 use bytes::Bytes;
@@ -62,8 +62,7 @@ impl Scope {
             MaxmemoryPolicy::VolatileLru => header.kind == Kind::String && header.expiry_ms.is_some(),
             MaxmemoryPolicy::AllkeysLru => !matches!(header.kind, Kind::List | Kind::Stream),
         };
-        let mut may_be_lock = header.has_expired(time_ms.saturating_add(LOCK_TTL_MS_MAX));
-        mutant!(JobLockEvicted, may_be_lock = false);
+        let may_be_lock = unless_mutant!(JobLockEvicted, header.has_expired(time_ms.saturating_add(LOCK_TTL_MS_MAX)), false);
 
         has_evictable_type
             && self.prefixes.iter().any(|prefix| if prefix.is_empty() { !may_be_lock } else { name.starts_with(prefix) })
