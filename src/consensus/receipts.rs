@@ -1,5 +1,12 @@
-//! The replies of the transactions whose senders may still retry them. Each batch carries them forward, so a reply is chosen
-//! together with its writes, and the next proposer returns it instead of running the transaction again.
+//! Lets a transaction run only once, although its sender may retry it at another proposer.
+//!
+//! The *sender* is the peer that has taken the transaction from its client, and each attempt carries a *ticket* with the sender and
+//! a sequence number. A *receipt* is the stored reply for one ticket. Once the sender has answered its client, it *closes* the
+//! ticket: the receipt is dropped, and a late attempt is refused. A sender's receipts and closed tickets are its *account*.
+//!
+//! Each batch of transactions that Paxos decides, or *chooses*, carries all accounts forward. So a reply is chosen together with
+//! its writes, and the next proposer returns it instead of running the transaction again. A reply that is too large for a receipt
+//! is *abridged*, which leaves out the values that it has read, or else is lost.
 
 use super::ticket::{Closed, Sender, Ticket};
 use crate::base::msgpack::{self, BodyWriter};
@@ -30,6 +37,13 @@ pub(crate) struct Receipts {
 struct Account {
     closed: Closed,
     receipts: BTreeMap<u64, Receipt>,
+}
+
+/// Any change of an account changes one of these counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct AccountSize {
+    closed_tickets: u64,
+    receipts: usize,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,9 +103,11 @@ impl Receipts {
         self.must_be_chosen |= before - self.reply_bytes > RECEIPT_BYTES_MAX;
     }
 
-    /// Forgets senders. `is_kept` gets two numbers, of which one changes with any change of the sender's account.
-    pub fn retain(&mut self, mut is_kept: impl FnMut(Sender, [u64; 2]) -> bool) {
-        self.accounts.retain(|sender, account| is_kept(*sender, [account.closed.count(), account.receipts.len() as u64]));
+    /// Forgets the senders that `is_kept` rejects.
+    pub fn retain(&mut self, mut is_kept: impl FnMut(Sender, AccountSize) -> bool) {
+        self.accounts.retain(|sender, account| {
+            is_kept(*sender, AccountSize { closed_tickets: account.closed.count(), receipts: account.receipts.len() })
+        });
         self.measure();
     }
 

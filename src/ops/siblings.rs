@@ -1,4 +1,7 @@
-//! Siblings as whole values. A peer reports conflicts per path, but an application resolves complete documents.
+//! Builds *siblings* as whole values. Siblings are the values of concurrent writes, none of which has replaced the others.
+//!
+//! A peer reports a *conflict* for each *path*, or place in a document, that has siblings. An application resolves complete
+//! documents instead. So if only `b` is in conflict, it gets `{"a":1,"b":2}` and `{"a":1,"b":3}`.
 
 use crate::message::{Found, Value};
 use crate::vclock::{Path, copies};

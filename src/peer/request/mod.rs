@@ -1,7 +1,20 @@
 //! The coordinator role: admits and routes client requests, and drives their quorum state machines.
 //!
-//! Every write passes through `admit`, `route`, `prepare` and `write` (local apply, replication and reply). Every read
-//! passes through `admit`, `route`, `batched_read` and, unless equal hashes settle it, `read`.
+//! Every write passes through `admit`, `route`, `prepare` and `write` (local apply, replication and reply). Every read passes
+//! through `admit`, `route`, `batched_read` and, unless equal hashes settle it, `read`.
+//!
+//! * An *owner* is a peer that replicates the key. A peer that should not coordinate a request *forwards* it to an owner.
+//! * A *plain* request uses quorums alone. One that turns out to need consensus is *diverted* to `peer::transaction`.
+//! * An *operation* is a request in flight, and its *machine* is its state. A *round* is one exchange of messages with the
+//!   replicas.
+//! * A *batch* is the input that the peer handles in one turn, before it sends the resulting messages.
+//! * A write's *intent* is the change that the client asks for. Its *draft* has the new values and the versions that they replace.
+//!   *Preparing* it gives each value a *dot*, the unique id of a version.
+//! * A write is *suspended* while it waits, for example for a *prior read*, which updates the local replica from other owners.
+//! * The *dedup table* remembers recent writes, so that a client's retry is not applied twice.
+//! * A counter is a sum of *amounts*, and an increment may *fold* earlier ones into its own. So a delete first *probes* the owners,
+//!   which report their amounts and stop folding them.
+//! * An *epoch* is one configuration of the ring. A stopping peer *drains*: it asks the others to forward nothing more to it.
 
 pub(super) mod admit;
 mod batched_read;

@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::consensus::ConsensusMessage;
-use crate::consensus::receipts::Receipts;
+use crate::consensus::receipts::{AccountSize, Receipts};
 use crate::consensus::ticket::{Closed, Sender, Ticket};
 use crate::limits::RECEIPT_RETENTION_MS;
 use crate::peer::CHECK_MS;
@@ -80,14 +80,14 @@ impl Tickets {
 
 /// Since when a proposer has seen each sender's account unchanged. It uses the monotonic clock, so a wrong time drops no receipt.
 #[derive(Default, Debug)]
-pub(super) struct Idleness(BTreeMap<Sender, ([u64; 2], u64)>);
+pub(super) struct Idleness(BTreeMap<Sender, (AccountSize, u64)>);
 
 impl Idleness {
     pub fn forget_idle_senders(&mut self, receipts: &mut Receipts, now_ms: u64) {
         let earlier = std::mem::take(&mut self.0);
-        receipts.retain(|sender, state| {
-            let since_ms = earlier.get(&sender).filter(|(seen, _)| *seen == state).map_or(now_ms, |(_, since_ms)| *since_ms);
-            self.0.insert(sender, (state, since_ms));
+        receipts.retain(|sender, size| {
+            let since_ms = earlier.get(&sender).filter(|(seen, _)| *seen == size).map_or(now_ms, |(_, since_ms)| *since_ms);
+            self.0.insert(sender, (size, since_ms));
             now_ms < since_ms + RECEIPT_RETENTION_MS
         });
     }

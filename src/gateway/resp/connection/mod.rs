@@ -3,6 +3,15 @@
 //!
 //! Many clients write a whole pipeline before they read a reply, so plain backpressure would deadlock with them. While replies are
 //! blocked, the connection reads ahead within the buffer budget. If that is not enough, it rejects the rest of the pipeline.
+//!
+//! * The *budget* limits the buffers of all connections together. One at a time may exceed it, which is the *overdraft*, so that
+//!   half-read commands cannot fill the budget and wait for each other.
+//! * A *block* is the commands from MULTI to EXEC. A *notice* is a response to no command, such as a published message.
+//! * A large object is *streamed* to the client in pieces. Its *lease* keeps it from being deleted while the reply waits.
+//! * A *delivery* is the reply to a pop at the serial port. The pop is undone unless the client seems to have taken over the job. A
+//!   worker does so with its next request, the job's *record*.
+//! * A *dismissal* sends the clients to another peer. In the *handover* before the close, they get no new jobs but can still record
+//!   those that they have. A connection that is *moving* is in no hurry, and closes between two requests.
 
 mod bounds;
 mod commands;

@@ -1,6 +1,18 @@
-//! The task that serves one database at one peer. It keeps its copy up to date, and runs a `round` whenever there is work.
+//! The task that serves one database at one peer. It decides what happens next, and passes events between the sequencer's parts.
 //!
-//! This module decides what happens next, and passes events between the parts of the sequencer.
+//! The database is stored as a replicated log, the *journal*, whose *head* names its last entry. Each peer replays the journal into
+//! a *copy* in memory. A copy that may lack entries is *behind*, and *catches up* by reading them.
+//!
+//! * A *round* runs the waiting requests as one *batch* on the copy, and appends their changes, or *effects*, if the head has not
+//!   moved. It also does *upkeep*: it deletes expired keys, ends holds and evicts.
+//! * A *peek* reads only the head from a majority. Once the copy has that head, it can answer the reads that arrived before the
+//!   peek.
+//! * A *notice* tells the other peers of a new entry, which saves them a catch-up. It may be lost.
+//! * *Mail* is whatever other tasks have put into the sequencer's inbox, such as requests and notices.
+//! * A *hold* keeps the elements of a pop until its connection *confirms* their delivery with the reply's *receipt*. If the receipt
+//!   is *voided* or the hold times out, they return to their key.
+//! * *Waiters* are blocked commands, such as BLPOP. *Observers* use WATCH, CLIENT TRACKING or keyspace notifications.
+//! * An *offer* passes the current copy to the compactor, which writes snapshots so that the journal can be trimmed.
 
 mod round;
 
