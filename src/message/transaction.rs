@@ -251,11 +251,6 @@ impl Condition {
 }
 
 impl Expiry {
-    /// The expiry for a time to live in milliseconds, where 0 means never.
-    pub fn from_ttl(ttl_ms: u64) -> Expiry {
-        if ttl_ms == 0 { Expiry::Never } else { Expiry::After(ttl_ms) }
-    }
-
     /// The expiry that sets exactly this time.
     pub(crate) fn exactly(expires_at: ExpiresAt) -> Expiry {
         expires_at.unix_ms().map_or(Expiry::Never, Expiry::At)
