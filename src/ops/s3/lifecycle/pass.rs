@@ -142,7 +142,8 @@ impl<B: S3Backend> Bucket<B> {
         let time = checked_time(&self.backend)?;
         let rules_read_at = self.backend.runtime().monotonic();
         let configuration = self.current_configuration().await?;
-        if !is_due(&unless_mutant!(LifecycleKeepsRules, configuration, self.configuration().clone().into()), time) {
+        let configuration = unless_mutant!(LifecycleKeepsRules, configuration, self.configuration().clone().into());
+        if !is_due(&configuration, time) {
             return Ok(false);
         }
 
