@@ -283,6 +283,20 @@ pub(crate) const SCAN_EXAMINED_BYTES_MAX: usize = 64 << 20;
 /// Maximum keys per scan page.
 pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;
 
+/// The bytes of keys at which a page of a scan ends, however few of the `limit` keys it has. Most keys are far shorter than that.
+#[cfg(feature = "server")]
+pub(crate) fn scan_page_bytes(limit: usize) -> usize {
+    const KEY_BYTES: usize = 512;
+    const KEYS_MIN: usize = 128;
+    KEY_BYTES * limit.clamp(KEYS_MIN, SCAN_PAGE_KEYS_MAX)
+}
+
+/// The memory of such a page while it is made (bytes): the listings of two owners, and the result.
+#[cfg(feature = "server")]
+pub(crate) fn scan_working_bytes(limit: usize) -> usize {
+    3 * scan_page_bytes(limit)
+}
+
 /// A remote wall clock further ahead than this (milliseconds) is reported and does not advance the hybrid logical clock.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 

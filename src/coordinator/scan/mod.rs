@@ -6,7 +6,7 @@ mod tests;
 
 use super::Outcome;
 use crate::broken::{mutant, unless_mutant};
-use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::limits::{SCAN_PAGE_KEYS_MAX, scan_page_bytes};
 use crate::message::folders::{Direction, FolderAsk, ScanRange};
 use crate::message::{OperationId, ScanAsk, ScanPage};
 use crate::ring::MemberId;
@@ -183,7 +183,8 @@ impl Scan {
         }
 
         let candidates = merge(self.listings.values(), &self.range, self.needed, wall_ms);
-        if self.refills < REFILLS_MAX {
+        let bytes: usize = candidates.iter().map(|candidate| candidate.key.len()).sum();
+        if self.refills < REFILLS_MAX && bytes < scan_page_bytes(self.limit) {
             self.refills += 1;
             for listing in self.listings.values_mut() {
                 listing.wanted = listing.shortfall(&candidates, self.limit, self.range.direction);
@@ -284,11 +285,14 @@ impl Scan {
 
         // Expired keys do not count towards the limit.
         let mut visible = 0;
+        let mut bytes = 0;
         while visible < self.limit
             && self.candidates.len() < SCAN_PAGE_KEYS_MAX
+            && bytes < scan_page_bytes(self.limit)
             && let Some(candidate) = candidates.next()
         {
             visible += usize::from(candidate.is_visible);
+            bytes += candidate.key.len();
             self.candidates.push(candidate);
         }
 

@@ -1,7 +1,7 @@
 //! Lists the keys of several partitions in one order.
 
 use super::{ListedKey, Store};
-use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::limits::{SCAN_PAGE_KEYS_MAX, scan_page_bytes};
 use crate::message::folders::{Direction, FolderAsk, ScanRange, cursor_behind_folder};
 use crate::message::{DatabaseId, INTERNAL_PREFIX, behind_reserved_names, is_reserved_name};
 use crate::ring::PartitionId;
@@ -77,7 +77,7 @@ impl Store {
     }
 
     /// Like [`Store::list`], but without internal keys. Expired keys do not count towards `limit`, up to a full page. Otherwise a
-    /// scan with a small limit would need a round trip for every few expired keys.
+    /// scan with a small limit would need a round trip for every few expired keys. Long keys end the page early.
     pub(crate) fn scan_page(&self, request: &FolderAsk) -> (Vec<ListedKey>, bool) {
         let FolderAsk { scan, delimiter, wall_ms, direction } = request;
         let range = ScanRange {
@@ -91,9 +91,11 @@ impl Store {
             |listed: &ListedKey| range.folder_of(&listed.key).filter(|_| is_visible(listed)).map(cursor_behind_folder);
 
         let mut visible = 0;
+        let mut bytes = 0;
         self.list_while(&scan.partitions, &range, InternalKeys::Skipped, skip_folder, |listed| {
             visible += u32::from(listed.last().is_some_and(is_visible));
-            visible < scan.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
+            bytes += listed.last().map_or(0, |last| last.key.len());
+            visible < scan.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX && bytes < scan_page_bytes(scan.limit as usize)
         })
     }
 
